@@ -23,7 +23,7 @@ from ledger.plan.ids import NodeId, get_node_target
 from producers.errors import PlanningError
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
 from producers.planner.match.row_ids import IssuedIds, choose_issuers, find_former_addresses, restate_claim
-from producers.planner.match.similar_keys import hold_similar_keys
+from producers.planner.match.similar_keys import hold_other_spellings, hold_similar_keys
 from producers.planner.model import Draft, Matches, Need, PlanningContext, Row, StageHolds
 from producers.planner.problems import Problems
 from producers.planner.skipped import find_reserved_nodes
@@ -156,7 +156,8 @@ def hold_doubtful_keys(
     ]
     reassigned = _hold_reassigned_ids(context, matches, renamed_by_source, unrecorded)
     similar = hold_similar_keys(context, [*new_rows, *(rename.row for rename in renamed_by_source)])
-    return _hold_deletes_of_children(matches, reassigned.merge(similar))
+    respelt = hold_other_spellings(context, matches, new_rows)
+    return _hold_deletes_of_children(matches, reassigned.merge(similar).merge(respelt))
 
 
 def _hold_reassigned_ids(

@@ -1,15 +1,29 @@
-"""The guard against new keys that look like other keys (ADR 0036)."""
+"""The guard against new keys that look like other keys (ADR 0036).
+
+Suppose that NetBox has the device ``sw1``. A key with invisible characters, such as ``"sw1 "``, is doubted in any
+source. ``SW1`` and ``sw1.corp.example`` are doubted only in another source, because NetBox knows its own devices apart.
+"""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from typing import Any
 
 from ledger.core.text import normalise_appearance
 from ledger.plan.canonical import canonical_json_text
+from ledger.plan.describe import format_object
 from ledger.plan.holds import Hold
-from producers.planner.extract.records import ObjectRef
-from producers.planner.model import PlanningContext, Row, StageHolds
+from ledger.plan.report import MAX_EXAMPLES
+from producers.config.spellings import Spelling, read_spelling
+from producers.planner.extract.records import NodeRecord, ObjectRef
+from producers.planner.model import Matches, PlanningContext, Row, StageHolds
+
+_Key = tuple[Spelling, ...]
+"""The parts of an identity, without regard to case. Each part can have a domain."""
+
+
+# Invisible characters
 
 
 def hold_similar_keys(context: PlanningContext, rows: Iterable[Row]) -> StageHolds:
@@ -56,3 +70,86 @@ def _get_visible_text(ref: ObjectRef) -> str:
         name: normalise_appearance(part) if isinstance(part, str) else part for name, part in ref.identity.items()
     }
     return ref.text if visible == ref.identity else canonical_json_text(visible)
+
+
+# Case and domains
+
+
+def hold_other_spellings(context: PlanningContext, matches: Matches, new_rows: Iterable[Row]) -> StageHolds:
+    """Hold each create whose key differs from that of another source's object only in case, or by a domain."""
+    if not context.claims.shared:
+        return StageHolds()
+    by_kind: dict[str, list[Row]] = defaultdict(list)
+    for row in new_rows:
+        by_kind[row.kind].append(row)
+
+    writes = {}
+    for kind, rows in by_kind.items():
+        namesakes = _find_namesakes(context, matches, kind, rows)
+        if namesakes:
+            hold = Hold(cause="similar_key", reason=_describe_namesakes(context, namesakes))
+            writes.update({row.record: hold for row in namesakes})
+    return StageHolds(writes)
+
+
+def _find_namesakes(
+    context: PlanningContext, matches: Matches, kind: str, rows: Sequence[Row]
+) -> dict[Row, NodeRecord]:
+    """Return the node of another source that each row seems to mean, in the order of the rows."""
+    nodes = [node for node in context.destination.get_nodes(kind) if node.id in context.claims.shared]
+    if not nodes:
+        return {}
+    # A ``SpellingIndex`` would compare all names with the same host in pairs, such as those of ``www`` in each zone.
+    rows_by_key: dict[_Key, list[Row]] = defaultdict(list)
+    rows_by_shorter_key: dict[_Key, list[Row]] = defaultdict(list)
+    for row in rows:
+        peer_ids = {name: matches.get_ids(row.peers[name]) for name in row.ref.identity if name in row.peers}
+        key = _read_key(row.ref.identity, peer_ids)
+        rows_by_key[key].append(row)
+        for shorter in _iter_keys_without_a_domain(key):
+            rows_by_shorter_key[shorter].append(row)
+
+    found: dict[Row, NodeRecord] = {}
+    for node in nodes:
+        if node.identity is None:
+            continue
+        links = node.identity.keys() - node.values.keys()
+        key = _read_key(node.identity, {name: [peer.id for peer in node.get_pointers(name)] for name in links})
+        candidates = [*rows_by_key.get(key, ()), *rows_by_shorter_key.get(key, ())]
+        for shorter in _iter_keys_without_a_domain(key):
+            candidates += rows_by_key.get(shorter, ())
+        # A row with exactly the key of a node takes it over, because that node is renamed or deleted.
+        similar = [row for row in candidates if row.ref != node.ref]
+        if similar and context.claims.list_other_claimants(node.id):
+            found.update(dict.fromkeys(similar, node))
+    return {row: found[row] for row in rows if row in found}
+
+
+def _read_key(identity: Mapping[str, Any], peer_ids: Mapping[str, Sequence[str]]) -> _Key:
+    """Return the parts of an identity by name. A peer is compared by its id, and has its own check."""
+    parts = []
+    for name in sorted(identity):
+        value = identity[name]
+        if isinstance(value, str):
+            parts.append(read_spelling("hostname", value))
+        else:
+            exact: Hashable = frozenset(peer_ids[name]) if name in peer_ids else canonical_json_text(value)
+            parts.append(Spelling(exact))
+    return tuple(parts)
+
+
+def _iter_keys_without_a_domain(key: _Key) -> Iterator[_Key]:
+    for index, part in enumerate(key):
+        if part.domain is not None and part.domain[-1].isalpha():  # sw1.dc1 and sw1 may well be two devices.
+            yield (*key[:index], Spelling(part.stem), *key[index + 1 :])
+
+
+def _describe_namesakes(context: PlanningContext, namesakes: Mapping[Row, NodeRecord]) -> str:
+    examples = []
+    for row, node in list(namesakes.items())[:MAX_EXAMPLES]:
+        new, existing = format_object(row.kind, row.ref.identity), format_object(node.kind, node.identity or {})
+        sources = " and ".join(context.claims.list_other_claimants(node.id))
+        examples.append(f"the new {new} looks like {existing} of {sources}")
+    if omitted := len(namesakes) - len(examples):
+        examples.append(f"and so on for {omitted:,} more")
+    return f"{', '.join(examples)} (to enrich existing objects, give the entry update_only and its identifier a match)"
