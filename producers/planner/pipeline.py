@@ -37,7 +37,7 @@ from producers.planner.model import ComputedPlan, Matches, PlanningContext
 from producers.planner.order.changes import order_changes
 from producers.planner.order.needs import list_first_delete_needs, record_needs
 from producers.planner.order.template_order import order_after_templates
-from producers.planner.ownership.claims import build_claim_changes, warn_about_unseen_nodes
+from producers.planner.ownership.claims import build_claim_changes, warn_about_kept_objects, warn_about_unseen_nodes
 from producers.planner.ownership.drift import find_undone_edits, keep_edits
 from producers.planner.ownership.resolution import Resolution, resolve_ownership
 from producers.planner.problem_report import list_problems, require_no_conflicts, require_valid_rows
@@ -151,7 +151,9 @@ async def decide_plan(
     if not is_revert:  # A revert is planned without the policy.
         state = request.ledger
         scope = Scope(context.source, state.scopes, await request.reader.schema(), is_required=state.require_scope)
-        warnings += await in_thread(scope.warn, [change for part in triage.parts for change in part.content.changes])
+        changes = [change for part in triage.parts for change in part.content.changes]
+        warnings += await in_thread(scope.warn, changes)
+        warnings += await in_thread(warn_about_kept_objects, context, changes)
     if computed.needs_second_pass:
         warnings.append(_TEMPLATE_WARNING)
     return DecidedPlan(

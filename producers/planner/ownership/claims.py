@@ -16,16 +16,20 @@ A problem is no evidence that the source has dropped something, so two things ar
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Sequence, Set
+from collections.abc import Collection, Iterable, Sequence, Set
 from copy import copy
 
 from ledger.core.text import format_count
 from ledger.infrahub.nodes import PeerPointer
 from ledger.lifecycle.scopes import Scope
 from ledger.plan.canonical import canonical_operation_id, same_bytes
+from ledger.plan.changes import Change
 from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.describe import format_object
 from ledger.plan.ids import TargetId
+from ledger.plan.report import MAX_EXAMPLES
 from ledger.plan.values import omit_blanks
+from producers.planner.extract.records import ObjectRef
 from producers.planner.match.row_ids import choose_issuers
 from producers.planner.model import DesiredObject, ObjectId, PlanningContext
 from producers.planner.ownership.edits import EditFinder
@@ -67,6 +71,36 @@ def warn_about_unseen_nodes(context: PlanningContext, resolution: Resolution, pr
         "branch. Rebase it first, or the plan may create duplicates."
     )
     return [warning]
+
+
+def warn_about_kept_objects(context: PlanningContext, changes: Iterable[Change]) -> list[str]:
+    """Return a warning that names the objects which the source drops, but which stay for other sources.
+
+    Later plans ignore such an object, so this is the only time that anybody hears of it.
+    """
+    claims = context.claims
+    kept: list[tuple[ObjectRef, str]] = []
+    for change in changes:
+        if change.claim is None or not claims.is_used_by_others(change.target) or not claims.is_release(change.claim):
+            continue
+        if ref := context.destination.get_ref(change.target):
+            kept.append((ref, change.target))
+    if not kept:
+        return []
+
+    kept.sort(key=lambda item: (item[0].parents_first_key, item[0]))  # A device says more than three of its ports.
+    examples = [_explain_kept_object(context, ref, node_id) for ref, node_id in kept[:MAX_EXAMPLES]]
+    if omitted := len(kept) - len(examples):
+        examples.append(f"and {omitted:,} more")
+    return [f"{context.source} has dropped {format_count(len(kept), 'shared object')}: {'; '.join(examples)}."]
+
+
+def _explain_kept_object(context: PlanningContext, ref: ObjectRef, node_id: str) -> str:
+    claimants = context.claims.list_other_claimants(node_id)
+    sources = claimants or context.claims.list_other_users(node_id)
+    singular, plural = ("has", "have") if claimants else ("links to", "link to")
+    verb = singular if len(sources) == 1 else plural
+    return f"{format_object(ref.kind, ref.identity)} stays, because {' and '.join(sources)} still {verb} it"
 
 
 def _find_unseen_nodes(context: PlanningContext) -> Set[str]:

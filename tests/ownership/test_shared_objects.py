@@ -1,0 +1,83 @@
+"""What a source is told about the objects of another: those that it may duplicate, and those that outlive its rows."""
+
+from __future__ import annotations
+
+import pytest
+
+from producers.planner.result import Plan
+from tests.support.harness.lab import Inventory, Lab
+from tests.support.plans.planning import operations
+
+pytestmark = pytest.mark.slow
+
+
+def hosts(*names: str) -> Inventory:
+    return {"Host": {name: {} for name in names}}
+
+
+def list_held(run: Plan) -> set[str]:
+    held = run.held or run
+    return {item.identity["name"] for item in operations(held)} if held.manifest.holds else set()
+
+
+# Other spellings
+
+
+async def test_create_is_held_if_it_differs_from_another_source_only_in_case_or_by_a_domain(lab: Lab) -> None:
+    similar = {
+        "a": "A",
+        "b": "b.corp.example",
+        "c.corp.example": "c",
+        "d": "D.corp.example",
+        "e.dc1": "E.DC1",
+    }
+    different = {
+        "f.corp.example": "f.lab.example",
+        "g": "g.dc1",
+        "Gi0/1": "Gi0/1.100",
+        "10": "10.0.0.1",
+        "h": "h-1",
+    }
+    await lab.sync("netbox", hosts(*similar, *different))
+    run = await lab.plan("cmdb", hosts(*similar.values(), *different.values()))
+    assert list_held(run) == set(similar.values())
+    assert run.held is not None
+    (hold,) = run.held.manifest.holds or ()
+    assert hold.cause == "similar_key"
+    assert hold.reason.startswith("the new LabHost 'A' looks like LabHost 'a' of netbox, ")
+    assert "2 more (to enrich existing objects, give the entry update_only and its identifier a match)" in hold.reason
+
+
+async def test_whole_key_counts_and_children_wait_with_their_parent(lab: Lab) -> None:
+    await lab.sync("netbox", hosts("a", "b", "c") | {"Port": {"eth0": {"host": "a"}, "eth1": {"host": "b"}}})
+    ports = {"ETH0": {"host": "a"}, "ETH1": {"host": "a"}, "eth2": {"host": "C"}}
+    run = await lab.plan("cmdb", hosts("a", "C") | {"Port": ports})
+    assert list_held(run) == {"ETH0", "C", "eth2"}
+
+
+async def test_objects_of_the_same_source_or_of_none_may_differ_in_case(lab: Lab) -> None:
+    lab.pipeline.add("LabHost", name="manual")
+    await lab.sync("cmdb", hosts("other"))
+    await lab.sync("netbox", hosts("a"))
+    assert list_held(await lab.plan("netbox", hosts("a", "A", "b", "B", "MANUAL"))) == set()
+
+
+# Dropped objects
+
+
+async def test_dropped_object_is_named_once_with_the_source_that_keeps_it(lab: Lab) -> None:
+    await lab.sync("netbox", hosts("a", "b", "c", "own"))
+    await lab.sync("cmdb", hosts("a"))
+    run = await lab.sync("netbox", hosts("b", "c"))
+    assert run.warnings == ("netbox has dropped 1 shared object: LabHost 'a' stays, because cmdb still has it.",)
+    assert (run.findings, run.held) == ((), None)
+    assert (await lab.plan("netbox", hosts("b", "c"))).warnings == ()
+
+
+async def test_many_dropped_objects_are_counted_and_parents_are_named_first(lab: Lab) -> None:
+    shared = hosts("z") | {"Port": {f"eth{number}": {"host": "z"} for number in range(4)}}
+    for source in ("netbox", "cmdb", "noc"):
+        await lab.sync(source, shared)
+    (warning,) = (await lab.plan("netbox", {"Host": {"b": {}}, "Port": {"p": {"host": "b"}}})).warnings
+    assert warning.startswith("netbox has dropped 5 shared objects: LabHost 'z' stays, because cmdb and noc still have")
+    assert warning.endswith("LabPort 'z / eth1' stays, because cmdb and noc still have it; and 2 more.")
