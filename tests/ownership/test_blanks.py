@@ -12,6 +12,7 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import Precedence
 from ledger.plan import read_saved_plan
+from ledger.plan.errors import OwnershipConflictError
 from tests.support.harness.lab import BY_NAME, NAME, Inventory, Lab, is_settled
 from tests.support.harness.pipeline import open_branch
 from tests.support.plans.planning import operations
@@ -158,7 +159,8 @@ async def test_writer_refuses_an_old_plan_whose_blank_erases_a_value_by_preceden
     with blanks_as_values():
         run = await lab.plan("netbox", host(note=""))
     assert [item.payload for item in operations(run)] == [{"name": "h", "note": ""}]
-    assert await lab.apply(run) is ExitCode.REFUSED
+    assert await lab.apply(run) is ExitCode.STALE
+    assert OwnershipConflictError.code in str(lab.pipeline.body("plan.refused"))
 
     run = await lab.sync("netbox", host(note=""))
     assert lab.find("h").values["note"] == "A1"

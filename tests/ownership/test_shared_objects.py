@@ -42,7 +42,7 @@ async def test_create_is_held_if_it_differs_from_another_source_only_in_case_or_
     run = await lab.plan("cmdb", hosts(*similar.values(), *different.values()))
     assert list_held(run) == set(similar.values())
     assert run.held is not None
-    (hold,) = run.held.manifest.holds or ()
+    (hold,) = list(run.held.manifest.holds or [])
     assert hold.cause == "similar_key"
     assert hold.reason.startswith("the new LabHost 'A' looks like LabHost 'a' of netbox, ")
     assert "2 more (to enrich existing objects, give the entry update_only and its identifier a match)" in hold.reason
