@@ -107,7 +107,7 @@ def test_cleared_values_produce_updates(plans: DailyPlans) -> None:
     }
     assert roles == {"EX9214": None, "MX480": None}
     rir = _index_by_name(stored, "OrganizationRIR")["RFC 6996"].payload or {}
-    assert (rir["description"], rir["is_private"]) == ("", True)
+    assert (rir["description"], rir["is_private"]) == (None, True)
 
 
 @pytest.mark.rules("C35", "H31")
