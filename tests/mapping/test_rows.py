@@ -76,13 +76,13 @@ async def test_null_is_planned_and_absent_field_is_omitted(tmp_path: Path) -> No
     assert second_run.manifest.operations_count == 0
 
 
-async def test_null_differs_from_empty_string(tmp_path: Path) -> None:
+async def test_blank_text_clears_a_value_but_does_not_differ_from_null(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     for name, value in (("a", "x"), ("b", None), ("c", "")):
         destination.add("BuiltinTag", name=name, description=value)
     rows: Rows = {"tags": [{"id": n, "name": n, "description": v} for n, v in (("a", ""), ("b", ""), ("c", None))]}
     run = await plan(write_config(tmp_path, rows, [TAGS]), destination, tmp_path)
-    assert run.counts["update"] == 3
+    assert [item.payload for item in operations(run)] == [{"name": "a", "description": None}]
     destination.apply(operations(run))
     assert (await plan(write_config(tmp_path, rows, [TAGS]), destination, tmp_path)).counts["none"] == 3
 

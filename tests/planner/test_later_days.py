@@ -105,7 +105,7 @@ def find_differences(pipeline: Pipeline, inventory: Inventory) -> set[str]:
         if field in LINKS:
             peers = {nodes[peer].values["name"] for peer in node.peer_ids(node.kind.ends[field].slot)}
             return peers == set([value] if isinstance(value, str) else value or ())
-        return node.is_default(field) if value is None else bool(node.read(field) == value)
+        return node.is_default(field) if value in (None, "") else bool(node.read(field) == value)
 
     return {
         name
