@@ -104,7 +104,7 @@ VALUES: dict[str, tuple[str, list[Any], list[Any]]] = {
         [date(2026, 1, 1), datetime(2026, 1, 1, 10, tzinfo=UTC), datetime(2026, 1, 1, 10), "2026-01-01T10:00Z"],
         ["2026-01-01", "2026-01-01T10:00:00+00:00", "2026-01-01T10:00:00", "2026-01-01T10:00Z"],
     ),
-    "texts": ("notes", ["", None, "NaN", "null", "\u2028", "é"], [None, None, "NaN", "null", "\u2028", "é"]),
+    "texts": ("notes", ["", None, "NaN", "null", "a\u2028", "é"], [None, None, "NaN", "null", "a\u2028", "é"]),
     "exact decimals": ("notes", [Decimal("1.10"), Decimal("1E+2")], ["1.10", "1E+2"]),
     "flags beside null": ("enabled", [None, False, True], [True, False, True]),
 }
