@@ -16,14 +16,20 @@ A problem is no evidence that the source has dropped something, so two things ar
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Sequence, Set
+from collections.abc import Collection, Iterable, Sequence, Set
 from copy import copy
 
 from ledger.core.text import format_count
 from ledger.infrahub.nodes import PeerPointer
+from ledger.lifecycle.scopes import Scope
 from ledger.plan.canonical import canonical_operation_id, same_bytes
+from ledger.plan.changes import Change
 from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.describe import format_object
 from ledger.plan.ids import TargetId
+from ledger.plan.report import MAX_EXAMPLES
+from ledger.plan.values import omit_blanks
+from producers.planner.extract.records import ObjectRef
 from producers.planner.match.row_ids import choose_issuers
 from producers.planner.model import DesiredObject, ObjectId, PlanningContext
 from producers.planner.ownership.edits import EditFinder
@@ -44,7 +50,11 @@ def build_claim_changes(
     objects = dict.fromkeys([*planned.list_objects(), *claims.own])
     seen = (object_id for object_id in objects if object_id not in unseen)
     edits = EditFinder(context, resolution.matches)
-    changes = (_build_change(context, resolution, planned, edits, object_id, untouched) for object_id in seen)
+    with_blanks = _find_blanks_to_release(context)
+    changes = (
+        _build_change(context, resolution, planned, edits, object_id, untouched, object_id in with_blanks)
+        for object_id in seen
+    )
     return [change for change in changes if change is not None]
 
 
@@ -61,9 +71,47 @@ def warn_about_unseen_nodes(context: PlanningContext, resolution: Resolution, pr
     return [warning]
 
 
+def warn_about_kept_objects(context: PlanningContext, changes: Iterable[Change]) -> list[str]:
+    """Return a warning that names the objects which the source drops, but which stay for other sources.
+
+    Later plans ignore such an object, so this is the only time that anybody hears of it.
+    """
+    claims = context.claims
+    kept: list[tuple[ObjectRef, str]] = []
+    for change in changes:
+        if change.claim is None or not claims.is_used_by_others(change.target) or not claims.is_release(change.claim):
+            continue
+        if ref := context.destination.get_ref(change.target):
+            kept.append((ref, change.target))
+    if not kept:
+        return []
+
+    kept.sort(key=lambda item: (item[0].parents_first_key, item[0]))  # A device says more than three of its ports.
+    examples = [_explain_kept_object(context, ref, node_id) for ref, node_id in kept[:MAX_EXAMPLES]]
+    if omitted := len(kept) - len(examples):
+        examples.append(f"and {omitted:,} more")
+    return [f"{context.source} has dropped {format_count(len(kept), 'shared object')}: {'; '.join(examples)}."]
+
+
+def _explain_kept_object(context: PlanningContext, ref: ObjectRef, node_id: str) -> str:
+    claimants = context.claims.list_other_claimants(node_id)
+    sources = claimants or context.claims.list_other_users(node_id)
+    singular, plural = ("has", "have") if claimants else ("links to", "link to")
+    verb = singular if len(sources) == 1 else plural
+    return f"{format_object(ref.kind, ref.identity)} stays, because {' and '.join(sources)} still {verb} it"
+
+
 def _find_unseen_nodes(context: PlanningContext) -> Set[str]:
     """Return the source's nodes that were created on the default branch after this branch was forked."""
     return context.claims.own.intersection(context.claims.inherited).difference(context.destination.nodes)
+
+
+def _find_blanks_to_release(context: PlanningContext) -> Set[str]:
+    """Return the nodes with recorded blanks, except where the writer would refuse a claim as out of scope."""
+    if not context.claims.with_blanks:
+        return set()
+    forbidden = Scope(context.source, context.ledger.scopes, context.schema).forbidden
+    return {node_id for node_id, kind in context.claims.with_blanks.items() if kind not in forbidden}
 
 
 def _build_change(
@@ -73,6 +121,7 @@ def _build_change(
     edits: EditFinder,
     object_id: ObjectId,
     untouched: Set[str],
+    releases_blanks: bool,
 ) -> ClaimChange | None:
     """Return the new claim on an object, or None if there is no need to record it."""
     previous = context.claims.get_own_claim(object_id)
@@ -94,7 +143,7 @@ def _build_change(
             after = state.model_copy(update={name: copy(value) for name, value in state})
             after.set_claim(context.source, claim, context.claims.precedence, forced)
         agreed = edits.list_agreed_fields(node, after) if after.baseline_overrides.fields else []
-    if not is_changed and not agreed:
+    if not is_changed and not agreed and not releases_blanks:
         return None
     return ClaimChange(
         kind=state.kind if state else planned.get_kind(object_id),
@@ -102,6 +151,7 @@ def _build_change(
         claim=claim,
         forced=sorted(forced),
         agreed=agreed,
+        releases_blanks=releases_blanks,
         # The writer refuses the plan if these owners or their values have changed since the review.
         contested=state.find_contested(context.source, claim) if state else {},
     )
@@ -202,7 +252,7 @@ class _PlannedClaims:
             rows=rows,
             issuer=self._issuers[item.row.kind] if rows else None,
             identity=item.row.source_ref.identity,
-            values={name: value for name, value in item.values.items() if value is not None},
+            values=omit_blanks(item.values),
             links=links,
             peers={
                 name: sorted(set(map(self.get_target, ids))) for name, ids in self._peers.get(object_id, {}).items()
