@@ -50,6 +50,7 @@ class RunRecord(BaseModel):
         ignore_unclaimed: Whether the plan is of a pass, which records no deletes for unclaimed objects.
         only: The kinds and objects to which the plan was narrowed.
         selected: The result for each of those objects.
+        unmatched_rows: The names of the rows of ``update_only`` entries that have no object.
         disposable: Whether a later pass may remove the directory, unless the plan has been committed.
         source_settings: Overrides of source settings, never credentials.
         source_location: Where the source was read from.
@@ -81,6 +82,7 @@ class RunRecord(BaseModel):
     warnings: list[str] = []
     problems: list[Problem] = []
     selected: list[SelectedObject] = []
+    unmatched_rows: list[str] = []
 
     def find_input(self, run_dir: Path) -> Path | None:
         """Return the configuration or document that the run was planned from. Standard input is kept with the run."""

@@ -98,6 +98,7 @@ def read_plan_origin(run_dir: Path) -> PlanOrigin:
         prune=record.prune,
         only=tuple(record.only),
         selected=tuple(record.selected),
+        unmatched_rows=tuple(record.unmatched_rows),
         source_read=record.source_read,
         destination_read=record.destination_read,
         rows=record.source_rows,

@@ -152,6 +152,9 @@ def _list_notes(status: SyncStatus) -> list[str]:
         notes.append("Infrahub may lack some changes. The next `sync` applies them, or says what they wait for.")
     if status.kept_edits:
         notes.append(f"Keeps {format_count(status.kept_edits, 'manual edit')}. See `apply-ledger drift`.")
+    if status.unmatched_rows:
+        rows = format_count(status.unmatched_rows, "row")
+        notes.append(f"{rows} without an object. See `apply-ledger show {status.last_plan} --detail`.")
     notes += [f"Warning: {warning}" for warning in status.warnings]
     return notes
 

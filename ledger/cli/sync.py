@@ -47,7 +47,7 @@ from ledger.lifecycle.proposals import Backlog
 from ledger.lifecycle.run import Run
 from ledger.plan.holds import bypasses_proposal
 from ledger.review.printer import Printer
-from ledger.review.summary import print_selected
+from ledger.review.summary import print_selected, print_unmatched_rows
 from producers.planner.result import Plan
 
 if TYPE_CHECKING:
@@ -166,6 +166,9 @@ class _Dialogue:
                 print_problem(problem)
             if is_table:
                 printer = Printer(get_stdout_console())
+                print_unmatched_rows(
+                    printer, plan.unmatched_examples, total=plan.omissions.unmatched_rows, detail=False
+                )
                 print_selected(printer, plan.selected)
                 printer.flush()
 
@@ -212,5 +215,7 @@ def _print_unchanged(plan: Plan) -> None:
     if count := plan.conflicts.get("overruled"):
         subject = "value is" if count == 1 else "values are"
         print_line(f"{count:,} {subject} overruled by a source with precedence.")
-    if plan.conflicts or plan.counts.get("skip"):
+    if plan.omissions.unmatched_rows > len(plan.unmatched_examples):
+        print_next(f"apply-ledger show {plan.run} --detail")
+    elif plan.conflicts or plan.counts.get("skip"):
         print_next(f"apply-ledger show {plan.run}")

@@ -112,15 +112,18 @@ _MIN_AFFIX_LENGTH = 3
 
 
 def with_close_match(name: str, known: Iterable[str]) -> str:
-    """Return ``name``, followed by "(did you mean ...?)" if a known name is similar.
+    """Return ``name``, followed by "(did you mean ...?)" if :func:`find_close_match` finds a known name."""
+    close = find_close_match(name, known)
+    return name if close is None else f"{name} (did you mean {close}?)"
 
-    Failing that, suggest the only known name that starts or ends with ``name``, ignoring case.
-    """
+
+def find_close_match(name: str, known: Iterable[str]) -> str | None:
+    """Return the known name that is most like ``name``, or else the only one that starts or ends with it, if any."""
     names = list(known)
     if len(name) > _MAX_NAME_LENGTH:
-        return name
+        return None
     close = difflib.get_close_matches(name, names, n=1, cutoff=_MIN_SIMILARITY) or _find_affix_matches(name, names)
-    return f"{name} (did you mean {close[0]}?)" if len(close) == 1 else name
+    return close[0] if len(close) == 1 else None
 
 
 def _find_affix_matches(name: str, known: Iterable[str]) -> list[str]:

@@ -87,7 +87,10 @@ class HeldChange:
 
     @property
     def claims_node(self) -> bool:
-        """Whether the source has a row for an existing node. The rejection of a doubted rename denies that."""
+        """Whether the source maps an existing node. The rejection of a doubted rename denies that."""
+        claim = self.change.claim.claim if self.change.claim else None
+        if claim is not None and claim.update_only:
+            return False
         return self.change.action == "update" and not (self.is_doubted_rename and self.is_rejected)
 
     def overlaps(self, later: Change) -> bool:

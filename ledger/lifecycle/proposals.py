@@ -51,10 +51,15 @@ def must_be_proposed(operations: Iterable[PlannedOperation], approved: ApprovalR
 
 
 def collect_claimed_nodes(plan: PlanArtifact) -> set[str]:
-    """Return the targets that a plan updates, claims or links to. No other source may delete these afterwards."""
+    """Return the targets that a plan updates, claims or links to. No other source may delete these afterwards.
+
+    What it only enriches is not among them.
+    """
+    enriched = {change.node for change in plan.claims or () if change.claim is not None and change.claim.update_only}
     targets: set[str] = {operation.target for operation in plan.operations if operation.action == "update"}
+    targets -= enriched
     for change in plan.claims or ():
-        if change.claim is not None:
+        if change.claim is not None and not change.claim.update_only:
             targets.update([change.node, *change.claim.list_peers()])
     return targets
 

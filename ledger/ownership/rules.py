@@ -83,8 +83,13 @@ class ObjectOwnership(BaseModel):
 
     @property
     def claimants(self) -> list[str]:
-        """The sources that map the object. A source that only lists it as a peer does not."""
+        """The sources that map the object. One that only enriches it, or lists it as a peer, does not."""
         return sorted(source for source, claim in self.claims.items() if claim.identity is not None)
+
+    @property
+    def keepers(self) -> list[str]:
+        """The sources whose claims keep others from deleting the object: all but those that only enrich it."""
+        return sorted(source for source, claim in self.claims.items() if not claim.update_only)
 
     @property
     def is_empty(self) -> bool:
@@ -256,9 +261,16 @@ class ObjectOwnership(BaseModel):
         if self.claimants:
             self.orphan_of = None
         elif previous.identity is not None:
-            self.orphan_of = source
+            self.orphan_of = source if claim is None or not claim.row_keys else self._choose_former_claimant(source)
 
         self._advance_baseline(baseline, source, previous, forced)
+
+    def _choose_former_claimant(self, enriching: str) -> str:
+        """Return who may prune the object, now that its last claimant only enriches it and so never deletes."""
+        others = sorted(self.dropped_rows.keys() - {enriching})
+        if self.created_by in others:
+            return self.created_by
+        return others[0] if others else enriching
 
     def _advance_baseline(self, baseline: Baseline, source: str, previous: Claim, forced: Collection[str]) -> None:
         if claim := self.claims.get(source):
@@ -328,7 +340,7 @@ class ObjectOwnership(BaseModel):
         for field, owner in list(self.owners.items()):
             if self.claims[owner].get(field) is None:
                 self._release(field, self.claims[owner], precedence)
-        self.claims = {source: claim for source, claim in self.claims.items() if claim != Claim()}
+        self.claims = {source: claim for source, claim in self.claims.items() if not claim.is_empty}
         self.set_baseline(baseline)
 
     def transfer(self, source: str, to: str, *, issuers: Collection[str] = ()) -> None:
@@ -402,7 +414,7 @@ def _omit(values: Mapping[str, Any], fields: Collection[str]) -> dict[str, Any]:
 
 
 def _merge_claims(old: Claim, new: Claim) -> Claim:
-    mapped = old if new.identity is None else new  # A claim without an identity has only links.
+    mapped = old if new.identity is None else new
     peers = dict(old.peers)
     for name, ids in new.peers.items():
         peers[name] = sorted({*ids, *old.peers.get(name, ())})
@@ -410,6 +422,8 @@ def _merge_claims(old: Claim, new: Claim) -> Claim:
         identity=mapped.identity,
         rows=mapped.rows,
         issuer=mapped.issuer,
+        update_only=old.update_only and new.update_only,
+        row_keys=sorted({*old.row_keys, *new.row_keys}) if mapped.identity is None else [],
         values=old.values | new.values,
         links=old.links | new.links,
         peers=peers,

@@ -8,7 +8,7 @@ operation.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from itertools import chain, pairwise
 from typing import Any
 
@@ -39,7 +39,7 @@ class Claim(StrictModel):
         links: The peer of each cardinality-one relationship.
         peers: The sorted peers of each cardinality-many relationship.
         update_only: Whether the source only enriches the object. Such a claim has no identity, and blocks no delete.
-        row_key: The canonical JSON of the identifiers by which an ``update_only`` row has found the object.
+        row_keys: The canonical JSON of the identifiers by which each ``update_only`` row has found the object.
         unwritten: Ignored. Plans of version 0.3.0 can have it.
     """
 
@@ -50,13 +50,23 @@ class Claim(StrictModel):
     links: dict[str, KeyText] = Field(default_factory=dict)
     peers: dict[str, list[KeyText]] = Field(default_factory=dict)
     update_only: bool = False
-    row_key: str | None = None
+    row_keys: list[str] = Field(default_factory=list)
     unwritten: list[str] = Field(default_factory=list)
 
     @property
     def fields(self) -> list[str]:
         """The names of the asserted fields that can have an owner."""
         return [*self.values, *self.links]
+
+    @property
+    def has_row(self) -> bool:
+        """Whether the source has a row for the object, and does not only list it in the row of a peer."""
+        return self.identity is not None or bool(self.row_keys)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the claim says nothing about its object."""
+        return self == Claim(update_only=self.update_only)
 
     def get(self, field: str) -> Any:
         """Return the asserted value or peer of a field, or None."""
@@ -65,6 +75,12 @@ class Claim(StrictModel):
     def list_peers(self) -> list[str]:
         """Return the peers of all relationships."""
         return [*self.links.values(), *chain.from_iterable(self.peers.values())]
+
+    def omit(self, fields: Container[str]) -> Claim:
+        """Return this claim without its values and links in some fields."""
+        values = {name: value for name, value in self.values.items() if name not in fields}
+        links = {name: peer for name, peer in self.links.items() if name not in fields}
+        return self.model_copy(update={"values": values, "links": links})
 
     def rename_fields(self, names: Mapping[str, str]) -> Claim:
         """Return this claim with new names for some fields. ``names`` has them by their old names."""
@@ -87,22 +103,31 @@ def rename_keys(values: Mapping[str, Any], names: Mapping[str, str]) -> dict[str
 def merge_claims(*, base: Claim, preferred: Claim, other: Claim) -> Claim:
     """Combine the changes that two claims have made to ``base``. If both changed a field, ``preferred`` wins."""
     values = _merge_fields(base.values, preferred.values, other.values)
+    row_claim = _choose_row_claim(base, preferred, other, has_values=bool(values))
+    links = _merge_fields(base.links, preferred.links, other.links)
+    peers = _merge_peers(base.peers, preferred.peers, other.peers)
+    update_only = row_claim.update_only
+    if not row_claim.has_row:  # Only links are left, if anything.
+        update_only = bool(links or peers) and (preferred.update_only or other.update_only)
     return Claim(
-        identity=_merge_identity(base, preferred, other, has_values=bool(values)),
+        identity=row_claim.identity,
+        row_keys=row_claim.row_keys,
+        update_only=update_only,
         rows=_merge_fields(base.rows, preferred.rows, other.rows),
         issuer=other.issuer if preferred.issuer == base.issuer else preferred.issuer,
         values=values,
-        links=_merge_fields(base.links, preferred.links, other.links),
-        peers=_merge_peers(base.peers, preferred.peers, other.peers),
+        links=links,
+        peers=peers,
     )
 
 
-def _merge_identity(base: Claim, preferred: Claim, other: Claim, *, has_values: bool) -> dict[str, Any] | None:
-    if preferred.identity != base.identity:
-        return preferred.identity
-    if has_values and not other.identity:  # An object stays mapped while it has values.
-        return preferred.identity
-    return other.identity
+def _choose_row_claim(base: Claim, preferred: Claim, other: Claim, *, has_values: bool) -> Claim:
+    """Return the claim that says which row the source has for the object."""
+    if (preferred.identity, preferred.row_keys) != (base.identity, base.row_keys):
+        return preferred
+    if has_values and not (other.identity or other.row_keys):  # An object stays mapped while it has values.
+        return preferred
+    return other
 
 
 def _merge_fields(base: dict[str, Any], preferred: dict[str, Any], other: dict[str, Any]) -> dict[str, Any]:
@@ -222,6 +247,8 @@ def check_claims(changes: Sequence[ClaimChange]) -> list[Finding]:
     for change in changes:
         if change.claim is not None and change.claim.values.keys() & change.claim.links.keys():
             findings.append(_report(change, "has a field that is both a value and a link"))
+        if change.claim is not None and change.claim.update_only and change.claim.identity is not None:
+            findings.append(_report(change, "both maps the object and only enriches it"))
     return findings
 
 

@@ -76,6 +76,7 @@ class Omissions(BaseModel):
     )
     kept_edits: int = Field(default=0, description="The fields in which `on_drift` keeps a manual edit.")
     unclaimed: int = Field(default=0, description="The objects that no source claims, unless the plan lists them.")
+    unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")
 
 
 def list_occurrences(findings: Iterable[Finding]) -> list[Finding]:

@@ -257,11 +257,13 @@ def build_claim(run: RunProgress, change: ClaimChange, previous: Claim) -> Claim
         identity=_resolve_identity(run, target, planned),
         rows=planned.rows,
         issuer=planned.issuer,
+        update_only=planned.update_only,
+        row_keys=planned.row_keys,
         values=_keep_previous(planned.values, previous.values, waiting),
         links=_keep_previous(links, previous.links, waiting),
         peers=_keep_previous(_resolve_peers(run, planned), previous.peers, waiting),
     )
-    if waiting and claim == Claim():  # All that it claims is waiting.
+    if waiting and claim.is_empty:  # All that it claims is waiting.
         return ClaimInForce(None, [])
 
     forced = [name for name in change.forced if name not in waiting]

@@ -57,6 +57,7 @@ class PlanOrigin:
         prune: ``created`` or ``adopted``, if the plan was asked to prune such objects.
         only: The kinds and objects to which the plan was narrowed.
         selected: The result for each of those objects.
+        unmatched_rows: The names of the rows of ``update_only`` entries that have no object.
         destination_read: Whether the destination was read in full or incrementally, in words.
         source_read: The same for the source, if it has a change log.
     """
@@ -73,6 +74,7 @@ class PlanOrigin:
     prune: str | None = None
     only: Sequence[str] = ()
     selected: Sequence[SelectedObject] = ()
+    unmatched_rows: Sequence[str] = ()
     destination_read: str | None = None
     source_read: str | None = None
 
@@ -112,6 +114,7 @@ class PlanOrigin:
                 name: {"read": count.read, "left_out": count.left_out} for name, count in self.rows.items()
             },
             **({"selected": [item.model_dump() for item in self.selected]} if self.selected else {}),
+            **({"unmatched_rows": list(map(sanitize_message, self.unmatched_rows))} if self.unmatched_rows else {}),
             "warnings": [sanitize_message(warning) for warning in self.warnings],
         }
 

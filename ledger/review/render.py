@@ -45,6 +45,7 @@ from ledger.review.summary import (
     print_shared,
     print_stale,
     print_table,
+    print_unmatched_rows,
     print_verification_failures,
     print_warnings,
     print_withdrawals,
@@ -72,6 +73,7 @@ def render_changes(
     print_deletes(printer, resources, detail=detail)
     print_objects_without_row(printer, resources, detail=detail)
     print_released(printer, saved, kind=None)
+    print_unmatched_rows(printer, origin.unmatched_rows if origin else (), detail=detail)
 
     print_verification_failures(printer, saved)
     print_stale(printer, ledger.stale)
@@ -135,6 +137,7 @@ def render_review(
     print_blocked_deletes(printer, resources, detail=detail)
     print_executed_deletes(printer, resources, detail=detail)
     print_released(printer, saved, kind)
+    print_unmatched_rows(printer, origin.unmatched_rows if origin else (), detail=detail)
     print_problems(printer, problems)
     print_selected(printer, origin.selected if origin else ())
     print_notes(printer, saved, resources, kind)
@@ -182,6 +185,7 @@ def render_markdown(
         print_change_groups(printer, resources)
         print_header(printer, saved, origin)
         print_filtered_rows(printer, origin, resources, kind)
+        print_unmatched_rows(printer, origin.unmatched_rows if origin else (), detail=detail)
         print_shared(printer, resources)
         print_selected(printer, origin.selected if origin else ())
         print_notes(printer, saved, resources, kind)

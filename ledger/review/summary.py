@@ -14,7 +14,7 @@ from ledger.plan.coverage import COVERAGE_ACTIONS
 from ledger.plan.describe import escape_name
 from ledger.plan.manifest import APPLICABLE_FORMATS, Lineage
 from ledger.plan.model import CoverageAction, collect_removed
-from ledger.plan.report import Problem, SelectedObject
+from ledger.plan.report import MAX_EXAMPLES, Problem, SelectedObject
 from ledger.plan.saved import PlanSummary, Resource, SavedPlan, format_counts
 from ledger.review.context import PlanOrigin
 from ledger.review.printer import Printer
@@ -168,6 +168,16 @@ def print_filtered_rows(
     total = sum(count.left_out for count in counts.values())
     lines = [Text(f"{rows.left_out:,} of {rows.read:,} rows of {escape_name(name)}") for name, rows in counts.items()]
     printer.add_section(f"Source rows excluded by filters ({total:,})", "bold", lines)
+
+
+def print_unmatched_rows(printer: Printer, names: Sequence[str], *, total: int | None = None, detail: bool) -> None:
+    """Print the rows of ``update_only`` entries that have no object. Pass ``total`` if ``names`` are only examples."""
+    count = len(names) if total is None else total
+    listed = names if detail else names[:MAX_EXAMPLES]
+    lines = [Text(f"* {sanitize_message(name)}") for name in listed]
+    if count > len(listed):
+        lines.append(Text(f"* … {count - len(listed):,} more; `show --detail` lists all"))
+    printer.add_section(f"Rows without an object ({count:,}). This source does not create them.", "bold", lines)
 
 
 def print_shared(printer: Printer, resources: Sequence[Resource]) -> None:

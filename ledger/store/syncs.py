@@ -67,11 +67,13 @@ class PassSummary(Omissions):
 
     Attributes:
         needs_next_pass: Whether only another pass can bring the rest, or show that it has arrived.
+        plan: Its last plan, as ``<sync-name>/<run-id>``.
         held_run: The run that has its held changes.
         has_failed_write: Whether it leaves a write failed. None if that is not known, as before its run has ended.
     """
 
     needs_next_pass: bool = False
+    plan: SafeText | None = None
     held_run: str | None = None
     has_failed_write: bool | None = None
 
@@ -114,6 +116,8 @@ class SyncStatus(BaseModel):
         description="The latest rejected runs whose changes the source asks for. Approving lifts a rejection.",
     )
     kept_edits: int = Field(default=0, description="The fields in which `on_drift` keeps a manual edit.")
+    unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")
+    last_plan: SafeText | None = Field(default=None, description="The plan of the last pass, committed or not.")
     error: SafeText | None = None
     problems: tuple[OpenProblem, ...] = Field(
         default=(), description="What the last complete pass could not apply, by root cause. At most 100."
@@ -179,7 +183,13 @@ class SyncQueries(RunQueries, ProposalQueries):
         statuses = []
         for row in rows:
             summary = _parse_summary(row["summary"])
-            values = {**row, "problems": _parse_problems(row["problems"]), "kept_edits": summary.kept_edits}
+            values = {
+                **row,
+                "problems": _parse_problems(row["problems"]),
+                "kept_edits": summary.kept_edits,
+                "unmatched_rows": summary.unmatched_rows,
+                "last_plan": summary.plan,
+            }
             if row["pauser"] is not None:
                 pauser = read_principal(json.loads(row["pauser"]))
                 values |= {"pauser": pauser, "paused_by": pauser.name}

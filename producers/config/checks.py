@@ -1,11 +1,12 @@
 """The errors and warnings of a configuration that its pydantic models do not cover.
 
-Unknown keys and settings without an effect give a warning. Keys that infrahub-sync implements and apply-ledger does not
-are errors, because ignoring them would change the plan.
+Unknown keys and settings without an effect give a warning. Two kinds of keys are errors, because ignoring them would
+change the plan: those that infrahub-sync implements and apply-ledger does not, and near misses of a protective key.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -14,7 +15,7 @@ from pydantic import BaseModel
 
 from ledger.core.connection import ConnectionSettings
 from ledger.core.errors import ConfigurationError, Finding
-from ledger.core.text import sanitize_message, with_close_match
+from ledger.core.text import find_close_match, sanitize_message, with_close_match
 from producers.config.filters import compile_filter
 from producers.config.model import (
     AdapterTable,
@@ -37,14 +38,30 @@ INEFFECTIVE_FLAGS = {
     "CONTINUE_ON_FAILURE": "an apply always stops at the first operation that fails",
     "LOG_UNCHANGED_RECORDS": "unchanged objects are always recorded in the plan's coverage",
 }
+PROTECTIVE_KEYS = {
+    "diffsync_flags": "at the top of the file",
+    "on_drift": "at the top of the file or on a field",
+    "update_only": "on an entry of schema_mapping",
+    "filters": "on an entry of schema_mapping",
+    "create_only": "on a field",
+    "refuse_secrets": "on a field",
+}
+"""The keys that prevent writes or deletes, and where each belongs."""
 
 
 @dataclass(frozen=True, slots=True)
 class UnknownKey:
-    """An unknown key: the dotted path of its table, and its name with a spelling suggestion."""
+    """An unknown key.
+
+    Attributes:
+        table: The dotted path of its table.
+        label: Its name with a spelling suggestion.
+        protective_key: The one of ``PROTECTIVE_KEYS`` that it probably means, misspelt or in the wrong place.
+    """
 
     table: str
     label: str
+    protective_key: str | None = None
 
     def __str__(self) -> str:
         return f"{self.table}.{self.label}" if self.table else self.label
@@ -77,7 +94,18 @@ def _scan_table(path: str, table: object, model: type[BaseModel]) -> Iterator[Un
     if isinstance(table, Mapping):
         for key in table:
             if key not in model.model_fields:
-                yield UnknownKey(path, with_close_match(str(key), model.model_fields))
+                yield UnknownKey(
+                    path, with_close_match(str(key), model.model_fields), _find_protective_key(str(key), model)
+                )
+
+
+def _find_protective_key(key: str, model: type[BaseModel]) -> str | None:
+    words = re.findall(r"[A-Z]?[a-z]+|[A-Z]+", key)  # As in update-only, updateOnly or "Only update".
+    for known in PROTECTIVE_KEYS:
+        if sorted(map(str.lower, words)) == sorted(known.split("_")):
+            return known
+    closest = find_close_match("_".join(words).lower(), model.model_fields)
+    return closest if closest in PROTECTIVE_KEYS else None
 
 
 def _as_list(value: object) -> list[Any]:
@@ -88,6 +116,7 @@ def check_configuration(document: Mapping[str, Any], config: SyncConfiguration) 
     """Return every error in a configuration."""
     unknown = list(find_unknown_keys(document))
     errors = [*_check_supported_keys(config), *_check_flags(config), *_check_order(config)]
+    errors += [*_check_near_misses(unknown), *_check_update_only(config)]
     for index, entry in enumerate(config.schema_mapping):
         if config.uses_adapter:  # An adapter has its own rules for entries, and its own Jinja filters.
             errors += _check_adapter_entry(index, entry)
@@ -135,6 +164,31 @@ def _check_order(config: SyncConfiguration) -> Iterator[ConfigurationError]:
     if missing:
         # infrahub-sync silently skips these kinds.
         yield _key_error("order", f"does not list {', '.join(missing)}", "list every mapped kind, or remove order")
+
+
+def _check_near_misses(unknown: Iterable[UnknownKey]) -> Iterator[ConfigurationError]:
+    for key in unknown:
+        if meant := key.protective_key:
+            advice = f"write {meant} {PROTECTIVE_KEYS[meant]}, or remove the key"
+            yield _key_error(sanitize_message(str(key)), "is unknown, so it would protect nothing", advice)
+
+
+def _check_update_only(config: SyncConfiguration) -> Iterator[ConfigurationError]:
+    ordinary_kinds = {entry.name for entry in config.mapped_entries if not config.is_update_only(entry)}
+    for index, entry in enumerate(config.schema_mapping):
+        location = f"schema_mapping.{index} ({entry.name})"
+        is_update_only = config.is_update_only(entry)
+        # A source has one claim on an object, which either keeps that object alive or does not.
+        if is_update_only and entry.name in ordinary_kinds:
+            problem = f"is set, but another entry creates objects of {entry.name}"
+            advice = "set it on all entries of the kind, or move this entry to a sync of its own"
+            yield _key_error(f"{location}.update_only", problem, advice)
+        for field in entry.fields:
+            is_identifier = field.name in (entry.identifiers or ())
+            if field.match is not None and not (is_update_only and is_identifier):
+                problem = "applies only to the identifiers of an update_only entry"
+                advice = "set update_only: true and list the field in the entry's identifiers, or remove match"
+                yield _key_error(f"{location}.fields.{field.name}.match", problem, advice)
 
 
 def _check_adapter_entry(index: int, entry: EntryTable) -> Iterator[ConfigurationError]:
@@ -249,7 +303,7 @@ def _warn_about_mapping(config: SyncConfiguration) -> Iterator[str]:
                 f"schema_mapping.{index} ({entry.name}).transforms: a nested value hides the result {name!r}. "
                 "Give it a column name without dots"
             )
-        if not entry.identifiers:
+        if not entry.identifiers or config.is_update_only(entry):  # Such an entry has identifiers of its own.
             continue
         used = first_identifiers.setdefault(entry.name, entry.identifiers)
         if used != entry.identifiers:

@@ -46,6 +46,7 @@ ReferenceBy = Literal["id", "key"]
 FULL_RESYNC_EVERY = 10
 INTERPRETER_SETTING = "python"
 """The source setting that names the interpreter of an infrahub-sync adapter."""
+_UPDATE_ONLY_FLAGS = frozenset({"SKIP_UNMATCHED_SRC", "SKIP_UNMATCHED_BOTH"})
 
 
 class ConfigTable(BaseModel):
@@ -194,7 +195,7 @@ class SyncConfiguration(ConfigTable):
 
     def is_update_only(self, entry: EntryTable) -> bool:
         """Return whether an entry only enriches existing objects, by its own key or by the file's flag."""
-        return entry.update_only or "SKIP_UNMATCHED_SRC" in self.diffsync_flags
+        return entry.update_only or not _UPDATE_ONLY_FLAGS.isdisjoint(self.diffsync_flags)
 
     @property
     def mapped_entries(self) -> list[EntryTable]:

@@ -122,6 +122,19 @@ def warn_about_kind_order(mapping: CompiledMapping) -> list[str]:
     return warnings
 
 
+def warn_about_unwritten_names(mapping: CompiledMapping) -> list[str]:
+    """Return a warning for each field that an ``update_only`` entry maps in vain, because it is part of a name."""
+    warnings = []
+    for entry in mapping.entries:
+        for field in entry.fields:
+            if field.name in entry.unwritten_fields and field.name not in entry.identifiers:
+                warnings.append(
+                    f"schema_mapping.{entry.index} ({entry.kind}).{field.name} is not written, because update_only "
+                    "never renames. Remove the field, or add it to the identifiers"
+                )
+    return warnings
+
+
 def warn_about_untracked_renames(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> list[str]:
     """Return a warning for each kind in which a create looks like the rename of an object that the source dropped."""
     if context.sync.track_renames:

@@ -4,7 +4,8 @@ A source *claims* the objects that it maps, with their values and links. Of the 
 it. ``ledger.ownership`` has those rules, and ``ownership.claims`` computes what a plan changes about them.
 
 A source can also have a claim on an object that it does not map: if a site's row lists a device, the source claims that
-device's ``site``. Such a claim has no identity. Only the sources that map an object are called its *claimants*.
+device's ``site``. Such a claim has no identity. Neither has that of an ``update_only`` row. Only the sources that
+map an object are called its *claimants*.
 """
 
 from __future__ import annotations
@@ -70,6 +71,10 @@ class ClaimIndex:
         self._other_peers: dict[tuple[str, str], list[str]] = defaultdict(list)
         # The nodes by the name under which this source claimed them, only if they have another one now.
         self._renamed: dict[ObjectRef, list[str]] = defaultdict(list)
+        # The nodes of this source's ``update_only`` rows, by kind and row key.
+        self._by_row_key: dict[tuple[str, str], list[str]] = defaultdict(list)
+        # The nodes on which another source has a claim that blocks their delete.
+        self._kept: set[str] = set()
         for node_id, state in ownership.objects.items():
             self._add_object(node_id, state)
 
@@ -104,9 +109,9 @@ class ClaimIndex:
         return claim is not None and claim.identity is not None
 
     def is_release(self, change: ClaimChange) -> bool:
-        """Return whether this source stops mapping a node with a change of its claim."""
-        stays_mapped = change.claim is not None and change.claim.identity is not None
-        return not stays_mapped and self.is_mapped(change.node)
+        """Return whether this source has mapped a node, and has no row for it after a change of its claim."""
+        has_row = change.claim is not None and change.claim.has_row
+        return not has_row and self.is_mapped(change.node)
 
     def get_dropped_claim(self, node_id: str) -> Claim | None:
         """Return the last claim of this source on a node that it has dropped, if no other has mapped it since."""
@@ -124,6 +129,10 @@ class ClaimIndex:
         """Return the existing nodes that are claimed with a row id, or else the dropped ones that were."""
         node_ids = self._by_row_id.get((kind, endpoint, row_id), ())
         return [node_id for node_id in node_ids if node_id not in self.dropped] or node_ids
+
+    def find_by_row_key(self, key: ObjectRef) -> Sequence[str]:
+        """Return the existing nodes that an ``update_only`` row with these identifiers has found so far."""
+        return self._by_row_key.get((key.kind, key.text)) or self.find_renamed(key)  # The entry was an ordinary one.
 
     def has_row_ids(self, kind: str, row_set: str) -> bool:
         """Return whether any node of a kind is claimed with an id from a row set."""
@@ -170,13 +179,14 @@ class ClaimIndex:
         return [] if state is None else [name for name in state.claimants if name != self.source]
 
     def is_used_by_others(self, node_id: str) -> bool:
-        """Return whether another source has a claim on a node, or has it in a list of peers."""
-        return node_id in self.shared or node_id in self._listing_sources
+        """Return whether an ordinary entry of another source claims a node, or has it in a list of peers."""
+        return node_id in self._kept or node_id in self._listing_sources
 
     def list_other_users(self, node_id: str) -> list[str]:
-        """Return the other sources that have a claim on a node, or else one that has it in a list of peers."""
-        if state := self.get_shared(node_id):
-            return sorted(state.claims.keys() - {self.source})
+        """Return the other sources whose ordinary entries claim a node, or else one that has it in a list of peers."""
+        state = self.get(node_id) if node_id in self._kept else None
+        if state is not None:
+            return [source for source in state.keepers if source != self.source]
         return [self._listing_sources[node_id]] if node_id in self._listing_sources else []
 
     def get_other_peers(self, node_id: str, field: str) -> Collection[str]:
@@ -207,7 +217,11 @@ class ClaimIndex:
     def _add_own_claim(self, node_id: str, claim: Claim) -> None:
         self.own.add(node_id)
         node = self._destination.nodes.get(node_id)
-        if node is None or claim.identity is None:  # Without an identity, the source only claims links to the node.
+        if node is None:
+            return
+        for key in claim.row_keys:
+            self._by_row_key[node.kind, key].append(node.id)
+        if claim.identity is None:
             return
         if claim.identity != node.identity:
             self._renamed[ObjectRef.build(node.kind, claim.identity)].append(node.id)
@@ -223,12 +237,15 @@ class ClaimIndex:
 
     def _add_other_claim(self, source: str, node_id: str, claim: Claim) -> None:
         self.shared.add(node_id)
+        if not claim.update_only:
+            self._kept.add(node_id)
         if _has_pending_rename(claim):
             self.pending_renames[node_id] = source
         nodes = self._destination.nodes
         for field, peer_ids in claim.peers.items():
             for peer_id in peer_ids:
-                self._listing_sources[peer_id] = source
+                if not claim.update_only:
+                    self._listing_sources[peer_id] = source
                 if node_id not in nodes or peer_id not in nodes:
                     continue
                 self._other_peers[node_id, field].append(peer_id)

@@ -229,6 +229,8 @@ class _LineBuilder:
 
     def _build_partial_identity(self, record: SourceRecord) -> dict[str, Any]:
         identity: dict[str, Any] = {SOURCE_ID: get_source_id(record)}
+        if record.entry.update_only:
+            return dict(sorted((identity | record.row_keys[0].identity).items()))
         for name in self._context.mapping.kinds[record.kind].identifiers:
             if name in record.values:
                 identity[name] = record.values[name]

@@ -15,16 +15,15 @@ from dataclasses import dataclass, field
 from itertools import chain
 from typing import Any
 
-from ledger.core.schema import DestinationSchema, Kind, find_default_key
+from ledger.core.schema import DestinationSchema, Kind
 from ledger.plan.keys import Key, is_usable
 from ledger.plan.model import NODE_ID, build_placeholder
 from producers.planner.extract.mapping import (
-    NAMESPACE_FIELD,
     CompiledMapping,
     EntryMapping,
     FieldMapping,
     KindMapping,
-    has_namespace,
+    find_naming_fields,
 )
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
 from producers.planner.model import Matches, PlanningContext, Row
@@ -76,7 +75,7 @@ def build_mapping(schema: DestinationSchema, fields: Mapping[str, Collection[str
         kind_name, names = pending.pop()
         kind = schema.kinds[kind_name]
         key_paths = [path for key in list_friendly_ids(schema, kind) for path in key]
-        needed = {*names, *_find_identifiers(kind), *(path.field for path in key_paths)}
+        needed = {*names, *find_naming_fields(kind), *(path.field for path in key_paths)}
         added = needed - selected[kind_name]
         selected[kind_name] |= added
         for name in added & kind.relationships.keys():
@@ -93,17 +92,12 @@ def list_friendly_ids(schema: DestinationSchema, kind: Kind) -> list[Key]:
     return list(dict.fromkeys(item.human_friendly_id for item in (kind, *generics) if item.human_friendly_id))
 
 
-def _find_identifiers(kind: Kind) -> tuple[str, ...]:
-    key = find_default_key(kind)
-    return (*key, NAMESPACE_FIELD) if has_namespace(kind) and NAMESPACE_FIELD not in key else key
-
-
 def _map_kind(schema: DestinationSchema, index: int, name: str, names: set[str]) -> KindMapping:
     kind = schema.kinds[name]
     links = [item for item in kind.relationships.values() if item.name in names]
     fields = [FieldMapping(item.name, reference=item.peer, relationship=item) for item in links]
     fields += [FieldMapping(item.name, attribute=item) for item in kind.attributes.values() if item.name in names]
-    identifiers = _find_identifiers(kind)
+    identifiers = find_naming_fields(kind)
     return KindMapping(
         kind=kind,
         identifiers=identifiers,

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from diffsync import Adapter, DiffSyncModel
 from diffsync.diff import DiffElement
-from diffsync.enum import DiffSyncActions, DiffSyncFlags
+from diffsync.enum import DiffSyncActions
 
 from ledger.core.schema import TEMPLATE_FIELD
 from ledger.plan.canonical import canonical_json_text
@@ -155,9 +155,6 @@ def _select_new_objects(context: PlanningContext, resolution: Resolution, proble
             continue
         if namesake := _find_namesake(context, resolution.matches, unmatched, item):
             _report_namesake(item, namesake, _find_new_parent(resolution, item), problems)
-        elif context.sync.flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:  # diffsync would drop the row without a trace.
-            reason = "not at the destination, and diffsync_flags has SKIP_UNMATCHED_SRC"
-            problems.skip(item.record, reason, because=_find_new_parent(resolution, item))
         else:
             selected.append(item)
     return selected

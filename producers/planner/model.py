@@ -147,7 +147,7 @@ class PlanningContext:
 
     def get_tracked_nodes(self, record: SourceRecord) -> Sequence[str]:
         """Return the ids of the nodes that a row's id stood for so far: one for each entry that selected the row."""
-        if not self.sync.track_renames or record.row_id is None:
+        if not self.sync.track_renames or record.row_id is None or record.entry.update_only:
             return ()
         return self.claims.find_by_row_id(record.kind, record.entry.row_set, record.row_id)
 
@@ -223,14 +223,16 @@ class Matches:
         nodes_by_ref: The node of each name that has one. Rows that share an identity share a node.
         rows_by_node: The row of each node that has one.
         unidentified: The records that have no identity. All of them are skipped.
-        unmatched: The nodes of mapped kinds that no row describes. A node is not among them if an invalid row has its
-            name, unless that name passes to another object.
+        unmatched: The nodes of the kinds of ordinary entries that no row describes. A node is not among them if an
+            invalid row has its name, unless that name passes to another object.
         displaced: The ids of those unmatched nodes whose key a renamed row takes. They must be deleted first.
         referenced: The nodes that rows refer to without describing them, each with a referring ``Kind.field``.
         holds: Those of the new keys that look accidental.
         warnings: One for each former name by which the source still refers to a node, and those about what merged
             duplicates lose.
         needs_second_pass: Whether a row refers to an object that Infrahub has yet to copy from a template.
+        protected: The ids of the nodes that skipped rows of ``update_only`` entries may describe.
+        unmatched_rows: The names of the rows of such entries that have no object.
     """
 
     destination: DestinationSide
@@ -245,6 +247,8 @@ class Matches:
     holds: StageHolds = field(default_factory=StageHolds)
     warnings: Sequence[str] = ()
     needs_second_pass: bool = False
+    protected: Set[str] = frozenset()
+    unmatched_rows: Sequence[str] = ()
 
     def get_node(self, row: Row) -> NodeRecord | None:
         """Return the node of a row, or None if the row has no match."""

@@ -20,6 +20,7 @@ from producers.planner.checks import (
     check_drafts,
     warn_about_kind_order,
     warn_about_untracked_renames,
+    warn_about_unwritten_names,
 )
 from producers.planner.coverage import build_coverage
 from producers.planner.declared import Declaration, match_declared_objects
@@ -27,6 +28,7 @@ from producers.planner.diff import Diff, compute_diff
 from producers.planner.extract.records import SourceRecord
 from producers.planner.lineage import mark_branch_agnostic, mark_protected
 from producers.planner.match.duplicates import merge_duplicates, merge_identical_rows, skip_rows_with_several_nodes
+from producers.planner.match.enrichment import add_enriching_rows
 from producers.planner.match.matcher import match_rows
 from producers.planner.match.missing_nodes import block_default_only_rows, block_renames_to_taken_keys
 from producers.planner.match.qualified_names import qualify_names
@@ -70,6 +72,7 @@ class DecidedPlan:
         unchanged: The further coverage lines of the first part, for objects that equal their rows.
         problems: What cannot be applied until something changes, by root cause.
         omissions: What else stays different from the source.
+        unmatched_rows: The names of all rows of ``update_only`` entries that have no object.
         selected: The result for each object that ``--only`` names.
         needs_second_pass: Whether there may be more to plan once Infrahub has copied a template, or once
             links are restored.
@@ -80,6 +83,7 @@ class DecidedPlan:
     unchanged: Sequence[UnchangedLine]
     problems: Sequence[Problem]
     omissions: Omissions
+    unmatched_rows: Sequence[str]
     selected: Sequence[SelectedObject]
     warnings: Sequence[str]
     needs_second_pass: bool
@@ -161,6 +165,7 @@ async def decide_plan(
         unchanged=computed.unchanged,
         problems=[*problems, *triage.problems],
         omissions=triage.omissions,
+        unmatched_rows=computed.matches.unmatched_rows,
         selected=selected,
         warnings=warnings,
         needs_second_pass=computed.needs_second_pass or triage.needs_second_pass,
@@ -216,6 +221,7 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
         *warn_about_unseen_nodes(context, resolution, problems),
         *ordered.warnings,
         *warn_about_kind_order(context.mapping),
+        *warn_about_unwritten_names(context.mapping),
         *warn_about_untracked_renames(context, diff.matches, ordered.drafts),
     ]
     coverage, unchanged = build_coverage(context, diff, ordered, undone, problems)
@@ -254,9 +260,11 @@ def _find_differences(context: PlanningContext, matches: Matches, problems: Prob
 def _match(context: PlanningContext, extracted: Extracted, problems: Problems) -> Matches:
     if isinstance(extracted, Declaration):
         return match_declared_objects(context, extracted)
-    qualify_names(context, extracted)
+    qualify_names(context, [record for record in extracted if not record.entry.update_only])
     source = resolve_references(context, extracted, problems)
     rows, losses = merge_duplicates(context, source.rows, problems)
-    source = replace(source, rows=merge_identical_rows(rows, problems), warnings=[*source.warnings, *losses])
+    enriching_rows, enriching_losses = merge_duplicates(context, source.enriching_rows, problems)
+    warnings = [*source.warnings, *losses, *enriching_losses]
+    source = replace(source, rows=merge_identical_rows(rows, problems), warnings=warnings)
     skip_rows_with_several_nodes(context, source.rows, problems)
-    return match_rows(context, source, problems)
+    return add_enriching_rows(match_rows(context, source, problems), source.enrichment, enriching_rows)

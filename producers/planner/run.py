@@ -23,7 +23,7 @@ from ledger.plan.coverage import CoverageLine, Providers, UnchangedLine, count_b
 from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE, write_durably
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.model import collect_removed
-from ledger.plan.report import EndpointRows, Problem, SelectedObject, list_occurrences
+from ledger.plan.report import MAX_EXAMPLES, EndpointRows, Problem, SelectedObject, list_occurrences
 from ledger.plan.table import write_plan_table
 from ledger.plan.write import write_plan_artifact
 from producers.cache import CachePolicy, FullReadRequiredError, ReadMode
@@ -211,6 +211,7 @@ class PlanningRun:
         summary: Mapping[str, int],
         findings: Sequence[Finding],
         selected: Sequence[SelectedObject] = (),
+        unmatched_rows: Sequence[str] = (),
     ) -> RunRecord:
         """Write the findings and ``run.json`` of one of the run's directories."""
         write_error_table(directory, list_occurrences(findings))
@@ -229,6 +230,7 @@ class PlanningRun:
             ignore_unclaimed=self.request.options.ignore_unclaimed,
             only=[escape_text(term) for term in self.request.options.only],
             selected=list(selected),
+            unmatched_rows=list(unmatched_rows),
             **vars(self.details),
         )
         write_run_record(directory, record)
@@ -246,9 +248,7 @@ class PlanningRun:
         created_at = self.request.clock()  # The same for both plans, so that neither makes the other stale.
         _log_problems(decided.problems)
         first_header = self._mark_repair(header, parts[0], decided)
-        first = self._write_plan(
-            self.directory, first_header, parts[0], created_at, decided.problems, decided.unchanged, decided.selected
-        )
+        first = self._write_plan(self.directory, first_header, parts[0], created_at, decided)
         first = first.model_copy(
             update={"needs_second_pass": decided.needs_second_pass, "omissions": decided.omissions}
         )
@@ -287,11 +287,13 @@ class PlanningRun:
         header: PlanHeader,
         part: PlanPart,
         created_at: datetime,
-        findings: Sequence[Problem] = (),
-        unchanged: Sequence[UnchangedLine] = (),
-        selected: Sequence[SelectedObject] = (),
+        decided: DecidedPlan | None = None,
     ) -> Plan:
-        """Write one plan, and its ``run.json`` last. Only the first plan of a pass has the optional arguments."""
+        """Write one plan, and its ``run.json`` last. Only the first plan of a pass is given ``decided``."""
+        findings = decided.problems if decided else ()
+        unchanged = decided.unchanged if decided else ()
+        selected = decided.selected if decided else ()
+        unmatched_rows = decided.unmatched_rows if decided else ()
         operations, lines, claims = build_records(part.content)
         coverage: list[CoverageLine | UnchangedLine] = [*lines, *unchanged]
         withdraws = group_by_run(part.withdraws)
@@ -311,7 +313,7 @@ class PlanningRun:
         )
         write_plan_table(directory)
         counts = count_by_action(coverage)
-        record = self.finish(directory, "planned", counts, findings, selected)
+        record = self.finish(directory, "planned", counts, findings, selected, unmatched_rows)
         return Plan(
             run=f"{self.name}/{directory.name}",
             run_id=directory.name,
@@ -334,6 +336,7 @@ class PlanningRun:
             duplicate_of=part.duplicate_of,
             backlog=part.backlog,
             selected=tuple(selected),
+            unmatched_examples=tuple(unmatched_rows[:MAX_EXAMPLES]),
         )
 
     def _find_expiry(self) -> datetime | None:

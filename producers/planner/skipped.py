@@ -42,9 +42,11 @@ def find_skipped_nodes(context: PlanningContext, matches: Matches, problems: Pro
     """
     reserved = find_reserved_nodes(context, matches.rows, matches.unidentified, problems)
     node_ids = {node_id for node_id in reserved if matches.get_row(node_id) is None}
+    node_ids.update(node_id for node_id in matches.protected if matches.get_row(node_id) is None)
     partial_identities = _PartialIdentities(context)
     for record in matches.unidentified:
-        partial_identities.add(record, record.values, record.invalid_fields)
+        if not record.entry.update_only:
+            partial_identities.add(record, record.values, record.invalid_fields)
     for row in matches.rows:
         if not problems.is_skipped(row.record):
             continue

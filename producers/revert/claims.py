@@ -113,11 +113,10 @@ def _build_change(
     # The fields that the source takes back from their present owner.
     forced = sorted(name for name in claim.fields if restoration.owners.get(name) == history.source)
     contested = now.find_contested(history.source, claim) | {name: now.get_owned_value(name) for name in forced}
-    is_empty = not any(dict(claim).values())
     return ClaimChange(
         kind=node.kind,
         node=TargetId(target),
-        claim=None if is_empty else claim,
+        claim=None if claim.is_empty else claim,
         forced=forced,
         contested=contested,
         restore=restoration,

@@ -99,15 +99,56 @@ def test_connection_setting_of_the_destination_is_sent_to_its_place(tmp_path: Pa
     assert warning.startswith(f"destination.settings.{name} is ignored: set it in [[destination]]")
 
 
+@pytest.mark.parametrize(
+    ("level", "key", "meant"),
+    [
+        ("entry", "update-only", "update_only on an entry"),
+        ("entry", "updateOnly", "update_only on an entry"),
+        ("entry", "updat_only", "update_only on an entry"),
+        ("entry", "filter", "filters on an entry"),
+        ("entry", "on_drift", "on_drift at the top of the file or on a field"),
+        ("file", "update_only", "update_only on an entry"),
+        ("file", "dyffsync_flags", "diffsync_flags at the top"),
+        ("field", "create-only", "create_only on a field"),
+    ],
+)
+def test_near_miss_of_a_protective_key_is_an_error(tmp_path: Path, level: str, key: str, meant: str) -> None:
+    document = _make_document()
+    (entry,) = document["schema_mapping"]
+    tables = {"file": document, "entry": entry, "field": entry["fields"][0]}
+    tables[level][key] = True
+    with pytest.raises(PlanRefusedError) as caught:
+        load_configuration(_write(tmp_path, document))
+    (finding,) = caught.value.findings
+    assert key in finding.message
+    assert f"write {meant}" in finding.next_action
+
+
+@pytest.mark.parametrize(("update_only", "field"), [(False, "name"), (True, "description")])
+def test_match_is_only_for_identifiers_of_update_only_entries(tmp_path: Path, update_only: bool, field: str) -> None:
+    (entry,) = _mapping_with_field(name=field, mapping=field, match="hostname")
+    document = _make_document(schema_mapping=[entry | {"update_only": update_only}])
+    with pytest.raises(PlanRefusedError) as caught:
+        load_configuration(_write(tmp_path, document))
+    assert f"fields.{field}.match applies only to" in caught.value.findings[0].message
+
+
+def test_kind_cannot_have_entries_with_and_without_update_only(tmp_path: Path) -> None:
+    (entry,) = _make_document()["schema_mapping"]
+    with pytest.raises(PlanRefusedError) as caught:
+        load_configuration(_write(tmp_path, _make_document(schema_mapping=[entry, entry | {"update_only": True}])))
+    assert "another entry creates objects of BuiltinTag" in caught.value.findings[0].message
+
+
 def test_unknown_keys_warn_at_every_level(tmp_path: Path) -> None:
-    document = _make_document(description="a file", dyffsync_flags=["SKIP_UNMATCHED_DST"])
+    document = _make_document(description="a file", trak_renames=True)
     document["destination"]["colour"] = "green"
     document["schema_mapping"] = _mapping_with_field(name="description", mapping="description", comment="why")
     document["schema_mapping"][0]["owner"] = "me"
     loaded = load_configuration(_write(tmp_path, document))
     for key in (
         "description",
-        "dyffsync_flags (did you mean diffsync_flags?)",
+        "trak_renames (did you mean track_renames?)",
         "destination.colour",
         "schema_mapping.0.owner",
         "schema_mapping.0.fields.1.comment",

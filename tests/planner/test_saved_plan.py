@@ -257,14 +257,11 @@ async def test_skip_unmatched_dst_disables_deletes_in_manifest(tmp_path: Path) -
     assert without_deletes.counts == {"create": 3, "update": 1, "remove": 0, "skip": 0, "none": 1}
 
 
-async def test_skip_unmatched_src_skips_creates_and_the_links_to_them(tmp_path: Path) -> None:
+async def test_skip_unmatched_src_makes_every_entry_update_only(tmp_path: Path) -> None:
     config = write_config(tmp_path, ROWS, [TAGS, SITES], diffsync_flags=["SKIP_UNMATCHED_SRC"])
     run = await plan(config, _make_destination(), tmp_path)
-    assert run.counts == {"create": 0, "update": 1, "remove": 1, "skip": 3, "none": 1}
-    assert run.findings == ()
-    lines = _read_coverage(run)
-    assert "SKIP_UNMATCHED_SRC" in str(lines["t1"].reason)
-    assert "t1" in str(lines["s"].reason)
+    assert run.counts == {"create": 0, "update": 1, "remove": 0, "skip": 0, "none": 1}
+    assert (run.findings, run.omissions.unmatched_rows) == ((), 3)
 
 
 @pytest.mark.rules("P145", "C35", "C18")

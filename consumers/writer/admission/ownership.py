@@ -134,11 +134,11 @@ class _Rules:
         return [*refused_claims.values(), *refused_writes, *self._check_removed_links()]
 
     def check_deletes(self) -> list[Finding]:
-        """Refuse the delete of each object on which another source has a claim."""
+        """Refuse the delete of each object on which another source has a claim, unless it only enriches it."""
         findings = []
         for node, item in self._effects.removed.items():
             state = self._get_ownership(node)
-            rivals = set() if state is None else state.claims.keys() - {self._source}
+            rivals = set() if state is None else set(state.keepers) - {self._source}
             if rivals:
                 name = format_object(item.kind, item.identity, secrets=SecretFields(self._schema))
                 findings.append(_report_delete(name, min(rivals)))

@@ -223,6 +223,7 @@ class _Report:
         is_proposed = any(run.proposal is not None for run in last.runs)
         return PassSummary(
             **dict(last.plan.omissions),
+            plan=last.plan.run,
             needs_next_pass=last.is_cut_short or is_request_missing or is_proposed or last.plan.needs_second_pass,
             held_run=None if last.held_run is None else last.held_run.run_id,
             has_failed_write=last.plan.skips_failed_write or (False if has_ended_well else None),

@@ -141,6 +141,7 @@ async def record_commit(context: Context, target: SyncTarget, plan: Plan) -> Non
     """Record that a pass has committed a plan, whose run now determines the state of the sync."""
     summary = PassSummary(
         **dict(plan.omissions),
+        plan=plan.run,
         # This stays if the pass is killed, before it has recorded its problems or requested a decision.
         needs_next_pass=bool(plan.findings or plan.held_part or plan.needs_second_pass),
         has_failed_write=True if plan.skips_failed_write else None,
@@ -150,7 +151,7 @@ async def record_commit(context: Context, target: SyncTarget, plan: Plan) -> Non
 
 async def record_declined(context: Context, target: SyncTarget, plan: Plan) -> None:
     """Record that a sync is no longer in sync, because its plan was declined. Any other state says more, and stays."""
-    summary = PassSummary(**dict(plan.omissions), needs_next_pass=True)
+    summary = PassSummary(**dict(plan.omissions), plan=plan.run, needs_next_pass=True)
     await _record(context, target, PassRecord(warnings=plan.warnings, summary=summary, only_if_in_sync=True))
 
 

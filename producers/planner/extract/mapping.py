@@ -15,7 +15,15 @@ from typing import Any
 
 from ledger.core.attribute_kinds import ValueType
 from ledger.core.errors import ApplyLedgerError
-from ledger.core.schema import TEMPLATE_FIELD, Attribute, DestinationSchema, KeyPath, Kind, Relationship
+from ledger.core.schema import (
+    TEMPLATE_FIELD,
+    Attribute,
+    DestinationSchema,
+    KeyPath,
+    Kind,
+    Relationship,
+    find_default_key,
+)
 from ledger.core.text import with_close_match
 from ledger.infrahub.nodes import FieldSelection
 from ledger.plan.canonical import canonical_json_bytes
@@ -25,6 +33,7 @@ from ledger.plan.manifest import DriftPolicy
 from producers.config.filters import CompiledFilter, compile_filter
 from producers.config.model import EntryTable, FieldTable, ReferenceBy, SyncConfiguration
 from producers.config.paths import ColumnPath, split_path
+from producers.config.spellings import MatchRule
 from producers.config.transforms import CompiledTransform, compile_transform
 from producers.errors import PlanRefusedError
 
@@ -37,6 +46,12 @@ def has_namespace(kind: Kind) -> bool:
     """Return whether a kind is an IP address or prefix, which Infrahub puts in the default namespace if given none."""
     is_ip = "BuiltinIPAddress" in kind.inherit_from or "BuiltinIPPrefix" in kind.inherit_from
     return is_ip and NAMESPACE_FIELD in kind.relationships
+
+
+def find_naming_fields(kind: Kind) -> tuple[str, ...]:
+    """Return the fields by which a plan names an object whose identifiers no mapping chooses. There may be none."""
+    key = find_default_key(kind)
+    return (*key, NAMESPACE_FIELD) if has_namespace(kind) and NAMESPACE_FIELD not in key else key
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +68,7 @@ class FieldMapping:
         create_only: Whether only a create sets the field.
         qualify: Whether twins get qualified values in this field, or the dotted path of such a value.
         refuses_secrets: Whether a value is an error of its row if it has a key that is named like a secret.
+        match: How an identifier of an ``update_only`` entry is compared, if not exactly.
         attribute, relationship: The field in the schema. Exactly one of them is set.
     """
 
@@ -67,6 +83,7 @@ class FieldMapping:
     create_only: bool = False
     qualify: bool | str = False
     refuses_secrets: bool = False
+    match: MatchRule | None = None
     attribute: Attribute | None = None
     relationship: Relationship | None = None
 
@@ -84,6 +101,9 @@ class EntryMapping:
         index: Its position in the file.
         for_each: The paths of the nested lists whose items are its rows, from the outside in.
         id_column: The paths whose values are the id of a row, if the configuration names them.
+        update_only: Whether its rows only enrich existing objects.
+        identifiers: The fields by which a row finds its object. Only ``update_only`` entries have their own.
+        unwritten_fields: The fields that ``update_only`` never writes: the identifiers, and those that name an object.
     """
 
     index: int
@@ -95,6 +115,9 @@ class EntryMapping:
     for_each: tuple[str, ...] = ()
     id_column: tuple[str, ...] = ()
     merges_duplicates: bool = False
+    update_only: bool = False
+    identifiers: tuple[str, ...] = ()
+    unwritten_fields: frozenset[str] = frozenset()
 
     @cached_property
     def row_set(self) -> str:
@@ -106,6 +129,11 @@ class EntryMapping:
         """The paths of a row's id. A nested row has no default, because its ``id`` may count only within its parent."""
         default = () if self.for_each else ("id",)
         return tuple(map(split_path, self.id_column or default))
+
+    @cached_property
+    def identifier_paths(self) -> frozenset[tuple[str, ...]]:
+        """The columns from which the identifiers come."""
+        return frozenset(field.path for field in self.fields if field.name in self.identifiers)
 
     @property
     def label(self) -> str:
@@ -138,6 +166,7 @@ class KindMapping:
 
     Attributes:
         identifiers: The fields of the identity. For addresses and prefixes, they always include the namespace.
+            With ``update_only``, they are the key of the schema, and each entry has its own for its rows.
         declared_identifiers: The identifiers in the configuration, which a reference by name spells out.
         optional_identifiers: References that the destination's key does not need, such as the VRF of an address.
             An identity omits those that are null.
@@ -152,6 +181,11 @@ class KindMapping:
     declared_identifiers: tuple[str, ...]
     optional_identifiers: frozenset[str]
     default_namespace_only: bool
+
+    @property
+    def update_only(self) -> bool:
+        """Whether the source only enriches objects of this kind. Its entries all agree on that."""
+        return self.entries[0].update_only
 
     def is_optional_link(self, name: str) -> bool:
         """Return whether a field is a relationship without which an object is still the same, valid object."""
@@ -369,22 +403,15 @@ class _Compiler:
             return None
         if self._config.uses_adapter:
             tables = [(tables[0][0], _build_adapter_entry(kind, [table for _, table in tables]))]
-        entries = tuple(self._compile_entry(index, table, kind) for index, table in tables)
         declared = self._choose_identifiers(kind, [table for _, table in tables])
-        for index, table in tables:
-            # Use the declared fields, so that an invalid field is not also reported as missing.
-            missing = [field for field in declared if field not in _collect_fields(table, kind)]
-            if missing:
-                self._add_error(
-                    f"The mapping of {name} has no field for the identifier {', '.join(missing)}.",
-                    checked=f"schema_mapping.{index} ({name}).fields",
-                    expected=f"a field for each identifier of the kind: {', '.join(declared)}",
-                    found=f"no field for the identifier {', '.join(missing)}",
-                )
-        identifiers = declared
+        entries = tuple(self._compile_entry(index, table, kind, declared) for index, table in tables)
+        identifiers = entries[0].identifiers
+        if entries[0].update_only:
+            identifiers = find_naming_fields(kind)
+            if not set(declared).issubset(identifiers):  # A node's name then lacks them, so references spell its key.
+                declared = find_default_key(kind)
         peer_kinds = self._collect_peer_kinds(entries)
         if has_namespace(kind):
-            identifiers = tuple(dict.fromkeys([*declared, NAMESPACE_FIELD]))
             peer_kinds[NAMESPACE_FIELD] = tuple(sorted({*peer_kinds.get(NAMESPACE_FIELD, ()), NAMESPACE_KIND}))
         mapped_fields = {field.name for _, table in tables for field in table.fields}
         return KindMapping(
@@ -467,9 +494,26 @@ class _Compiler:
         """Return the kinds that a reference can point to. A generic expands to the kinds that inherit from it."""
         return self._schema.concrete_kinds(reference) or (reference,)
 
-    def _compile_entry(self, index: int, table: EntryTable, kind: Kind) -> EntryMapping:
+    def _compile_entry(self, index: int, table: EntryTable, kind: Kind, declared: tuple[str, ...]) -> EntryMapping:
+        """Compile an entry. ``declared`` are the identifiers of its kind."""
+        update_only = self._config.is_update_only(table)
+        if update_only and table.identifiers:
+            declared = tuple(table.identifiers)
+        namespace = [NAMESPACE_FIELD] if has_namespace(kind) else []
+        identifiers = tuple(dict.fromkeys([*declared, *namespace]))
+        unwritten = frozenset([*identifiers, *find_naming_fields(kind)] if update_only else ())
+
+        tables = _collect_fields(table, kind)
         transformed = {transform.field for transform in table.transforms}
-        fields = (self._compile_field(index, item, kind, transformed) for item in _collect_fields(table, kind).values())
+        fields = [self._compile_field(index, item, kind, transformed, unwritten) for item in tables.values()]
+        # Use the declared fields, so that an invalid field is not also reported as missing.
+        if missing := [name for name in declared if name not in tables]:
+            self._add_error(
+                f"The mapping of {kind.kind} has no field for the identifier {', '.join(missing)}.",
+                checked=f"schema_mapping.{index} ({kind.kind}).fields",
+                expected=f"a field for each identifier of the kind: {', '.join(declared)}",
+                found=f"no field for the identifier {', '.join(missing)}",
+            )
         return EntryMapping(
             index=index,
             kind=kind.kind,
@@ -480,9 +524,14 @@ class _Compiler:
             for_each=tuple(table.for_each),
             id_column=tuple(table.id_column),
             merges_duplicates=table.merge_duplicates,
+            update_only=update_only,
+            identifiers=identifiers,
+            unwritten_fields=unwritten,
         )
 
-    def _compile_field(self, index: int, table: FieldTable, kind: Kind, transformed: set[str]) -> FieldMapping | None:
+    def _compile_field(
+        self, index: int, table: FieldTable, kind: Kind, transformed: set[str], unwritten: frozenset[str]
+    ) -> FieldMapping | None:
         attribute, relationship = kind.attributes.get(table.name), kind.relationships.get(table.name)
         location = f"schema_mapping.{index} ({kind.kind}).{table.name}"
         if attribute is None and relationship is None:
@@ -494,7 +543,7 @@ class _Compiler:
                 found=f"an unknown field: {hint}",
             )
             return None
-        if not self._check_writable(location, attribute, relationship):
+        if not self._check_writable(location, attribute, relationship, is_written=table.name not in unwritten):
             return None
         if attribute is not None and table.reference is not None:
             self._add_error(
@@ -525,12 +574,16 @@ class _Compiler:
             create_only=table.create_only,
             qualify=table.qualify,
             refuses_secrets=table.refuse_secrets,
+            match=table.match,
             attribute=attribute,
             relationship=relationship,
         )
 
-    def _check_writable(self, location: str, attribute: Attribute | None, relationship: Relationship | None) -> bool:
-        if (attribute is not None and attribute.read_only) or (relationship is not None and relationship.read_only):
+    def _check_writable(
+        self, location: str, attribute: Attribute | None, relationship: Relationship | None, *, is_written: bool
+    ) -> bool:
+        field = attribute or relationship
+        if is_written and field is not None and field.read_only:
             self._add_error(
                 f"The field {location} is read-only.",
                 checked=location,

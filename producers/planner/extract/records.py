@@ -1,7 +1,7 @@
 """What extraction gives to the planner: a record for each source row, and a node for each destination object.
 
-Extraction fills them in. The planner only reads them, except that it qualifies names and that merging identical rows
-clears row ids. To save memory, they share equal texts and equal dictionaries of links with each other.
+Extraction fills them in. The planner only reads them, except that it qualifies names, sets row keys, and clears the
+row ids of identical rows. To save memory, they share equal texts and equal dictionaries of links with each other.
 """
 
 from __future__ import annotations
@@ -82,6 +82,7 @@ class SourceRecord:
         invalid_fields: The fields that those errors are about. They are not also reported as missing.
         origin: Where a document or a revert declares the object. Empty for a real row.
         client_id: The object's name in that document.
+        row_keys: The identifiers of an ``update_only`` row, as the source spells them. Merged rows have several.
     """
 
     entry: EntryMapping
@@ -99,6 +100,7 @@ class SourceRecord:
     invalid_fields: frozenset[str] = frozenset()
     origin: str = ""
     client_id: str | None = None
+    row_keys: tuple[ObjectRef, ...] = ()
 
     @property
     def kind(self) -> str:
@@ -123,6 +125,8 @@ class SourceRecord:
 
     def describe(self, ref: ObjectRef | None) -> str:
         """Return the record's name in messages, such as ``DcimDevice 'sw1' (devices row 3, id 17)``."""
+        if ref is None and self.row_keys:
+            ref = self.row_keys[0]
         name = self.kind if ref is None else format_object(ref.kind, ref.identity)
         if self.client_id:
             name += f" #{self.client_id}"

@@ -21,19 +21,18 @@ from producers.errors import InvalidRowError
 from producers.planner.extract.mapping import KindMapping
 from producers.planner.extract.records import ObjectRef, SourceRecord, build_value_error
 from producers.planner.extract.references import Reference, RowId, UniqueId
+from producers.planner.match.enrichment import NodeFinder
 from producers.planner.match.peers import PeerIndex
 from producers.planner.model import PlanningContext
 from producers.planner.problems import Problems
 
 
-def identify_records(context: PlanningContext, records: Sequence[SourceRecord], problems: Problems) -> PeerIndex:
-    """Return an index of the records that has the identity of each one that can be identified."""
-    index = PeerIndex(context, records)
-    builder = _IdentityBuilder(context, index, problems)
-    pending = records
+def identify_records(context: PlanningContext, index: PeerIndex, finder: NodeFinder, problems: Problems) -> None:
+    """Add to an index the identity of each record of an ordinary entry that can be identified."""
+    builder = _IdentityBuilder(context, index, finder, problems)
+    pending = [record for record in index.records if not record.entry.update_only]
     while pending:
         pending = builder.advance(pending)
-    return index
 
 
 class _Unknown(Enum):
@@ -46,9 +45,10 @@ class _Unknown(Enum):
 class _IdentityBuilder:
     """Adds the identities of records to an index, in rounds."""
 
-    def __init__(self, context: PlanningContext, index: PeerIndex, problems: Problems) -> None:
+    def __init__(self, context: PlanningContext, index: PeerIndex, finder: NodeFinder, problems: Problems) -> None:
         self._context = context
         self._index = index
+        self._finder = finder
         self._problems = problems
         self._failed: set[SourceRecord] = set()
 
@@ -116,8 +116,11 @@ class _IdentityBuilder:
     def _find_parent(
         self, record: SourceRecord, name: str, reference: Reference, ignored_kinds: Set[str]
     ) -> ObjectRef | _Unknown:
+        field = record.entry.get_field(name)
+        if enriched := self._finder.find_peer(field, reference):
+            return enriched.ref or _Unknown.FAILED
         if isinstance(reference, RowId):
-            parents = self._index.find_by_row_id(record.entry.get_field(name), reference)
+            parents = self._index.find_by_row_id(field, reference)
             if len(parents) != 1 or parents[0] in self._failed:
                 return _Unknown.FAILED
             return self._index.get_ref(parents[0]) or _Unknown.WAITING

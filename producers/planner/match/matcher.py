@@ -280,7 +280,9 @@ def _skip_unsafe_creates(
 
 def _list_unmatched_nodes(context: PlanningContext, matches: Matches, displaced: Set[str]) -> list[NodeRecord]:
     unmatched = []
-    for kind in context.mapping.kinds:
+    for kind, mapped in context.mapping.kinds.items():
+        if mapped.update_only:  # Such a source says nothing about which objects should exist.
+            continue
         for node in context.destination.get_nodes(kind):
             if matches.get_row(node.id) is not None:
                 continue

@@ -34,7 +34,7 @@ class PeerIndex:
     def __init__(self, context: PlanningContext, records: Sequence[SourceRecord]) -> None:
         self.records = records
         self._mapping = context.mapping
-        self._list_concrete_kinds = cache(context.schema.concrete_kinds)
+        self.list_concrete_kinds = cache(context.schema.concrete_kinds)
         self._get_node_index = cache(partial(_index_nodes, context))
         self._refs: dict[SourceRecord, ObjectRef] = {}
         self._first_records: dict[ObjectRef, SourceRecord] = {}
@@ -78,7 +78,7 @@ class PeerIndex:
         peer_kind = field.reference or ""  # Every relationship has one.
         index = self._by_position if isinstance(reference, ParentRow) else self._by_row_id
         records: list[SourceRecord] = []
-        for kind in self._list_concrete_kinds(peer_kind):
+        for kind in self.list_concrete_kinds(peer_kind):
             records += index.get((kind, reference.text), ())
         records = [record for record in records if reference.accepts(record.url_type, record.entry.row_set)]
         return _drop_derived_records(records) if len(records) > 1 else records

@@ -17,10 +17,12 @@ from typing import NamedTuple
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import TEMPLATE_FIELD
+from ledger.plan.model import NODE_ID
 from producers.errors import UnresolvedReferenceError
 from producers.planner.extract.mapping import NAMESPACE_FIELD, FieldMapping, has_namespace
 from producers.planner.extract.records import ExcludedRow, LinkPool, NodeRecord, ObjectRef, SourceRecord
 from producers.planner.extract.references import ParentRow, Reference, RowId, UniqueId
+from producers.planner.match.enrichment import EnrichedPeer, Enrichment, NodeFinder
 from producers.planner.match.identities import check_unidentified_values, identify_records
 from producers.planner.match.peers import PeerIndex, format_unique_id
 from producers.planner.match.twins import separate_twins
@@ -35,11 +37,13 @@ class SourceRows:
     """The source with its references resolved.
 
     Attributes:
-        rows: The records that have an identity, including skipped ones.
+        rows: The records of ordinary entries that have an identity, including skipped ones.
         unidentified: The other records, and those whose identity belongs to a twin. All of them are skipped.
         referenced: The ids of the nodes that references mean, and of their ancestors, each with a referring
             ``Kind.field``. They have no row, but must not be planned as deletes.
         warnings, needs_second_pass: As in ``Matches``.
+        enrichment: The nodes of the records of ``update_only`` entries.
+        enriching_rows: The rows of those that have a node.
     """
 
     rows: Sequence[Row]
@@ -47,21 +51,27 @@ class SourceRows:
     referenced: Mapping[str, str]
     warnings: Sequence[str]
     needs_second_pass: bool
+    enrichment: Enrichment
+    enriching_rows: Sequence[Row]
 
 
 def resolve_references(context: PlanningContext, extracted: Sequence[SourceRecord], problems: Problems) -> SourceRows:
     """Return a row for each record that has a complete identity, and add the errors of all records to ``problems``."""
     context.progress("resolving references", 0, len(extracted))
     records = [_fill_default_namespace(context, record) for record in extracted]
-    for record in records:
+    index = PeerIndex(context, records)
+    finder = NodeFinder(context, index, problems)
+    enrichment = finder.find_all()
+    ordinary = [record for record in records if not record.entry.update_only]
+    for record in (*ordinary, *enrichment.nodes):  # The values of a row without an object do not matter.
         for error in record.errors:
             _add_error(context, record, error, problems)
 
-    index = identify_records(context, records, problems)
-    resolver = _Resolver(context, index, _find_templated_parents(context, index, records), problems)
+    identify_records(context, index, finder, problems)
+    resolver = _Resolver(context, index, finder, _find_templated_parents(context, index, ordinary), problems)
     links = LinkPool()
     rows, unidentified = [], []
-    for record in records:
+    for record in ordinary:
         peers = resolver.resolve_peers(record)  # Also without an identity, to report all errors at once (G11).
         ref = index.get_ref(record)
         if ref is None:
@@ -69,13 +79,25 @@ def resolve_references(context: PlanningContext, extracted: Sequence[SourceRecor
             unidentified.append(record)
         else:
             rows.append(_build_row(record, ref, links.share(peers)))
+    enriching_rows = []
+    for record, node in enrichment.nodes.items():
+        by_id = ObjectRef.build(node.kind, {NODE_ID: node.id})  # Its name depends on what the ordinary rows rename.
+        enriching_rows.append(_build_row(record, by_id, links.share(resolver.resolve_peers(record))))
 
     warnings = [
         f"The source refers to {text!r}, which has been renamed to {node.label}. Update the name in the source."
         for (_, text), node in sorted(resolver.renamed_peers.items())
     ]
     separated, newcomers = separate_twins(context, index, rows, problems)
-    return SourceRows(separated, [*unidentified, *newcomers], resolver.referenced, warnings, resolver.needs_second_pass)
+    return SourceRows(
+        rows=separated,
+        unidentified=[*unidentified, *newcomers],
+        referenced=resolver.referenced,
+        warnings=warnings,
+        needs_second_pass=resolver.needs_second_pass,
+        enrichment=enrichment,
+        enriching_rows=enriching_rows,
+    )
 
 
 def _fill_default_namespace(context: PlanningContext, record: SourceRecord) -> SourceRecord:
@@ -130,13 +152,19 @@ class _Resolver:
     """
 
     def __init__(
-        self, context: PlanningContext, index: PeerIndex, templated_parents: Mapping[str, Set[str]], problems: Problems
+        self,
+        context: PlanningContext,
+        index: PeerIndex,
+        finder: NodeFinder,
+        templated_parents: Mapping[str, Set[str]],
+        problems: Problems,
     ) -> None:
         self.referenced: dict[str, str] = {}
         self.renamed_peers: dict[tuple[str, str], NodeRecord] = {}
         self.needs_second_pass = False
         self._context = context
         self._index = index
+        self._finder = finder
         self._templated_parents = templated_parents
         self._problems = problems
 
@@ -160,9 +188,20 @@ class _Resolver:
         return peers
 
     def _resolve(self, link: _Link) -> ObjectRef | None:
+        if enriched := self._finder.find_peer(link.field, link.reference):
+            return self._resolve_enriched(link, enriched)
         if isinstance(link.reference, RowId):
             return self._resolve_row_id(link, link.reference)
         return self._resolve_unique_id(link, link.reference.text)
+
+    def _resolve_enriched(self, link: _Link, peer: EnrichedPeer) -> ObjectRef | None:
+        if peer.ref is None:
+            reason = f"{link.field.name} refers to {peer.record.label}, which does not fit exactly one object"
+            self._skip(link, reason, because=peer.record)
+            return None
+        (node,) = self._context.destination.find(peer.ref)
+        self._mark_referenced(node, f"{link.record.kind}.{link.field.name}")
+        return peer.ref
 
     def _resolve_row_id(self, link: _Link, row_id: RowId) -> ObjectRef | None:
         records = self._index.find_by_row_id(link.field, row_id)

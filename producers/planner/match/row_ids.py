@@ -50,6 +50,8 @@ def check_missing_ids(
         count = without_id.get(entry.index)
         if not count or entry.id_column:  # With an id_column, each such row has an error.
             continue
+        if entry.update_only:  # It follows renames without ids.
+            continue
         location = f"schema_mapping.{entry.index} ({entry.kind})"
         if (entry.kind, entry.row_set) not in with_ids and context.claims.has_row_ids(entry.kind, entry.row_set):
             raise PlanningError(

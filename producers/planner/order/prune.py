@@ -183,31 +183,38 @@ def _include_attached(
 
 
 def _read_graph(context: PlanningContext, read_cascades: ReadCascades, node_ids: Set[str]) -> DeleteGraph:
-    """Read some nodes with their cascades, but without the references to them that their own rows have made.
+    """Read some nodes with their cascades, but without the references to them that block no delete.
 
     An interface refers to its cable. If the cable's row has listed its interfaces, they do not block its delete.
+    Neither does an address that only an ``update_only`` entry has linked to a deleted interface.
     """
     nodes = context.destination.nodes
     graph = read_cascades([PeerPointer(nodes[node_id].kind, node_id) for node_id in node_ids])
     for link in graph.find_references(graph.objects):
-        if _is_mapped_only_on_peer(context, graph, link) and _is_made_by_this_source(context, link):
+        end = graph.get_relationship(link)
+        reverse = context.schema.find_reverse(end, link.peer.kind)
+        is_required = not end.optional or bool(end.min_count)
+        if reverse is None or is_required:  # The review shows a lost link only on the deleted object's end.
+            continue
+        is_mapped_on_peer = _is_mapped(context, link.peer.kind, reverse.name)
+        is_mapped_only_on_peer = is_mapped_on_peer and not _is_mapped(context, link.holder.kind, end.name)
+        if (is_mapped_only_on_peer and _is_made_by_this_source(context, link)) or _is_enrichment(context, link):
             graph.remove_links([link])
     return graph
-
-
-def _is_mapped_only_on_peer(context: PlanningContext, graph: DeleteGraph, link: Link) -> bool:
-    """Return whether a link is optional for its holder, and the mapping sets it only from the other end."""
-    end = graph.get_relationship(link)
-    reverse = context.schema.find_reverse(end, link.peer.kind)
-    is_required = not end.optional or bool(end.min_count)
-    if reverse is None or is_required:
-        return False
-    return _is_mapped(context, link.peer.kind, reverse.name) and not _is_mapped(context, link.holder.kind, end.name)
 
 
 def _is_mapped(context: PlanningContext, kind: str, name: str) -> bool:
     mapped = context.mapping.kinds.get(kind)
     return mapped is not None and name in mapped.fields
+
+
+def _is_enrichment(context: PlanningContext, link: Link) -> bool:
+    """Return whether a link is claimed, and only by ``update_only`` entries."""
+    claims = []
+    for holder, name, peer in link.list_ends(context.schema):
+        if state := context.claims.get(holder.id):
+            claims += [state.claims[source] for source in state.list_linking_sources(name, peer.id)]
+    return bool(claims) and all(claim.update_only for claim in claims)
 
 
 def _is_made_by_this_source(context: PlanningContext, link: Link) -> bool:

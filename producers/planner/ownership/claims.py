@@ -198,6 +198,7 @@ class _PlannedClaims:
         # What becomes ``Claim.links`` and ``Claim.peers``, by object and relationship.
         self._links: dict[ObjectId, dict[str, ObjectId]] = defaultdict(dict)
         self._peers: dict[ObjectId, dict[str, list[ObjectId]]] = defaultdict(dict)
+        self._linked_by_ordinary_rows: set[ObjectId] = set()
 
         for item in self._objects.values():
             for name in problems.get_incomplete_fields(item.record):
@@ -225,6 +226,8 @@ class _PlannedClaims:
         for (object_id, field), points_to in ends.items():
             if lost_ends is None or (object_id, field) in lost_ends:
                 self._links[object_id][field] = points_to
+                if object_id != item.id and not item.record.entry.update_only:
+                    self._linked_by_ordinary_rows.add(object_id)
 
     def list_objects(self) -> list[ObjectId]:
         """Return the objects of the rows, and the peers on which they claim a link. An object can be listed twice."""
@@ -243,8 +246,16 @@ class _PlannedClaims:
         """Return what the rows claim about an object, or None if they claim nothing."""
         item = self._objects.get(object_id)
         links: dict[str, str] = {name: self.get_target(peer) for name, peer in self._links.get(object_id, {}).items()}
+        update_only = object_id not in self._linked_by_ordinary_rows
         if item is None:  # The object has no planned row, but another row may set a link from the other end.
-            return Claim(links=links) if links else None
+            return Claim(links=links, update_only=update_only) if links else None
+        values = omit_blanks(item.values)
+        peers: dict[str, list[str]] = {}
+        for name, ids in self._peers.get(object_id, {}).items():
+            peers[name] = sorted(set(map(self.get_target, ids)))
+        if item.record.entry.update_only:
+            row_keys = [key.text for key in item.record.row_keys]
+            return Claim(row_keys=row_keys, update_only=update_only, values=values, links=links, peers=peers)
         rows = {}
         if self._context.sync.track_renames and item.record.row_id is not None:
             rows[item.record.entry.row_set] = item.record.row_id
@@ -252,11 +263,9 @@ class _PlannedClaims:
             rows=rows,
             issuer=self._issuers[item.row.kind] if rows else None,
             identity=item.row.source_ref.identity,
-            values=omit_blanks(item.values),
+            values=values,
             links=links,
-            peers={
-                name: sorted(set(map(self.get_target, ids))) for name, ids in self._peers.get(object_id, {}).items()
-            },
+            peers=peers,
         )
 
 
@@ -299,12 +308,12 @@ def _carry_over(
     if planned is not None:
         links.update(planned.links)
 
-    # Everything else comes from the node's own row. A claim without an identity had no such row.
-    if node_id in untouched and previous.identity is not None:
+    # Everything else comes from the node's own row.
+    if node_id in untouched and previous.has_row:
         return previous.model_copy(update={"links": links})
     if planned is not None:
         return planned.model_copy(update={"links": links})
-    return Claim(links=links) if links else None
+    return Claim(links=links, update_only=previous.update_only) if links else None
 
 
 def _list_possible_setters(context: PlanningContext, node_id: str, name: str, peer_id: str) -> list[str]:

@@ -21,6 +21,7 @@ def build_desired_objects(context: PlanningContext, matches: Matches) -> dict[Ob
     for row in matches.rows:
         if row.has_valid_identity:
             item = _build_object(context, matches, row)
+            item = _drop_foreign_blanks(context, item)
             item = _drop_supplied_nulls(item, context.schema)
             item = _drop_inherited_links(item)
             item = _drop_derived_nulls(item)
@@ -44,6 +45,26 @@ def _build_object(context: PlanningContext, matches: Matches, row: Row) -> Desir
     if record.null_references and (node is not None or peers.get(TEMPLATE_FIELD)):
         peers = {**dict.fromkeys(record.null_references, ()), **peers}
     return DesiredObject(row, context.schema.kinds[row.kind], matches.get_id(row.ref), node, values, peers)
+
+
+def _drop_foreign_blanks(context: PlanningContext, item: DesiredObject) -> DesiredObject:
+    """Drop the blanks of an ``update_only`` row, except those that can clear a value which its source owns.
+
+    A list has no owner. ``kept_links`` leaves it the peers that are not this source's.
+    """
+    if not item.record.entry.update_only:
+        return item
+    state = context.claims.get(item.id)
+    owned = {name for name, owner in state.owners.items() if owner == context.source} if state else set()
+    for name, value in item.values.items():
+        is_accepted = value is not None or item.kind.attributes[name].optional  # Mandatory text accepts its blank.
+        if is_blank(value) and not (name in owned and is_accepted):
+            item = item.without(name)
+    for name, peers in item.peers.items():
+        relationship = item.kind.relationships[name]
+        if not peers and relationship.cardinality == "one" and not (name in owned and relationship.optional):
+            item = item.without(name)
+    return item
 
 
 def _drop_supplied_nulls(item: DesiredObject, schema: DestinationSchema) -> DesiredObject:

@@ -85,6 +85,8 @@ def collect_mapped_fields(context: PlanningContext) -> dict[str, list[str]]:
     """Return the fields that a plan records for ``drift``: those that every row of a kind sets as a whole."""
     fields_by_kind = {}
     for kind, mapped in context.mapping.kinds.items():
+        if mapped.update_only:  # Its nulls say nothing about the values of others.
+            continue
         names = set(mapped.fields)
         for entry in mapped.entries:
             names &= {field.name for field in entry.fields if not field.create_only}

@@ -154,7 +154,8 @@ class EditFinder:
     def _is_adopted(self, node: NodeRecord, name: str) -> bool:
         """Return whether no row is known to have set a field before. One that returns, as after a wrong export, has."""
         claims = self._claims
-        if claims.is_mapped(node.id) or claims.get_dropped_claim(node.id) is not None:
+        claim = claims.get_own_claim(node.id)
+        if (claim is not None and claim.has_row) or claims.get_dropped_claim(node.id) is not None:
             return False
         others = claims.list_other_claimants(node.id)
         return not any(f"{node.kind}.{name}" in claims.drift_policies.get(source, ()) for source in others)

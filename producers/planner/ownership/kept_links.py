@@ -5,6 +5,7 @@ A write replaces a whole list of peers, so it must also name each peer that is n
 1. Another source claims the link, as when it gives a device another tag.
 2. The mapping fills the field only with peers of other kinds, and the peer's own row does not remove the link.
 3. The row has a bad link in the field, which may have meant this peer.
+4. The entry is ``update_only``, and the link is not one that this source has claimed.
 
 The write also restores a link that another source lists and the destination has lost, unless the peer's end is single.
 
@@ -135,13 +136,15 @@ class LinkAdjuster:
     def _stays(
         self, item: DesiredObject, node: NodeRecord, name: str, peer: PeerPointer, listed_by_others: Set[str]
     ) -> bool:
-        """Return whether an existing link stays, for one of the three reasons at the top of this module."""
+        """Return whether an existing link stays, for one of the four reasons at the top of this module."""
         peer_end = self._find_single_peer_end(node, name, peer)
         if self._moves.takes_away(peer_end, node):
             return False
         if peer.id in listed_by_others or (
             peer_end is not None and self._context.claims.is_claimed_by_others(*peer_end)
         ):
+            return True
+        if item.record.entry.update_only and not self._context.claims.has_own_link(node, name, peer):
             return True
         is_mapped_kind = peer.kind in self._context.mapping.kinds[node.kind].peer_kinds[name]
         if not is_mapped_kind and not self._is_removed_by_peer(node, name, peer):

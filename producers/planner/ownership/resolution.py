@@ -55,12 +55,16 @@ def resolve_ownership(context: PlanningContext, source_matches: Matches, problem
         item = align_fields_with_name(item)
         item = links.unlink_moved_peers(item)
         item = links.add_kept_peers(item)
-        written[object_id] = item if context.is_sync else _add_undeclared_key(item)
+        has_key = context.is_sync and not item.record.entry.update_only
+        written[object_id] = item if has_key else _add_undeclared_key(item)
     return Resolution(matches, claimed, written, settled.forced, settled.lost_links)
 
 
 def _add_undeclared_key(item: DesiredObject) -> DesiredObject:
-    """Add the key fields that a document or a revert leaves out. An operation needs them, but they are not claimed."""
+    """Add the key fields that a document, a revert or an ``update_only`` row leaves out.
+
+    An operation needs them, but they are neither sent nor claimed.
+    """
     for name in item.row.ref.identity:
         is_field = name in item.kind.attributes or name in item.kind.relationships  # A name can also be a node id.
         if is_field and name not in item.values and name not in item.peers:

@@ -117,6 +117,7 @@ def triage_changes(
         rejections=rejections,
         kept_edits=computed.kept_edits,
         unclaimed=count_unclaimed(context, computed.matches),
+        unmatched_rows=len(computed.matches.unmatched_rows),
     )
     parts = [_record_waivers(part, waived) for part in divide_changes(wanted, report, earlier)]
     return Triage(parts, problems, report.warnings, omissions, postpones_deletes)

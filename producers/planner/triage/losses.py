@@ -67,6 +67,8 @@ def _iter_dropped_claims(context: PlanningContext, change: Change) -> Iterator[L
         return
     kind = context.schema.kinds[change.kind]
     claim = change.claim.claim or Claim()
+    if claim.row_keys and previous.identity:  # The entry has become ``update_only``, and so lets go of its identifiers.
+        previous = previous.omit(previous.identity)
     for name, value in previous.values.items():
         if name in kind.attributes and _is_cleared(value, claim.values.get(name)):
             yield Loss(change.kind, change.target, name)

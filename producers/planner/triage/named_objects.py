@@ -130,6 +130,9 @@ def _iter_rows(context: PlanningContext, matches: Matches) -> Iterator[NamedObje
             create_id = canonical_operation_id("create", row.kind, row.ref.identity)
             yield NamedObject(row.kind, name, create_id=create_id, record=row.record)
     for record in matches.unidentified:
+        if record.entry.update_only:
+            yield NamedObject(record.kind, format_name(record.row_keys[0].identity), record=record)
+            continue
         identifiers = context.mapping.kinds[record.kind].identifiers
         values = {name: record.values[name] for name in identifiers if name in record.values}
         yield NamedObject(record.kind, UNKNOWN_PART + _SEPARATOR + format_name(values), record=record)

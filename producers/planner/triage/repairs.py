@@ -64,4 +64,6 @@ def _find_own_fields(context: PlanningContext, node: NodeRecord, mapped: Mapping
     names = set(claim.links)  # The row of the peer may set them.
     if claim.identity is not None:
         names.update(mapped.get(node.kind, ()))
+    elif claim.has_row:  # An ``update_only`` row sets only what it claims.
+        names.update(claim.values, claim.peers)
     return {name for name in names if state.owners.get(name, context.source) == context.source}

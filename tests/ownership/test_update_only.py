@@ -1,0 +1,378 @@
+"""Entries with ``update_only``, which enrich the objects of other sources."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ledger.core.exit_codes import ExitCode
+from ledger.events.catalog import Precedence
+from ledger.events.commit import Policy
+from ledger.ownership.rules import ObjectOwnership
+from producers.errors import PlanRefusedError
+from producers.planner.result import Plan
+from producers.run_directory import read_run_record
+from tests.support.harness.lab import Lab, is_settled
+from tests.support.harness.pipeline import open_branch, operations
+from tests.support.plans.planning import entry, mapped, write_config
+from tests.support.plans.sandbox_schema import attribute, kind, relationship
+from tests.support.servers.sandbox import RunningSandbox
+
+pytestmark = pytest.mark.slow
+
+Rows = Sequence[Mapping[str, Any]]
+
+NAME = attribute("name", optional=False, unique=True)
+PORT_LINKS = [
+    relationship("host", "LabHost", "host", optional=False),
+    relationship("leases", "LabLease", "lease", cardinality="many"),
+]
+NODES = [
+    kind("Tag", [NAME], hfid=["name__value"]),
+    kind(
+        "Host",
+        [NAME, attribute("model", optional=False), attribute("serial"), attribute("note"), attribute("mtu", "Number")],
+        [
+            relationship("ports", "LabPort", "host", cardinality="many", on_delete="cascade"),
+            relationship("tags", "LabTag", "tags", cardinality="many"),
+            relationship("badge", "LabTag", "badge"),
+        ],
+        hfid=["name__value"],
+    ),
+    kind(
+        "Port",
+        [attribute("name", optional=False), attribute("note")],
+        PORT_LINKS,
+        hfid=["host__name__value", "name__value"],
+    ),
+    kind("Lease", [NAME], [relationship("port", "LabPort", "lease")], hfid=["name__value"]),
+    kind("Cable", [attribute("label"), attribute("note")]),
+]
+
+HOSTNAME = mapped("name") | {"match": "hostname"}
+PORT_NAME = mapped("name") | {"match": "interface"}
+NESTED_HOST = mapped("host", "_parent", "LabHost")
+INVENTORY = [
+    entry("LabHost", "hosts", ["name"], mapped("name"), {"name": "model", "static": "m"}, mapped("serial")),
+    entry("LabPort", "hosts", ["host", "name"], mapped("name"), NESTED_HOST, for_each="ports", id_column=["id"]),
+]
+
+
+def enrich(kind_name: str, identifiers: Sequence[str], *fields: Mapping[str, Any], **keys: Any) -> dict[str, Any]:
+    return entry(kind_name, keys.pop("endpoint", "hosts"), identifiers, *fields, update_only=True, **keys)
+
+
+HOSTS = enrich("LabHost", ["name"], HOSTNAME, mapped("serial"), mapped("note"), mapped("mtu"))
+PORTS = enrich("LabPort", ["host", "name"], NESTED_HOST, PORT_NAME, mapped("note"), for_each="ports")
+
+
+@dataclass
+class Team:
+    """The source ``netbox``, which creates hosts with a port each, and sheets that enrich them."""
+
+    lab: Lab
+
+    async def plan(self, source: str, rows: Rows | Mapping[str, Rows], mapping: Rows, **options: Any) -> Plan:
+        endpoints = rows if isinstance(rows, Mapping) else {"hosts": rows}
+        loaded = write_config(self.lab.pipeline.folder, endpoints, mapping, name=source, **options.pop("config", {}))
+        return await self.lab.pipeline.plan_loaded(loaded, ownership=await self.lab.read_ownership(), **options)
+
+    async def sync(self, source: str, rows: Rows | Mapping[str, Rows], mapping: Rows, **options: Any) -> Plan:
+        """Plan and apply, and check that another pass would neither write nor claim anything."""
+        pipeline = self.lab.pipeline
+        run = await self.plan(source, rows, mapping, **options)
+        assert run.held_part is None, run.held_part
+        outcome = await pipeline.apply(run, policy=Policy(allow_deletes=True), ledger_position=len(pipeline.log))
+        assert outcome.exit_code is ExitCode.DONE, pipeline.log[-2:]
+        assert is_settled(await self.plan(source, rows, mapping, **options))
+        return run
+
+    async def sync_netbox(self, *names: str | None, serial: str | None = None, **options: Any) -> Plan:
+        """Sync hosts whose row ids are their positions. None leaves a position empty."""
+        rows = [
+            {"id": number, "name": name, "serial": serial, "ports": [{"id": number, "name": "GigabitEthernet0/1"}]}
+            for number, name in enumerate(names, 1)
+            if name is not None
+        ]
+        return await self.sync("netbox", rows, INVENTORY, config={"track_renames": True}, **options)
+
+    async def sync_sheet(self, *rows: Mapping[str, Any], mapping: Rows = (HOSTS,), **options: Any) -> Plan:
+        return await self.sync("sheet", rows, mapping, **options)
+
+    def read(self, field: str, kind_name: str = "LabHost") -> dict[str, Any]:
+        """Return a field of all objects of a kind, by the name of the host."""
+        branch = self.lab.pipeline.sandbox.store.branches[self.lab.pipeline.branch]
+        values = {}
+        for node in branch.iter_nodes(kind_name):
+            host = node
+            if kind_name == "LabPort":
+                (host_id,) = node.peer_ids(node.kind.ends["host"].slot)
+                host = branch.nodes[host_id]
+            values[host.values["name"]] = node.read(field)
+        return values
+
+    async def get_state(self, name: str) -> ObjectOwnership:
+        return await self.lab.get_state(name)
+
+
+@pytest.fixture(scope="module")
+def sandbox() -> Iterator[RunningSandbox]:
+    with RunningSandbox({"main": "enrichment", "nodes": NODES, "generics": []}, token="enrichment-token") as running:
+        yield running
+
+
+@pytest.fixture
+async def team(sandbox: RunningSandbox, tmp_path: Path) -> Team:
+    team = Team(Lab(open_branch(sandbox, tmp_path)))
+    await team.sync_netbox("sw1", "sw2", "sw3")
+    return team
+
+
+def host(name: str, port_note: str, **fields: Any) -> dict[str, Any]:
+    return {"name": name, "ports": [{"name": "Gi0/1", "note": port_note}], **fields}
+
+
+# What such an entry writes and owns
+
+
+async def test_rows_update_existing_objects_and_the_others_are_only_counted(team: Team) -> None:
+    strangers = [{"name": "printer", "mtu": "many"}, {"name": "sw11"}, {"name": " "}, {"name": "10.0.0.1"}]
+    run = await team.sync_sheet({"name": "SW1.corp.example ", "serial": "A1"}, *strangers, prune=True)
+    assert team.read("serial") == {"sw1": "A1", "sw2": None, "sw3": None}
+    assert [operation.action for operation in operations(run)] == ["update"]
+    assert run.findings == ()
+    assert (run.omissions.unmatched_rows, len(run.unmatched_examples)) == (4, 3)
+    assert read_run_record(run.run_dir).unmatched_rows[0] == "LabHost 'printer' (hosts row 2)"
+    state = await team.get_state("sw1")
+    assert (state.claimants, state.claims["sheet"].values) == (["netbox"], {"serial": "A1"})
+
+
+async def test_any_field_can_identify_and_a_mapped_name_is_not_written(team: Team) -> None:
+    team.lab.edit("sw2", serial="B2")
+    by_serial = enrich(
+        "LabHost", ["serial"], mapped("serial") | {"match": "ignore_case"}, mapped("name"), mapped("note")
+    )
+    rows = [{"serial": "b2", "name": "other", "note": "found"}, {"serial": None, "name": "sw1", "note": "blank"}]
+    run = await team.sync_sheet(*rows, mapping=[by_serial])
+    assert team.read("note") == {"sw1": None, "sw2": "found", "sw3": None}
+    assert team.read("serial")["sw2"] == "B2"
+    assert any("name is not written" in warning for warning in run.warnings)
+
+
+async def test_object_without_a_key_can_be_enriched(team: Team) -> None:
+    team.lab.pipeline.add("LabCable", label="c1")
+    await team.sync_sheet(
+        {"label": "c1", "note": "red"}, mapping=[enrich("LabCable", ["label"], mapped("label"), mapped("note"))]
+    )
+    assert team.lab.pipeline.values("LabCable", label="c1")["note"] == "red"
+
+
+@pytest.mark.parametrize("blank", [None, ""])
+async def test_blank_clears_only_what_the_source_owns(team: Team, blank: str | None) -> None:
+    mapping = [
+        enrich("LabHost", ["name"], HOSTNAME, mapped("note"), mapped("model"), mapped("badge", reference="LabTag"))
+    ]
+    tag = team.lab.pipeline.add("LabTag", name="red")
+    team.lab.edit("sw2", note="by hand", badge=tag)
+    await team.sync_sheet({"name": "sw1", "note": "ours", "badge": "red"}, mapping=mapping)
+    blanks = {"note": blank, "model": blank, "badge": blank}
+    await team.sync_sheet({"name": "sw1", **blanks}, {"name": "sw2", **blanks}, mapping=mapping)
+    assert (team.read("note")["sw1"] or None, team.read("note")["sw2"]) == (None, "by hand")
+    assert (team.lab.get_peers("sw1", "badge"), team.lab.get_peers("sw2", "badge")) == (set(), {"red"})
+    assert set(team.read("model").values()) == {"m"}
+
+
+async def test_list_loses_only_the_peers_that_the_source_gave_it(team: Team) -> None:
+    mapping = [enrich("LabHost", ["name"], HOSTNAME, mapped("tags", reference="LabTag"))]
+    team.lab.pipeline.add("LabTag", name="audit")
+    team.lab.edit("sw1", tags=[team.lab.pipeline.add("LabTag", name="manual")])
+    await team.sync_sheet({"name": "sw1", "tags": ["audit"]}, mapping=mapping)
+    assert team.lab.get_peers("sw1", "tags") == {"manual", "audit"}
+    await team.sync_sheet({"name": "sw1", "tags": []}, mapping=mapping)
+    assert team.lab.get_peers("sw1", "tags") == {"manual"}
+
+
+async def test_values_have_conflicts_and_precedence(team: Team) -> None:
+    await team.sync_sheet({"name": "sw1", "serial": "sheet"})
+    rows = [{"name": "SW1", "serial": "scan"}]
+    assert (await team.sync("scan", rows, [HOSTS])).conflicts == {"open": 1}
+    assert team.read("serial")["sw1"] == "sheet"
+    team.lab.pipeline.precedence = Precedence(sources=["scan"])
+    await team.sync_netbox("sw1", "sw2", "sw3")  # A run records the precedence.
+    await team.sync("scan", rows, [HOSTS])
+    assert team.read("serial")["sw1"] == "scan"
+
+
+async def test_value_that_a_person_has_filled_in_is_a_manual_edit(team: Team) -> None:
+    await team.sync_sheet({"name": "sw1", "note": None})
+    team.lab.edit("sw1", note="by hand")
+    run = await team.plan("sheet", [{"name": "sw1", "note": "late"}], [HOSTS], config={"on_drift": "hold"})
+    assert run.held_part is not None
+    assert [hold.cause for hold in run.held_part.holds] == ["manual_edit"]
+
+
+# Children
+
+
+async def test_ports_match_within_their_host(team: Team) -> None:
+    rows = [host("SW1.corp.example", "one"), host("sw2", "two"), host("printer", "none")]
+    run = await team.sync_sheet(*rows, mapping=[PORTS, HOSTS])
+    assert team.read("note", "LabPort") == {"sw1": "one", "sw2": "two", "sw3": None}
+    assert read_run_record(run.run_dir).unmatched_rows == [
+        "LabPort 'printer / Gi0/1' (hosts[ports] row 3.1)",
+        "LabHost 'printer' (hosts row 3)",
+    ]
+
+
+async def test_flat_rows_name_their_host_and_keep_their_port_after_its_rename(team: Team) -> None:
+    named_host = mapped("host", reference="LabHost") | {"match": "hostname"}
+    mapping = [enrich("LabPort", ["host", "name"], named_host, PORT_NAME, mapped("note"))]
+    await team.sync_sheet({"host": "SW1.corp.example", "name": "Gi0/1", "note": "old"}, mapping=mapping)
+    await team.sync_netbox("core1", "sw2", "sw3")
+    await team.sync_sheet({"host": "SW1.corp.example", "name": "Gi0/1", "note": "new"}, mapping=mapping)
+    assert team.read("note", "LabPort") == {"core1": "new", "sw2": None, "sw3": None}
+
+
+async def test_ordinary_entry_creates_children_of_enriched_objects(team: Team) -> None:
+    ports = entry("LabPort", "hosts", ["host", "name"], NESTED_HOST, mapped("name"), for_each="ports")
+    run = await team.sync_sheet(host("SW1.corp.example", ""), host("printer", ""), mapping=[HOSTS, ports])
+    (create,) = (operation for operation in operations(run) if operation.action == "create")
+    assert create.identity["host"]["identity"] == {"name": "sw1"}
+    assert (run.findings, run.counts["skip"]) == ((), 1)
+
+
+async def test_children_of_an_ordinary_row_wait_for_its_rename(team: Team) -> None:
+    own_host = entry("LabHost", "hosts", ["name"], mapped("name"), {"name": "model", "static": "m"})
+    options: dict[str, Any] = {"config": {"track_renames": True}}
+    await team.sync("own", [host("own1", "old", id=1)], [own_host], **options)
+    team.lab.pipeline.add("LabPort", name="GigabitEthernet0/1", host=team.lab.find("own1").id)
+    await team.sync("own", [host("own1", "old", id=1)], [own_host, PORTS], **options)
+    renamed = [host("own2", "new", id=1)]
+    assert await team.lab.apply(await team.plan("own", renamed, [own_host, PORTS], **options)) is ExitCode.DONE
+    assert team.read("note", "LabPort")["own2"] == "old"
+    await team.sync("own", renamed, [own_host, PORTS], **options)
+    assert team.read("note", "LabPort")["own2"] == "new"
+
+
+# Renames
+
+
+async def test_row_keeps_its_node_after_a_rename_until_another_object_matches(team: Team) -> None:
+    mapping = [HOSTS, PORTS]
+    await team.sync_sheet(host("SW1", "first", note="first"), mapping=mapping)
+    await team.sync_netbox("core1", "sw2", "sw3")
+    run = await team.sync_sheet(host("SW1", "second", note="second"), mapping=mapping)
+    assert (run.conflicts, run.omissions.unmatched_rows) == ({}, 0)
+    assert team.read("note")["core1"] == team.read("note", "LabPort")["core1"] == "second"
+
+    await team.sync_netbox("core1", "sw2", "sw3", "sw1")
+    await team.sync_sheet(host("SW1", "third", note="third"), mapping=mapping)
+    for kind_name in ("LabHost", "LabPort"):
+        assert team.read("note", kind_name) == {"core1": "second", "sw1": "third", "sw2": None, "sw3": None}
+    assert "sheet" not in (await team.get_state("core1")).claims
+
+
+async def test_row_with_the_new_name_comes_before_the_one_with_the_old(team: Team) -> None:
+    await team.sync_sheet({"name": "sw1", "note": "old"})
+    await team.sync_netbox("core1", "sw2", "sw3")
+    run = await team.sync_sheet({"name": "sw1", "note": "old"}, {"name": "core1", "note": "new"})
+    assert (team.read("note")["core1"], run.omissions.unmatched_rows) == ("new", 1)
+
+
+async def test_plan_from_before_a_rename_does_not_undo_it(team: Team) -> None:
+    run = await team.plan("sheet", [{"name": "sw1", "note": "late"}], [HOSTS])
+    await team.sync_netbox("core1", "sw2", "sw3")
+    await team.lab.apply(run)
+    assert sorted(team.read("name")) == ["core1", "sw2", "sw3"]
+
+
+# Ambiguous rows
+
+
+async def test_two_rows_for_one_object_write_and_release_nothing(team: Team) -> None:
+    mapping = [HOSTS, PORTS]
+    await team.sync_sheet(host("sw1", "old", note="old"), mapping=mapping)
+    before = (await team.lab.read_ownership()).objects
+    rows = [host("sw1.lab.example", "new", note="new"), host("sw1.corp.example", "new", note="new")]
+    with pytest.raises(PlanRefusedError):
+        await team.plan("sheet", rows, mapping)
+    run = await team.plan("sheet", rows, mapping, continue_on_error=True)
+    assert is_settled(run)
+    (problem,) = run.findings
+    assert (problem.count, problem.held_back) == (2, 2)
+    assert "LabHost 'sw1.lab.example' (hosts row 1) fits LabHost 'sw1'" in problem.message
+    assert sum("sheet" in owned.claims for owned in before.values()) == 2
+
+
+async def test_row_that_fits_two_objects_writes_and_releases_nothing(team: Team) -> None:
+    await team.sync_sheet({"name": "SW1", "note": "old"})
+    team.lab.pipeline.add("LabHost", name="sw1.lab.example", model="m")
+    run = await team.plan("sheet", [{"name": "SW1", "note": "new"}], [HOSTS], continue_on_error=True)
+    assert is_settled(run)
+    assert "fits 2 objects" in run.findings[0].message
+
+
+async def test_repeated_rows_and_rows_of_several_tables_are_merged(team: Team) -> None:
+    serials = enrich("LabHost", ["name"], HOSTNAME, mapped("serial"), mapped("note"), endpoint="serials")
+    rows: dict[str, Rows] = {
+        "hosts": [{"name": "sw1", "mtu": 9000, "note": None}, {"name": "SW1.corp.example", "mtu": 9000, "note": None}],
+        "serials": [{"name": "SW1", "serial": "A1", "note": "n"}],
+    }
+    await team.sync("sheet", rows, [HOSTS, serials])
+    assert (await team.get_state("sw1")).claims["sheet"].values == {"mtu": 9000, "serial": "A1", "note": "n"}
+    rows["hosts"] = [{"name": "sw1", "serial": "other"}]
+    with pytest.raises(PlanRefusedError):
+        await team.plan("sheet", rows, [HOSTS, serials])
+
+
+@pytest.mark.parametrize("invalid", [{"name": "sw1", "mtu": "many"}, {"name": 1.5}], ids=["value", "identifier"])
+async def test_invalid_row_releases_nothing(team: Team, invalid: dict[str, Any]) -> None:
+    await team.sync_sheet({"name": "sw1", "note": "old"})
+    run = await team.plan("sheet", [invalid], [HOSTS], continue_on_error=True)
+    assert is_settled(run)
+    assert len(run.findings) == 1
+
+
+async def test_export_that_matches_nothing_any_more_is_held(team: Team) -> None:
+    names = [f"sw{number}" for number in range(1, 7)]
+    await team.sync_netbox(*names)
+    await team.sync_sheet(*({"name": name, "serial": name} for name in names))
+    run = await team.plan("sheet", [{"host": name, "serial": name} for name in names], [HOSTS])
+    assert [hold.cause for hold in run.holds] == ["mass_delete"]
+
+
+# Deletes
+
+
+async def test_claims_on_an_object_its_children_and_its_referrers_block_no_delete(team: Team) -> None:
+    team.lab.pipeline.add("LabLease", name="l1")
+    leases = enrich("LabLease", ["name"], mapped("name"), mapped("port", reference="LabPort"), endpoint="leases")
+    rows: dict[str, Rows] = {
+        "hosts": [host("sw1", "n", note="n")],
+        "leases": [{"name": "l1", "port": "sw1__GigabitEthernet0/1"}],
+    }
+    await team.sync("sheet", rows, [HOSTS, PORTS, leases])
+    assert team.lab.get_peers("l1", "port") == {"GigabitEthernet0/1"}
+    await team.sync_netbox(None, "sw2", "sw3", prune=True)
+    assert sorted(team.read("name")) == ["sw2", "sw3"]
+    run = await team.sync("sheet", rows["hosts"], [HOSTS, PORTS])
+    assert (run.findings, run.omissions.unmatched_rows) == ((), 2)
+
+
+async def test_entry_that_becomes_update_only_stops_keeping_objects_without_a_hold(team: Team) -> None:
+    names = [f"sw{number}" for number in range(1, 8)]
+    await team.sync_netbox(*names)
+    rows = [{"name": name, "note": "n"} for name in names]
+    ordinary = [entry("LabHost", "hosts", ["name"], mapped("name"), mapped("note"))]
+    await team.sync("sheet", rows, ordinary)
+    await team.sync_netbox(None, "core2", *names[2:], prune=True)
+    assert "sw1" in team.read("name")  # The old claim keeps its meaning.
+
+    run = await team.sync("sheet", rows, ordinary, config={"diffsync_flags": ["SKIP_UNMATCHED_SRC"]})
+    assert (operations(run), run.omissions.unmatched_rows) == ([], 0)
+    await team.sync_netbox(None, "core2", *names[2:], prune=True)
+    assert "sw1" not in team.read("name")
