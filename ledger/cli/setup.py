@@ -34,7 +34,7 @@ from ledger.cli.plan import DEFAULT_CONFIG_FILE, SourceOptions, SourceSelection,
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
-from ledger.core.text import format_count
+from ledger.core.text import escape_text, format_count
 from producers.config.generated import get_lock_path
 from producers.scaffold.pairing import Pair
 from producers.scaffold.pipeline import Scaffold
@@ -49,16 +49,22 @@ _PAIRS_WIDTH = 120
 def init(
     context: typer.Context,
     source: Annotated[
-        Literal["netbox", "nautobot", "csv", "jsonl"] | None,
+        Literal["netbox", "nautobot", "csv", "json", "jsonl"] | None,
         typer.Option("--source", help="The system or the files to read. Default: netbox."),
     ] = None,
     source_setting: Annotated[
         list[str] | None,
         typer.Option("--source-setting", metavar="NAME=VALUE", help="A setting of the source, such as its directory."),
     ] = None,
+    name: Annotated[
+        str | None, typer.Option("--name", help="The name of the sync. Default: after the source's host or folder.")
+    ] = None,
     config_file: Annotated[
-        Path, typer.Option("--config-file", help="The file to create or update.")
-    ] = DEFAULT_CONFIG_FILE,
+        Path | None,
+        typer.Option(
+            "--config-file", help="The file to create or update. Default: config.yml, or NAME.yml for a further sync."
+        ),
+    ] = None,
     url: Annotated[
         str | None, typer.Option("--url", help="The destination. Default: INFRAHUB_ADDRESS, then the settings.")
     ] = None,
@@ -72,6 +78,9 @@ def init(
             "--pair", metavar="TABLE=KIND", help="The kind for a table or an endpoint. KIND can also be new or none."
         ),
     ] = None,
+    create: Annotated[
+        bool, typer.Option("--create", help="Let a file create objects, even if most of its rows match existing ones.")
+    ] = False,
     update: Annotated[
         bool, typer.Option("--update", help="Add what is new to the existing files, keep your edits, and show a diff.")
     ] = False,
@@ -80,38 +89,45 @@ def init(
 
     Read-only tokens are enough: set NETBOX_URL and NETBOX_TOKEN (or NAUTOBOT_URL and NAUTOBOT_TOKEN), INFRAHUB_ADDRESS
     and INFRAHUB_API_TOKEN. An existing file is changed only by --update.
+
+    If most rows of a file match objects that Infrahub has, its entry only updates those, and creates nothing.
     """
     options = InitOptions(
         source=source or "netbox",
         settings=parse_source_settings(source_setting or []),
+        name=name,
         config_file=config_file,
         url=url,
         branch=branch,
         can_extend=not no_extension,
         pairs=_parse_pairs(pair or []),
+        creates=create,
     )
     if update:
-        if source or url:
+        if source or url or name:
             raise UsageError(
-                "An update takes the source and the destination from the file.", next_action="omit --source and --url"
+                "An update takes the name, the source and the destination from the file.",
+                next_action="omit --name, --source and --url",
             )
         _update(context, options)
         return
     with TerminalReporter().progress("rows") as report_progress:
-        result = asyncio.run(write_scaffold(get_settings(context), options, report_progress))
+        result = call_app(context, lambda app: write_scaffold(app, options, report_progress))
     _print_pairs(result.scaffold)
     _print_report(result.scaffold.report)
+    _print_owned(result.owned)
     _print_made_up(result.scaffold.made_up)
     _print_next_steps(result, options)
 
 
 def _update(context: typer.Context, options: InitOptions) -> None:
+    config_file = options.config_file or DEFAULT_CONFIG_FILE
     with TerminalReporter().progress("rows") as report_progress:
         result = asyncio.run(update_scaffold(get_settings(context), options, report_progress))
     for line in result.diff.splitlines():
         print_line(line, _DIFF_STYLES.get(line[0], ""))
     if result.conflicts and not result.had_lock:
-        print_warning(f"{get_lock_path(options.config_file)} was missing, so all that the files had counts as yours.")
+        print_warning(f"{get_lock_path(config_file)} was missing, so all that the files had counts as yours.")
     for warning in (*result.conflicts, *result.omissions):
         print_warning(warning)
     if not result.is_checked:
@@ -122,7 +138,7 @@ def _update(context: typer.Context, options: InitOptions) -> None:
     if result.extension_file is not None:
         print_next(shlex.join(["infrahubctl", "schema", "load", str(result.extension_file), *branch]))
     if result.diff or result.extension_file is not None:
-        print_next(shlex.join([*_build_sync_command(options.config_file), *branch]))
+        print_next(shlex.join([*_build_sync_command(config_file), *branch]))
 
 
 def _build_sync_command(config_file: Path) -> list[str]:
@@ -151,6 +167,11 @@ def _parse_pairs(arguments: list[str]) -> dict[str, str]:
 
 
 def _print_pairs(scaffold: Scaffold) -> None:
+    if scaffold.enrichments:
+        print_line("Tables that only update existing objects. To create the others too, use --create:", "bold")
+    for enrichment in scaffold.enrichments:
+        print_line(f"  {escape_text(enrichment.describe())}")
+
     existing = [pair for pair in scaffold.pairs if pair.kind.kind not in scaffold.new_kinds]
     if existing:
         print_line("Tables and their kinds:", "bold")
@@ -202,6 +223,13 @@ def _print_report(report: MappingReport) -> None:
         )
 
 
+def _print_owned(owned: Mapping[str, Mapping[str, int]]) -> None:
+    if owned:
+        print_line("Fields that another source owns. A different value is a conflict until precedence decides:", "bold")
+    for field, owners in sorted(owned.items()):
+        print_line(f"  {field}: {format_counts(owners)}")
+
+
 def _print_made_up(values: Mapping[str, object]) -> None:
     if values:
         print_line("Mandatory fields that the source lacks. Correct these guesses before the first sync:", "bold")
@@ -210,10 +238,11 @@ def _print_made_up(values: Mapping[str, object]) -> None:
 
 
 def _print_next_steps(result: InitResult, options: InitOptions) -> None:
-    config_file = options.config_file
+    config_file = result.config_file
     branch = _list_branch_options(result.binding, options)
     # Both commands prefer INFRAHUB_ADDRESS to the address in the file, and `--url` may have overridden it.
     address = ["env", f"INFRAHUB_ADDRESS={result.binding.url}"] if options.url else []
+    print_line(f"The sync is named {result.name}.")
     if result.extension_file is None:
         print_line(f"Created {config_file}. Review it.", "bold")
     else:

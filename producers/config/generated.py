@@ -10,7 +10,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 from ledger.core.errors import ConfigurationError
 
 EXTENSION_FILE = "schema-extension.yml"
-INIT_SOURCES = ("netbox", "nautobot", "csv", "jsonl")
+INIT_SOURCES = ("netbox", "nautobot", "csv", "json", "jsonl")
 SIGNATURE = "# Written by `apply-ledger init`."
 """How each file of ``init`` starts."""
 
@@ -22,7 +22,8 @@ class InitLock(BaseModel):
     """What ``init`` has seen and written so far. Whatever differs from it in the other files is the user's edit.
 
     Attributes:
-        can_extend, pairs: The options of ``init``.
+        can_extend, pairs, creates: The options of ``init``.
+        has_own_extension: Whether the extension is named after the configuration, as another sync shares the folder.
         kinds: The kind that each table got, by endpoint and table.
         custom_fields: The object types of each custom field that the source had, whether it is mapped or not.
         configuration, extension: The two files as they would be without edits. They are empty if that is unknown.
@@ -32,6 +33,8 @@ class InitLock(BaseModel):
 
     can_extend: bool = True
     pairs: dict[str, str] = {}
+    creates: bool = False
+    has_own_extension: bool = False
     kinds: dict[str, dict[str, str]] = {}
     custom_fields: dict[str, list[str]] = {}
     configuration: str = ""
@@ -56,6 +59,24 @@ _BlockDumper.add_representer(
 def get_lock_path(config_file: Path) -> Path:
     """Return the path of a configuration's lock, such as ``config.init.lock``."""
     return config_file.with_suffix(".init.lock")
+
+
+def get_own_extension_path(config_file: Path) -> Path:
+    """Return the extension's path for a sync that is not the first of its folder: ``assets.schema-extension.yml``."""
+    return config_file.with_suffix(f".{EXTENSION_FILE}")
+
+
+def find_extension_path(config_file: Path) -> Path:
+    """Return the path of a configuration's extension, which need not exist.
+
+    Raises:
+        ConfigurationError: The lock cannot be read.
+    """
+    own = get_own_extension_path(config_file)
+    if own.exists():
+        return own
+    lock = read_lock(config_file)
+    return own if lock is not None and lock.has_own_extension else config_file.with_name(EXTENSION_FILE)
 
 
 def read_lock(config_file: Path) -> InitLock | None:

@@ -14,7 +14,7 @@ from ledger.core.binding import DEFAULT_BRANCH
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.core.text import escape_text
-from producers.config.generated import CUSTOM_FIELDS, EXTENSION_FILE, INIT_SOURCES, SIGNATURE, InitLock, read_lock
+from producers.config.generated import CUSTOM_FIELDS, INIT_SOURCES, SIGNATURE, InitLock, find_extension_path, read_lock
 from producers.config.model import LoadedConfiguration
 from producers.sources import Source
 from producers.sources.context import find_entry_paths
@@ -24,7 +24,10 @@ from producers.sources.rest import LoggedSource
 
 def advise_loading(loaded: LoadedConfiguration, schema: DestinationSchema, branch: str) -> str | None:
     """Return the next step if the schema lacks a part of the extension beside a configuration."""
-    extension_file = loaded.path.with_name(EXTENSION_FILE)
+    try:
+        extension_file = find_extension_path(loaded.path)
+    except ApplyLedgerError:  # The error that needs this advice matters more.
+        return None
     if is_extension_loaded(extension_file, schema):
         return None
     options = [] if branch == DEFAULT_BRANCH else ["--branch", branch]

@@ -7,6 +7,8 @@ table
     The rows of an endpoint that describe one sort of object, such as the LAGs among the interfaces.
 column, field
     A value in the rows of a table, and an attribute or relationship of a kind. A *link* is a column that holds peers.
+enrichment
+    Rows that describe objects which Infrahub already has. Their entry only updates.
 placeholder
     An object that the source does not have, and that only exists because the schema requires a peer.
 twins

@@ -7,6 +7,7 @@ stand-in such as "unknown", or else the rows without a value are left out.
 
 from __future__ import annotations
 
+from collections.abc import Container
 from dataclasses import dataclass
 
 from ledger.core.attribute_kinds import ValueType
@@ -30,10 +31,10 @@ class AttributeMapper:
     schema: Schema
     can_extend: bool
 
-    def map_attributes(self, entry: DraftEntry) -> None:
+    def map_attributes(self, entry: DraftEntry, skipped: Container[str] = ()) -> None:
         """Add a field for each attribute that a column can fill, and a comment for each column that cannot."""
         for attribute in entry.kind.attributes.values():
-            if not attribute.read_only and not attribute.is_secret:
+            if not attribute.read_only and not attribute.is_secret and attribute.name not in skipped:
                 self._map_attribute(entry, attribute)
 
     def _map_attribute(self, entry: DraftEntry, attribute: Attribute) -> None:
@@ -121,7 +122,7 @@ class AttributeMapper:
 
 def _note_default(entry: DraftEntry, attribute: Attribute) -> None:
     """Say so if Infrahub will show a default that some rows do not have. No schema file can remove a default."""
-    if attribute.default is not None and not entry.is_filled(attribute.name):
+    if attribute.default is not None and not entry.is_update_only and not entry.is_filled(attribute.name):
         comment = f"Guess: Infrahub shows the schema's default of {attribute.default} where the source has no value."
         entry.fields[attribute.name].comments.append(comment)
 

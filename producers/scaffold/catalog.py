@@ -34,6 +34,9 @@ class Vocabulary(_Data):
     namespaces: list[str]
     keys: dict[str, list[str]]
     fields: list[list[str]]
+    host_names: list[str]
+    child_names: list[str]
+    labels: list[str]
     choices: dict[str, list[str]]
     near_choices: dict[str, list[str]]
     units: dict[str, dict[str, float]]
@@ -123,6 +126,7 @@ class Table(_Data):
 
     Attributes:
         name: What one object is called. ``Vocabulary.kinds`` has its synonyms.
+        for_each: The column whose lists have its rows, unless those are the endpoint's own.
         per_location_type: Whether it stands for one table for each of Nautobot's location types, with that name.
         guesses: The names of kinds that can serve if no synonym does.
         shares_kind: Whether its kind may also be that of another table.
@@ -135,6 +139,7 @@ class Table(_Data):
     name: str
     endpoint: str
     where: RowSelection | None = None
+    for_each: str = ""
     per_location_type: bool = False
     columns: tuple[Column, ...] = ()
     guesses: tuple[str, ...] = ()

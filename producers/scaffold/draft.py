@@ -12,6 +12,7 @@ from ledger.plan.keys import get_candidate_keys
 from producers.config.filters import compile_filter
 from producers.config.model import FilterTable, ReferenceBy, TransformTable
 from producers.config.paths import ABSENT, ColumnPath, get_path_value
+from producers.config.spellings import MatchRule
 from producers.config.transforms import UNAMBIGUOUS_ROW_VARIABLE, apply_transforms, compile_transform, is_variable
 from producers.scaffold.catalog import Column, Table
 
@@ -118,6 +119,7 @@ class Field:
         comments: What the reader of the file should know, such as a guess.
         new_choices: The choices that the extension must add to the attribute.
         qualify: Whether twins get qualified names, or the expression for such a name.
+        match: How an identifier is compared with that of existing objects, unless it must be equal.
     """
 
     name: str
@@ -131,6 +133,7 @@ class Field:
     is_lossy: bool = False
     peers: frozenset[str] = frozenset()
     is_relaxed: bool = False
+    match: MatchRule | None = None
 
     def add_fallback(self, fallback: Expression | Constant) -> None:
         """Use another value in the rows that have none."""
@@ -151,6 +154,7 @@ class DraftEntry:
     merges_duplicates: bool = False
     comments: list[str] = field(default_factory=list)
     is_derived: bool = False
+    is_update_only: bool = False
 
     @property
     def key_fields(self) -> set[str]:

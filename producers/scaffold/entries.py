@@ -18,6 +18,7 @@ from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 from producers.scaffold.attributes import AttributeMapper
 from producers.scaffold.catalog import Table
 from producers.scaffold.draft import DraftEntry, UnmappableError, has_data
+from producers.scaffold.enrichment import Enrichment, draft_enrichment
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.links import LinkMapper
 from producers.scaffold.pairing import Overrides, Pair, choose_pairs, list_candidates
@@ -205,13 +206,15 @@ def _list_placeholder_fields(entry: DraftEntry, derived: Sequence[DraftEntry]) -
     ]
 
 
-def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *, can_extend: bool) -> MappingDraft:
-    """Return the entries of all pairs that can be mapped, each after those of its derived peers."""
+def draft_entries(
+    inventory: Inventory, pairs: Sequence[Pair], enrichments: Sequence[Enrichment], schema: Schema, *, can_extend: bool
+) -> MappingDraft:
+    """Return the entries of the enrichments, and of all pairs that can be mapped, each after its derived peers."""
     started = [_start_entry(inventory, pair, pairs) for pair in pairs]
     attributes = AttributeMapper(inventory, schema, can_extend)
-    links = LinkMapper(schema, started, by_name=not inventory.catalog.tables, can_extend=can_extend)
+    entries = [draft_enrichment(enrichment, attributes) for enrichment in enrichments]
+    links = LinkMapper(schema, [*entries, *started], by_name=not inventory.catalog.tables, can_extend=can_extend)
 
-    entries: list[DraftEntry] = []
     mappable: list[Pair] = []
     reasons: dict[str, list[str]] = {}
     for pair, entry in zip(pairs, started, strict=True):
@@ -229,7 +232,7 @@ def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *
         return MappingDraft(entries, reasons, mappable)
 
     # The entries may refer to the kinds that failed, so start again without those.
-    retry = draft_entries(inventory, mappable, schema, can_extend=can_extend)
+    retry = draft_entries(inventory, mappable, enrichments, schema, can_extend=can_extend)
     for endpoint, further in retry.reasons.items():
         reasons.setdefault(endpoint, []).extend(further)
     return replace(retry, reasons=reasons)

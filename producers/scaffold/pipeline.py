@@ -1,18 +1,19 @@
 """The stages of scaffolding, in order.
 
 1. ``tables``: Which tables does the source have, and which columns?
-2. ``pairing``: Which kinds may each table describe? ``entries`` tries them in turn.
-3. ``extension``: Which kinds, keys and fields does the schema lack?
-4. ``entries``: Which column fills each field? It asks ``attributes`` and ``links``.
-5. ``twins``: What happens to rows that have the same key?
-6. ``render`` writes the files, and ``report`` tries them.
+2. ``enrichment``: Which files describe objects that Infrahub already has?
+3. ``pairing``: Which kinds may each other table describe? ``entries`` tries them in turn.
+4. ``extension``: Which kinds, keys and fields does the schema lack?
+5. ``entries``: Which column fills each field? It asks ``attributes`` and ``links``.
+6. ``twins``: What happens to rows that have the same key?
+7. ``render`` writes the files, and ``report`` tries them.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence, Set
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import yaml
@@ -24,14 +25,15 @@ from ledger.infrahub.nodes import FieldSelection, ObservedObject
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
 from producers.config.generated import CUSTOM_FIELDS
-from producers.config.model import SyncConfiguration
+from producers.config.model import EntryTable, SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
 from producers.planner.outdated import list_custom_fields
 from producers.scaffold.catalog import Table
+from producers.scaffold.enrichment import Enrichment, EnrichmentFinder, keep_enrichments
 from producers.scaffold.entries import MappingDraft, Trial, draft_entries, pair_tables
 from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_keys, propose_kinds
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.pairing import Overrides, Pair
+from producers.scaffold.pairing import NEW_KIND, Overrides, Pair
 from producers.scaffold.render import render_configuration, render_extension
 from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema, apply_extension
@@ -49,13 +51,31 @@ class Ends:
 
 
 @dataclass(frozen=True, slots=True)
+class Choices:
+    """What the user has decided.
+
+    Attributes:
+        can_extend: Whether the configuration may depend on a schema extension.
+        pairs: The kinds of some tables. See ``pairing.Overrides``.
+        creates: Whether a file gets an ordinary entry even if most of its rows match existing objects.
+        mapped: The update-only entries of each endpoint that is mapped already. Without any, it stays ordinary.
+    """
+
+    can_extend: bool = True
+    pairs: Mapping[str, str] = field(default_factory=dict)
+    creates: bool = False
+    mapped: Mapping[str, Sequence[EntryTable]] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
 class Scaffold:
     """The text of the two files, and what a sync with them would do.
 
     ``extension`` is None if none is needed. ``made_up`` has the constants that mandatory fields get, by ``Kind.field``.
     ``pairs`` has the kind of each mapped table, and ``new_kinds`` those that the extension adds. ``rejected`` has the
     schema's own kinds that were considered for the tables that have none of them. ``custom_fields`` has the object
-    types of each custom field of the source, whether it is mapped or not.
+    types of each custom field of the source, whether it is mapped or not. The tables of ``enrichments`` are not among
+    the ``pairs``.
     """
 
     configuration: str
@@ -66,6 +86,7 @@ class Scaffold:
     new_kinds: Set[str]
     rejected: Sequence[Pair]
     custom_fields: dict[str, list[str]]
+    enrichments: Sequence[Enrichment]
 
     @property
     def kinds(self) -> dict[str, dict[str, str]]:
@@ -73,31 +94,36 @@ class Scaffold:
         kinds: dict[str, dict[str, str]] = {}
         for pair in self.pairs:
             kinds.setdefault(pair.table.endpoint, {})[pair.table.name] = pair.kind.kind
+        for enrichment in self.enrichments:
+            if not enrichment.table.for_each:
+                kinds.setdefault(enrichment.table.endpoint, {}).setdefault(enrichment.table.name, enrichment.kind)
         return kinds
 
 
-async def build_scaffold(
-    header: Mapping[str, Any], ends: Ends, *, can_extend: bool, pairs: Mapping[str, str]
-) -> Scaffold:
-    """Return the configuration for a source and a destination. The same rows and schema give the same text.
+async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices) -> Scaffold:
+    """Return the configuration for a source and a destination. The same rows, objects and schema give the same text.
 
     Args:
         header: The configuration's keys ``name``, ``source`` and ``destination``.
         ends: The source and the destination.
-        can_extend: Whether the configuration may depend on a schema extension.
-        pairs: The kinds that the user has chosen, by table. See ``pairing.Overrides``.
+        choices: What the user has decided.
 
     Raises:
-        UsageError: ``pairs`` names a table or a kind that does not exist.
+        UsageError: A pair names a table or a kind that does not exist.
         ConfigurationError: Nothing in the source fits the schema.
         ApplyLedgerError: One of the two cannot be read.
     """
     inventory, schema, gateway = ends.inventory, ends.schema, ends.gateway
     # Only a kind without objects gets a key, because existing objects might violate it.
     keyless = [kind.kind for kind in schema.kinds if not get_candidate_keys(kind)]
-    counts = await InfrahubReader(gateway, schema=schema.parsed).counts(keyless)
+    reader = InfrahubReader(gateway, schema=schema.parsed)
+    counts = await reader.counts(keyless)
     keyable = {kind for kind in keyless if not counts[kind]}
-    draft, extension = await asyncio.to_thread(_draft, inventory, schema, keyable, pairs, can_extend=can_extend)
+    tables, overrides = await asyncio.to_thread(_describe_tables, inventory, schema, choices)
+    enrichments = await _find_enrichments(ends, reader, tables, overrides, choices)
+    draft, extension = await asyncio.to_thread(
+        _draft, ends, tables, enrichments, overrides, keyable, can_extend=choices.can_extend
+    )
     extended = _extend(schema, extension).parsed
 
     # Names do not decide which objects are read, so the draft serves before its twins are qualified.
@@ -124,6 +150,7 @@ async def build_scaffold(
         new_kinds=extended.kinds.keys() - schema.parsed.kinds.keys(),
         rejected=draft.rejected,
         custom_fields=list_custom_fields(custom_fields),
+        enrichments=enrichments,
     )
 
 
@@ -135,16 +162,47 @@ def _join_reasons(draft: MappingDraft) -> dict[str, str]:
 def _list_made_up(config: SyncConfiguration) -> dict[str, Any]:
     values: dict[str, Any] = {}
     for entry in config.schema_mapping:
-        values |= {f"{entry.name}.{field.name}": field.static for field in entry.fields if field.create_only}
+        values |= {f"{entry.name}.{item.name}": item.static for item in entry.fields if item.create_only}
     return values
 
 
-def _draft(
-    inventory: Inventory, schema: Schema, keyable: set[str], chosen: Mapping[str, str], *, can_extend: bool
-) -> tuple[MappingDraft, Extension]:
+def _describe_tables(inventory: Inventory, schema: Schema, choices: Choices) -> tuple[list[Table], Overrides]:
     listed = list_tables(inventory)
-    overrides = Overrides(chosen, listed, schema, inventory.catalog, can_extend=can_extend)
-    tables = [describe_columns(inventory, table) for table in overrides.exclude(listed)]
+    if not listed and inventory.unreadable:
+        raise next(iter(inventory.unreadable.values()))
+    overrides = Overrides(choices.pairs, listed, schema, inventory.catalog, can_extend=choices.can_extend)
+    return [describe_columns(inventory, table) for table in overrides.exclude(listed)], overrides
+
+
+async def _find_enrichments(
+    ends: Ends, reader: InfrahubReader, tables: Sequence[Table], overrides: Overrides, choices: Choices
+) -> list[Enrichment]:
+    if ends.inventory.catalog.tables:  # A NetBox or a Nautobot is an inventory, however much of it Infrahub has.
+        return []
+    finder = await EnrichmentFinder.open(ends.inventory, ends.schema, reader)
+    enrichments = []
+    for table in tables:
+        entries, choice = choices.mapped.get(table.endpoint), overrides.get(table)
+        paired = ends.schema.parsed.node(choice) if choice else None
+        if entries:
+            enrichments += keep_enrichments(table, ends.inventory, entries, await finder.find(table, paired))
+        elif entries is None and not choices.creates and choice != NEW_KIND:
+            enrichments += await finder.find(table, paired)
+    return enrichments
+
+
+def _draft(
+    ends: Ends,
+    described: Sequence[Table],
+    enrichments: Sequence[Enrichment],
+    overrides: Overrides,
+    keyable: set[str],
+    *,
+    can_extend: bool,
+) -> tuple[MappingDraft, Extension]:
+    inventory, schema = ends.inventory, ends.schema
+    enriching = {enrichment.table.endpoint for enrichment in enrichments}
+    tables = [table for table in described if table.endpoint not in enriching]
 
     def add_kinds(pairs: Sequence[Pair]) -> tuple[Extension, Schema, list[Pair]]:
         """Return the new kinds and keys that go with some pairs, the schema with them, and the pairs of all tables."""
@@ -164,12 +222,13 @@ def _draft(
     pairing = pair_tables(tables, schema, overrides, trial)
     proposed, with_kinds, pairs = add_kinds(pairing.pairs)
     if can_extend:
-        first_draft = draft_entries(inventory, pairs, with_kinds, can_extend=True)
+        first_draft = draft_entries(inventory, pairs, enrichments, with_kinds, can_extend=True)
         entries = [entry for entry in first_draft.entries if not entry.is_derived]
         proposed = propose_fields(proposed, entries, with_kinds)
 
     extended = _extend(schema, proposed)
-    draft = pairing.explain(draft_entries(inventory, _rebind(pairs, extended), extended, can_extend=can_extend))
+    draft = draft_entries(inventory, _rebind(pairs, extended), enrichments, extended, can_extend=can_extend)
+    draft = pairing.explain(draft)
     if not draft.entries:
         reasons = "".join(f" For {endpoint}, {reason}." for endpoint, reason in _join_reasons(draft).items())
         raise ConfigurationError(

@@ -40,6 +40,10 @@ def _render_entry(entry: DraftEntry) -> Iterator[str]:
     yield from _render_comments(entry.comments, indent=2)
     yield f"  - name: {entry.kind.kind}"
     yield f"    mapping: {_render_scalar(entry.table.endpoint)}"
+    if entry.table.for_each:
+        yield f"    for_each: {_render_scalar(entry.table.for_each)}"
+    if entry.is_update_only:
+        yield "    update_only: true  # Most rows match an existing object. The others create nothing."
     if entry.id_columns:
         yield f"    id_column: {_render_inline(list(entry.id_columns))}  # Guess, because the column id repeats."
     yield f"    identifiers: {_render_inline(list(entry.identifiers))}"
@@ -98,6 +102,8 @@ def _describe_field(field: Field, entry: DraftEntry) -> dict[str, Any]:
         description["static"] = field.value.value
     else:
         description["mapping"] = field.value.text if field.value.is_path else _get_result_column(field.name)
+    if field.match is not None:
+        description["match"] = field.match
     if field.qualify:
         description["qualify"] = field.qualify is True or f"qualified_{field.name}"
     if field.reference is not None:

@@ -61,6 +61,7 @@ class MappingReport:
     unreadable: Mapping[str, SourceUnreadableError]
     source_warnings: Sequence[str]
     unmatched: Mapping[str, int]
+    enriched_fields: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
     @property
     def summary(self) -> str:

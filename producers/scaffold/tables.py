@@ -97,6 +97,18 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
     return table.model_copy(update={"columns": tuple(columns)})
 
 
+def describe_nested_columns(inventory: Inventory, table: Table, items: Sequence[Row]) -> Table:
+    """Return the table of a nested list with the columns that its items have."""
+    values = _collect_values(items)
+    columns = []
+    for name in values:
+        column = _observe_column(inventory, name, values, None, items)
+        is_own_value = name and column.type is not None and not inventory.catalog.is_ignored(name)
+        if is_own_value and not _holds_secret(name, column.type, values):
+            columns.append(column.model_copy(update={"homes": _name_homes(column, inventory.catalog.prefix, values)}))
+    return table.model_copy(update={"columns": tuple(_separate_homes(columns))})
+
+
 def _collect_values(rows: Iterable[Row]) -> dict[str, list[Any]]:
     """Return the values of each column, without the empty ones."""
     values: dict[str, list[Any]] = defaultdict(list)
@@ -221,7 +233,7 @@ def _guess_endpoint(inventory: Inventory, name: str) -> str | None:
 
 
 def _infer_type(values: Sequence[Any]) -> ColumnType | None:
-    types = {_VALUE_TYPES.get(type(value), "json") for value in values}
+    types = {"decimal" if isinstance(value, float) else _VALUE_TYPES.get(type(value), "json") for value in values}
     if types == {"text"} and any("\n" in value or len(value) > _MAX_LINE_LENGTH for value in values):
         return "longtext"
     if types == {"integer", "decimal"}:

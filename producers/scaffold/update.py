@@ -112,15 +112,15 @@ def _index(parent: _Item, section: str, identify: Callable[[_Item], Hashable]) -
 class _ConfigurationMerge(_Merge):
     def _merge(self) -> None:
         root = self._current.root
-        # init writes no entry for nested rows or only for peers, so these stand for none of its own.
-        current = [entry for entry in root["schema_mapping"] if entry.get("mapping") and not entry.get("for_each")]
+        # init writes no entry only for peers, so such an entry stands for none of its own.
+        current = [entry for entry in root["schema_mapping"] if entry.get("mapping")]
         base = self._base.get("schema_mapping", [])
         generated = self._generated.root["schema_mapping"]
         in_base, base_in_current = _match_entries(generated, base), _match_entries(base, current)
         own = [entry for index, entry in enumerate(current) if index not in base_in_current.values()]
         in_own = _match_entries([{} if index in in_base else entry for index, entry in enumerate(generated)], own)
         # Without a base, an entry of another kind may be what became of the generated one.
-        reserved = set() if base else {normalize_endpoint(entry["mapping"]) for entry in current}
+        reserved = set() if base else set(map(_name_rows, current))
 
         for index, entry in enumerate(generated):
             if index in in_base:
@@ -128,7 +128,7 @@ class _ConfigurationMerge(_Merge):
                     self._merge_entry(current[base_in_current[in_base[index]]], base[in_base[index]], entry)
             elif index in in_own:
                 self._merge_entry(own[in_own[index]], {}, entry)
-            elif normalize_endpoint(entry["mapping"]) in reserved:
+            elif _name_rows(entry) in reserved:
                 self._conflicts.append(f"{entry['mapping']} keeps its entries. init would add one for {entry['name']}.")
             else:
                 self._append(root, "schema_mapping", entry)
@@ -183,7 +183,7 @@ class _ConfigurationMerge(_Merge):
 def _match_entries(entries: Sequence[_Item], others: Sequence[_Item]) -> dict[int, int]:
     """Return the position among the ``others`` of each entry that is there.
 
-    Kind and endpoint identify an entry. Several that share both are told apart by their filters, or else their order.
+    Kind and rows identify an entry. Several that share both are told apart by their filters, or else their order.
     """
     matches: dict[int, int] = {}
     for needs_same_filters in (True, False):
@@ -192,10 +192,15 @@ def _match_entries(entries: Sequence[_Item], others: Sequence[_Item]) -> dict[in
                 if not entry or index in matches or entry["name"] != other["name"] or position in matches.values():
                     continue
                 has_filters = all(item in (other.get("filters") or ()) for item in entry.get("filters") or ())
-                is_same_endpoint = normalize_endpoint(entry["mapping"]) == normalize_endpoint(other["mapping"])
-                if is_same_endpoint and (has_filters or not needs_same_filters):
+                if _name_rows(entry) == _name_rows(other) and (has_filters or not needs_same_filters):
                     matches[index] = position
     return matches
+
+
+def _name_rows(entry: _Item) -> tuple[str, ...]:
+    """Return an entry's endpoint, followed by the nested lists that have its rows."""
+    lists = entry.get("for_each") or ()
+    return normalize_endpoint(entry["mapping"]), *([lists] if isinstance(lists, str) else lists)
 
 
 def _is_read(entry: _Item, column: str) -> bool:

@@ -1,4 +1,4 @@
-"""The sources that read one file per endpoint: ``<directory>/<endpoint>.jsonl`` or ``.csv``."""
+"""The sources that read one file per endpoint: ``<directory>/<endpoint>.csv``, ``.json`` or ``.jsonl``."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ import hashlib
 import json
 import os
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import islice
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Self, TextIO
 
 from pydantic import Field
 
@@ -18,6 +20,10 @@ from producers.errors import SourceUnreadableError
 from producers.sources.context import SourceSettings, build_setting_error
 
 csv.field_size_limit(16 * 1024**2)  # The default of 128 KiB is too small for a cell with a device's configuration.
+
+_DELIMITERS = ",;\t"
+_SAMPLE_LINES = 20
+"""The number of lines from which the delimiter is detected."""
 
 
 class FileSource:
@@ -34,6 +40,10 @@ class FileSource:
                 next_action="set it in the file or with --source-setting directory=...",
             )
         self._directory = (base_directory / directory).resolve()
+        if self._directory.is_file():
+            raise ConfigurationError(
+                f"The source directory {self._directory} is a file.", next_action="give the folder that contains it"
+            )
         if not self._directory.is_dir():
             raise ConfigurationError(
                 f"The source directory {self._directory} does not exist.",
@@ -164,13 +174,105 @@ def _build_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 _DECODER = json.JSONDecoder(object_pairs_hook=_build_object)
 
 
+class JsonSource(FileSource):
+    """Rows from JSON files. A file has a list of objects, or an object that wraps one: ``{"result": [...]}``."""
+
+    SUFFIX = ".json"
+
+    def count(self, endpoint: str) -> int:
+        """Return the number of rows in the endpoint's file."""
+        return sum(1 for _ in self.rows(endpoint))
+
+    def rows(self, endpoint: str) -> Iterator[Mapping[str, Any]]:
+        """Yield the rows of the endpoint's file.
+
+        Raises:
+            SourceUnreadableError: The file is not valid JSON, or does not have exactly one list of objects.
+        """
+        path = self._resolve_path(endpoint)
+        items = _unwrap_list(_read_json(path), path)
+        for number, item in enumerate(items, start=1):
+            if not isinstance(item, dict):
+                raise _build_json_error(path, f"item {number} of its list is not an object")
+        yield from items
+
+    def _resolve_path(self, endpoint: str) -> Path:
+        return super()._resolve_path(endpoint.removesuffix(self.SUFFIX))
+
+
+class _Decimal(float):
+    """A number that keeps its digits when it is converted to text, so that the version 17.10 does not become 17.1."""
+
+    _text: str
+
+    @classmethod
+    def parse(cls, text: str) -> Self | float:
+        if str(float(text)) == text:
+            return float(text)
+        number = cls(text)
+        number._text = text
+        return number
+
+    def __str__(self) -> str:
+        return self._text
+
+
+def _read_json(path: Path) -> Any:
+    """Return the content of a file. Errors never quote it, because it may hold a secret (G12)."""
+    try:
+        # Given bytes, the parser also accepts a byte order mark and the UTF-16 that PowerShell writes.
+        return json.loads(path.read_bytes(), object_pairs_hook=_build_object, parse_float=_Decimal.parse)
+    except OSError as exc:
+        raise _build_os_error(path, exc) from exc
+    except json.JSONDecodeError as exc:
+        problem = f"it has invalid JSON at line {exc.lineno}, column {exc.colno}"
+    except UnicodeDecodeError:
+        problem = "the text is not UTF-8"
+    except RecursionError:
+        problem = "it has too many levels of nesting"
+    except ValueError:
+        problem = "it has a repeated key or a number with too many digits"
+    raise _build_json_error(path, problem)
+
+
+def _unwrap_list(document: Any, path: Path) -> list[Any]:
+    """Return the list of rows. Of several, that is the one named like the file, or else the only one with objects."""
+    while isinstance(document, dict) and len(document) == 1:  # Such as {"data": {"hosts": [...]}}.
+        (document,) = document.values()
+    if isinstance(document, list):
+        return document
+
+    members = document.items() if isinstance(document, dict) else ()
+    lists = {name: value for name, value in members if isinstance(value, list)}
+    if path.stem in lists:
+        return lists[path.stem]
+    with_objects = [items for items in lists.values() if any(isinstance(item, dict) for item in items)]
+    if len(with_objects) > 1:
+        raise SourceUnreadableError(
+            f"Cannot read {path.name}: it has several lists of objects.",
+            next_action="name the file after the key of the list that has the rows, or give each list its own file",
+        )
+    if with_objects:
+        return with_objects[0]
+    if list(lists.values()) == [[]]:
+        return []
+    raise _build_json_error(path, "it has no list of objects")
+
+
+def _build_json_error(path: Path, problem: str) -> SourceUnreadableError:
+    return SourceUnreadableError(f"Cannot read {path.name}: {problem}.", next_action="correct the file")
+
+
 class _CsvSettings(SourceSettings):
-    delimiter: str = Field(default=",", pattern=r'^[^"\r\n]$')
+    delimiter: str | None = Field(default=None, pattern=r'^[^"\r\n]$')
     encoding: str = "utf-8"
 
 
 class CsvSource(FileSource):
-    """Rows of text from files with a header line. A column such as ``site.id`` becomes a nested object."""
+    """Rows of text from files with a header line. A column such as ``site.id`` becomes a nested object.
+
+    Without the setting ``delimiter``, each file can have commas, semicolons or tabs.
+    """
 
     KNOWN_SETTINGS = FileSource.KNOWN_SETTINGS.union(_CsvSettings.model_fields)
     SUFFIX = ".csv"
@@ -194,11 +296,10 @@ class CsvSource(FileSource):
         encoding = self._settings.encoding
         try:
             with path.open(encoding=encoding, newline="") as file:
-                if file.read(1) != "\ufeff":  # Excel writes a byte order mark.
-                    file.seek(0)
-                reader = csv.reader(file, delimiter=self._settings.delimiter, strict=True)
+                delimiter = self._settings.delimiter or _detect_delimiter(file)
+                reader = csv.reader(_rewind(file), delimiter=delimiter, strict=True)
                 header = _parse_header(next(reader, []))
-                yield from (_build_row(header, cells) for cells in reader if any(cells))
+                yield from (_build_row(header, cells) for cells in reader if not _is_blank(cells))
         except csv.Error as exc:
             raise SourceUnreadableError(
                 f"Cannot read {path.name} line {reader.line_num or 1}: {exc}.",
@@ -217,12 +318,38 @@ class CsvSource(FileSource):
         return super()._resolve_path(endpoint.removesuffix(self.SUFFIX))
 
 
+def _rewind(file: TextIO) -> TextIO:
+    """Go to the start of a file's text, which is after the byte order mark that Excel writes."""
+    file.seek(0)
+    if file.read(1) != "\ufeff":
+        file.seek(0)
+    return file
+
+
+def _detect_delimiter(file: TextIO) -> str:
+    """Return the delimiter that splits the header and the first rows alike, and into the most columns."""
+
+    def rate(delimiter: str) -> tuple[bool, int]:
+        widths = []
+        with suppress(csv.Error):  # The real read reports it.
+            lines = islice(csv.reader(_rewind(file), delimiter=delimiter), _SAMPLE_LINES)
+            widths = [len(cells) for cells in lines if not _is_blank(cells)]
+        header_width = widths[0] if widths else 0
+        return header_width > 1 and len(set(widths)) == 1, header_width
+
+    return max(_DELIMITERS, key=rate)
+
+
+def _is_blank(cells: Sequence[str]) -> bool:
+    return not any(cell.strip() for cell in cells)
+
+
 def _parse_header(cells: Sequence[str]) -> list[list[str]]:
     """Return the keys under which a row has each column."""
     names = [cell.strip() for cell in cells]
     if not any(names):
         raise csv.Error("the header is missing")
-    if len(names) == 1 and any(delimiter in names[0] for delimiter in ",;\t"):
+    if len(names) == 1 and any(delimiter in names[0] for delimiter in _DELIMITERS):
         raise csv.Error("the header uses another delimiter")
     for name in filter(None, names):
         if names.count(name) > 1:

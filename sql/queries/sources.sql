@@ -9,6 +9,14 @@ select exists (
       and ((select min(source) <> $2 or max(source) <> $2 from ledger.artifact where binding_id = b.id)
            or exists (select from ledger.event where binding_id = b.id and kind = 'ownership.transferred')));
 
+-- name: knows_name
+-- Whether a schedule or a source has had the name $1. The cheap tests come first, and settle it for a running sync.
+select exists (select from ledger.schedule where $1 in (name, source))
+    or exists (select from ledger.last_pass where source = $1)
+    or exists (select from ledger.inbox where kind = 'commit' and source = $1)
+    or exists (select from ledger.binding b join ledger.event e on e.binding_id = b.id
+               where e.kind = 'ownership.transferred' and e.body::json ->> 'to' = $1);
+
 -- name: has_relevant_events
 -- Whether the event at position $2 lacks the hash $3, or a later event can affect the plans of source $4. Every kind of
 -- event can, except those listed here. Another source's run can if its operations or claims match the pattern $5.

@@ -36,8 +36,12 @@ class StateQuery(BaseModel, frozen=True):
 
 
 class SourceStatus(View):
-    """The fingerprints of a source's last applied plan, and its runs that wait for a decision."""
+    """The fingerprints of a source's last applied plan, and its runs that wait for a decision.
 
+    ``is_known`` says whether a source or a schedule has had the name, in any destination.
+    """
+
+    is_known: bool = False
     fingerprints: dict[str, str] = Field(default_factory=dict)
     waiting_runs: tuple[str, ...] = ()
 

@@ -57,11 +57,13 @@ class LocalBackend:
     async def read_source(self, binding: DestinationBinding, source: str) -> SourceStatus:
         ledger = await self.context.get_ledger()
         row = await ledger.get_binding(binding)
+        is_known = await ledger.knows_name(source)
         if row is None:
-            return SourceStatus()
+            return SourceStatus(is_known=is_known)
         baseline = await ledger.get_baseline_manifest(row.id, source)
         approvals = await ledger.list_pending_approvals(row.id, source)
         return SourceStatus(
+            is_known=is_known,
             fingerprints=(baseline.source_fingerprints if baseline else None) or {},
             waiting_runs=tuple(approval.run_id for approval in approvals if approval.state == "waiting"),
         )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import os
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
@@ -13,13 +14,16 @@ from typing import Any
 
 import yaml
 
-from ledger.app.context import ProgressCallback
+from ledger.app.backend import get_backend
+from ledger.app.context import Context, ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, select_destination
-from ledger.app.settings import Settings
+from ledger.app.planning import naming
 from ledger.core.binding import DestinationBinding
 from ledger.core.connection import FILE_SETTINGS
 from ledger.core.errors import ConfigurationError, UsageError
+from ledger.database.errors import LedgerUnavailableError
 from ledger.infrahub.gateway import open_gateway
+from ledger.infrahub.nodes import iter_batches
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.server import check_schema_file
 from ledger.infrahub.settings import InfrahubSettings
@@ -30,11 +34,13 @@ from producers.config.settings import find_secret_settings
 from producers.planner.extract.mapping import CompiledMapping
 from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.pipeline import Ends, Scaffold, build_scaffold
+from producers.scaffold.pipeline import Choices, Ends, Scaffold, build_scaffold
 from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema
 from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import SourceContext
+
+_OWNERSHIP_BATCH_SIZE = 5000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,51 +50,73 @@ class InitOptions:
     Attributes:
         source: The name of a built-in source that can list its endpoints.
         settings: The source's settings. They are written to the file, so they must not include credentials.
-        config_file: The file to create. The extension is created beside it.
+        name: The name of the sync, which may then be in use. The default is derived from where the data is.
+        config_file: The file to create, with the extension beside it. The default is ``config.yml`` or, if that exists,
+            a file with the name of the sync.
         url, branch: The destination. The defaults are those of a document.
         can_extend: Whether the configuration may depend on a schema extension.
         pairs: The kind, ``new`` or ``none`` for some tables, by their name or endpoint. The others are guessed.
+        creates: Whether a file gets an ordinary entry even if most of its rows match existing objects.
     """
 
     source: str
     settings: Mapping[str, str] = field(default_factory=dict)
-    config_file: Path
+    name: str | None = None
+    config_file: Path | None = None
     url: str | None = None
     branch: str | None = None
     can_extend: bool = True
     pairs: Mapping[str, str] = field(default_factory=dict)
+    creates: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class InitResult:
-    """What was written. ``extension_file`` may be None, and ``is_checked`` says whether Infrahub could check it."""
+    """What was written.
 
+    Attributes:
+        extension_file: None if no extension is needed.
+        is_checked: Whether Infrahub could check the extension.
+        owned: For each ``Kind.field`` that an update-only entry maps, the number of values that other sources own.
+    """
+
+    name: str
     binding: DestinationBinding
+    config_file: Path
     extension_file: Path | None
     is_checked: bool
     scaffold: Scaffold
+    owned: Mapping[str, Mapping[str, int]]
 
 
-async def write_scaffold(settings: Settings, options: InitOptions, report_progress: ProgressCallback) -> InitResult:
+async def write_scaffold(context: Context, options: InitOptions, report_progress: ProgressCallback) -> InitResult:
     """Read the source and the destination, and create the configuration, its schema extension and its lock.
 
     Raises:
-        ConfigurationError: A file exists, Infrahub refuses the extension, or nothing fits its schema.
-        UsageError: A setting is a credential, or a pair names a table or a kind that does not exist.
+        ConfigurationError: A file exists, the name is in use, Infrahub refuses the extension, or nothing fits.
+        UsageError: A setting is a credential, the name is invalid, or a pair names an unknown table or kind.
+        LedgerUnavailableError: The ledger cannot tell whether a derived name is in use.
         ApplyLedgerError: The source or the destination cannot be read, or a file cannot be written.
     """
-    extension_file = options.config_file.with_name(EXTENSION_FILE)
-    _require_new(options.config_file)
-    destination = select_destination(settings, options.url, options.branch)
-    infrahub = build_infrahub_settings(settings, destination)
+    destination = select_destination(context.settings, options.url, options.branch)
+    binding = destination.binding
+    infrahub = build_infrahub_settings(context.settings, destination)
     source = _open_source(options)
+    try:
+        name, config_file = await _choose_name_and_file(context, options, source, binding)
+    except BaseException:
+        close_source(source)
+        raise
+    extension_file = naming.choose_extension_file(config_file)
+
     async with open_both_ends(source, options.source, infrahub, report_progress) as ends:
-        header = _build_header(options, source, destination.binding)
-        scaffold = await build_scaffold(header, ends, can_extend=options.can_extend, pairs=options.pairs)
+        header = {"name": name, **_describe_ends(options, source, binding, config_file)}
+        scaffold = await build_scaffold(header, ends, Choices(options.can_extend, options.pairs, options.creates))
         is_checked = False
         if scaffold.extension is not None:
             _require_no_other_extension(extension_file, scaffold.extension)
             is_checked = await check_schema_file(ends.gateway, yaml.safe_load(scaffold.extension))
+    owned = await _count_owned_values(context, binding, name, scaffold.report)
 
     # The configuration comes last, because it would block the next attempt if the extension could not be written.
     if scaffold.extension is not None:
@@ -96,14 +124,51 @@ async def write_scaffold(settings: Settings, options: InitOptions, report_progre
     lock = InitLock(
         can_extend=options.can_extend,
         pairs=dict(options.pairs),
+        creates=options.creates,
+        has_own_extension=extension_file.name != EXTENSION_FILE,
         kinds=scaffold.kinds,
         custom_fields=scaffold.custom_fields,
         configuration=scaffold.configuration,
         extension=scaffold.extension or "",
     )
-    _write_file(get_lock_path(options.config_file), lock.render())
-    _write_file(options.config_file, scaffold.configuration)
-    return InitResult(destination.binding, extension_file if scaffold.extension else None, is_checked, scaffold)
+    _write_file(get_lock_path(config_file), lock.render())
+    _write_file(config_file, scaffold.configuration)
+    written_extension = extension_file if scaffold.extension else None
+    return InitResult(name, binding, config_file, written_extension, is_checked, scaffold, owned)
+
+
+async def _choose_name_and_file(
+    context: Context, options: InitOptions, source: Source, binding: DestinationBinding
+) -> tuple[str, Path]:
+    name = naming.derive_name(options.source, source) if options.name is None else options.name
+    naming.require_valid_name(name)
+    if options.config_file is not None:
+        _require_new(options.config_file)
+    config_file = options.config_file or naming.choose_config_file(name)
+    if options.name is None:
+        await naming.require_unused_name(context, name, config_file.parent, binding)
+    _require_new(config_file)
+    return name, config_file
+
+
+async def _count_owned_values(
+    context: Context, binding: DestinationBinding, name: str, report: MappingReport
+) -> dict[str, Counter[str]]:
+    """Count the values that other sources own among those that update-only entries give, by field and owner."""
+    owned: dict[str, Counter[str]] = defaultdict(Counter)
+    if not naming.has_ledger(context):
+        return owned
+    try:
+        for node_ids in iter_batches(report.enriched_fields, _OWNERSHIP_BATCH_SIZE):
+            for node_id, ownership in (await get_backend(context).read_ownership(binding, node_ids)).items():
+                for field_name in report.enriched_fields[node_id]:
+                    owner = ownership.owners.get(field_name, name)
+                    if owner != name:
+                        owned[f"{ownership.kind}.{field_name}"][owner] += 1
+    except LedgerUnavailableError as error:
+        context.reporter.warning(f"{error.message} The report does not say which fields other sources own.")
+        return {}
+    return owned
 
 
 @asynccontextmanager
@@ -148,7 +213,7 @@ def _require_new(path: Path) -> None:
     if os.path.lexists(path):
         raise ConfigurationError(
             f"{path} already exists.",
-            next_action="add what is new to a configuration with --update, or choose another folder with --config-file",
+            next_action="add what is new to a configuration with --update, or choose another file with --config-file",
         )
 
 
@@ -169,15 +234,16 @@ def _open_source(options: InitOptions) -> Source:
     )
 
 
-def _build_header(options: InitOptions, source: Source, binding: DestinationBinding) -> dict[str, Any]:
+def _describe_ends(
+    options: InitOptions, source: Source, binding: DestinationBinding, config_file: Path
+) -> dict[str, Any]:
     settings = dict(options.settings)
     if options.source in KNOWN_SOURCES:
         settings["url"] = str(get_location(source)).removesuffix("/api")
     for name in settings.keys() & {"directory", *FILE_SETTINGS}:  # In the file, a path starts at the file's folder.
         if not Path(settings[name]).is_absolute():
-            settings[name] = os.path.relpath(settings[name], options.config_file.parent)
+            settings[name] = os.path.relpath(settings[name], config_file.parent)
     return {
-        "name": f"from-{options.source}",
         "source": {"name": options.source, "settings": dict(sorted(settings.items()))},
         "destination": {"name": "infrahub", "settings": {"url": binding.url}},
     }

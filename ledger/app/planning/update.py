@@ -6,16 +6,17 @@ import asyncio
 import difflib
 import os
 import stat
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import yaml
 
 from ledger.app.context import ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, resolve_sync_destination
+from ledger.app.planning.naming import FIRST_CONFIG_FILE
 from ledger.app.planning.scaffold import InitOptions, open_both_ends
 from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding
@@ -23,14 +24,14 @@ from ledger.core.errors import ConfigurationError, UsageError
 from ledger.core.text import escape_text
 from ledger.infrahub.server import check_schema_file
 from ledger.plan.files import DurableFile, translate_write_errors
-from producers.config.generated import EXTENSION_FILE, INIT_SOURCES, InitLock, get_lock_path, read_lock
-from producers.config.model import LoadedConfiguration, SyncConfiguration
+from producers.config.generated import INIT_SOURCES, InitLock, find_extension_path, get_lock_path, read_lock
+from producers.config.model import EntryTable, LoadedConfiguration, SyncConfiguration
 from producers.config.settings import expand_variables, list_secrets, redact_secrets, resolve_file_token
 from producers.config_loader import load_configuration, read_yaml_document
 from producers.planner.outdated import is_extension_loaded
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pairing import NEW_KIND, NO_KIND
-from producers.scaffold.pipeline import Ends, Scaffold, build_scaffold
+from producers.scaffold.pipeline import Choices, Ends, Scaffold, build_scaffold
 from producers.scaffold.schema import Schema
 from producers.scaffold.tables import list_tables
 from producers.scaffold.update import find_malformed_list, merge_configuration, merge_extension
@@ -71,7 +72,8 @@ async def update_scaffold(settings: Settings, options: InitOptions, report_progr
         UsageError: A pair names a table that has an entry, or a table or kind that does not exist.
         ApplyLedgerError: The source or the destination cannot be read, or a file cannot be written.
     """
-    config_file, extension_file = options.config_file, options.config_file.with_name(EXTENSION_FILE)
+    config_file = options.config_file or FIRST_CONFIG_FILE
+    extension_file = find_extension_path(config_file)
     loaded = load_configuration(config_file, source_settings=options.settings)
     _require_known_source(loaded.config)
     _require_valid_extension(extension_file)
@@ -146,7 +148,9 @@ async def _scaffold_again(
     pairs = {table: _fit_to_schema(kind, ends.schema, can_extend=can_extend) for table, kind in chosen.items()}
     pairs |= options.pairs  # As they are, so that a misspelt one is reported.
     header = {"name": config.name, "source": {"name": config.source.name}, "destination": {"name": "infrahub"}}
-    scaffold = await build_scaffold(header, ends, can_extend=can_extend, pairs=pairs)
+    creates = options.creates or lock.creates
+    choices = Choices(can_extend, pairs, creates, _list_update_only_entries(ends.inventory, config))
+    scaffold = await build_scaffold(header, ends, choices)
 
     omissions = []
     peer_kinds = {entry.name for entry in config.schema_mapping if config.is_peer_entry(entry)}
@@ -157,7 +161,7 @@ async def _scaffold_again(
                 f"{pair.table.endpoint} is left out, because the entry of {pair.kind.kind} only describes peers. "
                 "To map it, remove that entry and update again."
             )
-        scaffold = await build_scaffold(header, ends, can_extend=can_extend, pairs=pairs)
+        scaffold = await build_scaffold(header, ends, replace(choices, pairs=pairs))
 
     # Without these rows, the links to them would look unmappable, and the update would narrow their expressions.
     mapped = {ends.inventory.find_name(entry.mapping or "") for entry in config.schema_mapping}
@@ -168,6 +172,19 @@ async def _scaffold_again(
 
 
 # The existing entries as pairs
+
+
+def _list_update_only_entries(inventory: Inventory, config: SyncConfiguration) -> dict[str, list[EntryTable]]:
+    """Return the update-only entries of each mapped endpoint. It has none if an ordinary entry maps its rows."""
+    entries: dict[str, list[EntryTable]] = defaultdict(list)
+    for entry in config.schema_mapping:
+        if entry.mapping:
+            entries[inventory.find_name(entry.mapping)].append(entry)
+    result = {}
+    for endpoint, own in entries.items():
+        creates = any(not entry.for_each and not config.is_update_only(entry) for entry in own)
+        result[endpoint] = [] if creates else [entry for entry in own if config.is_update_only(entry)]
+    return result
 
 
 def _choose_pairs(

@@ -101,7 +101,7 @@ class RowSet:
         self._found_levels.add(level)
         if self._is_text and isinstance(value, str):
             value = parse_list_cell(value)
-        items = _convert_to_objects(value)
+        items = convert_to_objects(value)
         if items is None:
             raise _build_list_error(parent, path, "is not a list")
         name = format_row_set(self.entries[0].endpoint, self._for_each[: level + 1])
@@ -153,7 +153,7 @@ def _build_list_error(row: SourceRow, path: str, problem: str) -> SourceUnreadab
     )
 
 
-def _convert_to_objects(value: Any) -> list[Mapping[str, Any]] | None:
+def convert_to_objects(value: Any) -> list[Mapping[str, Any]] | None:
     """Return the items of a list, or of an object that has them by name, or None if the value is neither."""
     if value is None or value == "":
         return []

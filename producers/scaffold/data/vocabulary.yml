@@ -60,7 +60,7 @@ keys: {site: [name], rack: [name], device: [name], virtual machine: [name], vlan
 fields:
   - [name, hostname]
   - [slug, shortname, code]
-  - [description, descr, summary]
+  - [description, descr, summary, short description, if alias]
   - [comments, notes, remarks]
   - [status, state, lifecycle]
   - [tenant, customer]
@@ -71,7 +71,7 @@ fields:
   - [device, equipment]
   - [site, data center, data centre]
   - [rack, cabinet]
-  - [serial, serial number, serial no]
+  - [serial, serial number, serial no, serial nr, serial num, s/n]
   - [asset tag, asset id, asset number]
   - [part number, sku]
   - [facility, facility id, facility code]
@@ -85,7 +85,8 @@ fields:
   - [primary ip, primary address, primary ip address, management ip, management address, mgmt ip]
   - [enabled, is enabled, admin enabled]
   - [mgmt only, management only]
-  - [mac address, mac]
+  - [mac address, mac, if phys address]
+  - [mtu, if mtu]
   - [untagged vlan, native vlan, access vlan]
   - [tagged vlans, allowed vlans, trunk vlans]
   - [vid, vlan id, vlan number]
@@ -98,6 +99,15 @@ fields:
   - [color, colour]
   - [vcpus, cpus, cores]
   - [memory, ram]
+
+# The columns of a file that name a host, like "name" itself.
+host_names: [hostname, host, sysname, fqdn, dns name, dns, device name, node name, computer name, ci name]
+
+# The columns of a file that name an object within its parent.
+child_names: [name, port, port name, interface, interface name, if name, if descr]
+
+# The fields that identify hardware, although they are seldom a key.
+labels: [serial, asset tag]
 
 # Other names for a choice. They mean the same, so a dropdown that has one gets no new choice for the value.
 choices:
