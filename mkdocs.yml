@@ -88,6 +88,7 @@ nav:
       - reference/snapshots.md
       - reference/settings.md
       - reference/sources.md
+      - reference/init.md
       - reference/documents.md
       - reference/schema-support.md
       - reference/python-api.md

@@ -50,11 +50,11 @@ from ledger.events.commit import Policy
 from ledger.review.document import build_review_document
 from ledger.review.render import render_changes, render_markdown, render_review
 from ledger.review.resources import SUMMARY_LIMIT
+from producers.config.generated import DEFAULT_CONFIG_FILE
 from producers.config_loader import find_configuration
 from producers.planner.request import PlanOptions
 from producers.planner.result import Plan
 
-DEFAULT_CONFIG_FILE = Path("config.yml")
 """The file that ``init`` writes."""
 
 DetailOption = Annotated[bool, typer.Option("--detail", help="Show every change with its fields.")]

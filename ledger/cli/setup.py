@@ -30,12 +30,12 @@ from ledger.cli.output import (
     print_warning,
     write_rows,
 )
-from ledger.cli.plan import DEFAULT_CONFIG_FILE, SourceOptions, SourceSelection, parse_source_settings
+from ledger.cli.plan import SourceOptions, SourceSelection, parse_source_settings
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text, format_count
-from producers.config.generated import get_lock_path
+from producers.config.generated import DEFAULT_CONFIG_FILE, get_lock_path
 from producers.scaffold.pairing import Pair
 from producers.scaffold.pipeline import Scaffold
 from producers.scaffold.report import MappingReport, format_counts
@@ -113,6 +113,7 @@ def init(
         return
     with TerminalReporter().progress("rows") as report_progress:
         result = call_app(context, lambda app: write_scaffold(app, options, report_progress))
+    print_line(f"The sync is named {result.name}.")
     _print_pairs(result.scaffold)
     _print_report(result.scaffold.report)
     _print_owned(result.owned)
@@ -242,7 +243,6 @@ def _print_next_steps(result: InitResult, options: InitOptions) -> None:
     branch = _list_branch_options(result.binding, options)
     # Both commands prefer INFRAHUB_ADDRESS to the address in the file, and `--url` may have overridden it.
     address = ["env", f"INFRAHUB_ADDRESS={result.binding.url}"] if options.url else []
-    print_line(f"The sync is named {result.name}.")
     if result.extension_file is None:
         print_line(f"Created {config_file}. Review it.", "bold")
     else:

@@ -20,9 +20,9 @@ class SourceQueries:
         """Return whether any source but ``source`` can have claims."""
         return bool(await self._session.fetch_value("has_other_sources", binding_id, source))
 
-    async def knows_name(self, name: str) -> bool:
-        """Return whether a source or a schedule has had a name, in any destination."""
-        return bool(await self._session.fetch_value("knows_name", name))
+    async def knows_name(self, url: str, name: str) -> bool:
+        """Return whether any schedule has a name, or a source has had it on any branch of a server."""
+        return bool(await self._session.fetch_value("knows_name", url, name))
 
     async def has_relevant_events(
         self, binding_id: int, position: int, event_hash: bytes, source: str, kinds: Iterable[str]

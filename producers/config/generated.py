@@ -9,6 +9,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 
 from ledger.core.errors import ConfigurationError
 
+DEFAULT_CONFIG_FILE = Path("config.yml")
 EXTENSION_FILE = "schema-extension.yml"
 INIT_SOURCES = ("netbox", "nautobot", "csv", "json", "jsonl")
 SIGNATURE = "# Written by `apply-ledger init`."

@@ -19,7 +19,7 @@ Suppose that Infrahub has the devices ``sw1`` and ``sw2`` in the site ``ams``, a
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Container, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
@@ -56,8 +56,8 @@ _SAMPLE_SIZE = 200
 
 
 @dataclass(frozen=True, slots=True)
-class Enrichment:
-    """Some rows, and a kind of which they describe existing objects.
+class EnrichingTable:
+    """An enrichment: some rows, and a kind of which they describe existing objects.
 
     Attributes:
         key: The fields that find a row's object.
@@ -80,7 +80,7 @@ class Enrichment:
         return f"{row_set}={self.kind}, by {' and '.join(columns)}"
 
 
-def draft_enrichment(enrichment: Enrichment, attributes: AttributeMapper) -> DraftEntry:
+def draft_enrichment(enrichment: EnrichingTable, attributes: AttributeMapper) -> DraftEntry:
     """Return the entry of an enrichment. It invents nothing, because an existing object has its mandatory fields."""
     table = enrichment.table
     # The ids of the rows must not go to the field that has those of another source.
@@ -277,9 +277,8 @@ class _ExistingObjects:
         return self._objects[kind.kind, attribute, parent]
 
     async def _find_default_namespace(self) -> str | None:
-        namespaces = [
-            item async for item in self._reader.read(NAMESPACE_KIND, FieldSelection([DEFAULT_NAMESPACE_FLAG]))
-        ]
+        fields = FieldSelection([DEFAULT_NAMESPACE_FLAG])
+        namespaces = [item async for item in self._reader.read(NAMESPACE_KIND, fields)]
         return next((item.id for item in namespaces if item.attributes[DEFAULT_NAMESPACE_FLAG]), None)
 
 
@@ -333,7 +332,7 @@ class EnrichmentFinder:
         """Count the objects of each kind, and return the finder."""
         return cls(inventory, schema, reader, await reader.counts([kind.kind for kind in schema.kinds]))
 
-    async def find(self, table: Table, paired: Kind | None = None) -> list[Enrichment]:
+    async def find(self, table: Table, paired: Kind | None = None) -> list[EnrichingTable]:
         """Return an enrichment for each kind that the rows of a described table, or their nested lists, describe.
 
         The result is empty unless most rows match an object. With ``paired``, the user has said that the rows are of
@@ -349,11 +348,8 @@ class EnrichmentFinder:
         if match.parent is not None and match.target.parent is not None:
             key.insert(0, match.parent.build_link(match.target.parent))
         nested, list_names = await self._find_in_lists(layout, match)
-        columns = tuple(column for column in table.columns if column.name not in list_names)
-        return [
-            *await self._list_enrichments(layout, match, key, table.model_copy(update={"columns": columns})),
-            *nested,
-        ]
+        own = await self._list_enrichments(layout, match, key, _remove_columns(table, list_names))
+        return [*own, *nested]
 
     def _can_describe(self, table: Table, target: _Target, paired: Kind | None) -> bool:
         """Return False if the rows are known to be something else: those of ``cables.csv`` only name interfaces."""
@@ -407,9 +403,9 @@ class EnrichmentFinder:
                 return match
         return None
 
-    async def _find_in_lists(self, layout: _Layout, parents: _Match) -> tuple[list[Enrichment], set[str]]:
+    async def _find_in_lists(self, layout: _Layout, parents: _Match) -> tuple[list[EnrichingTable], set[str]]:
         """Return the enrichments by the items of nested lists, and the names of those lists."""
-        enrichments: list[Enrichment] = []
+        enrichments: list[EnrichingTable] = []
         list_names = set()
         for column in layout.table.columns:
             items, parent_ids = _list_items(layout.rows, column, parents)
@@ -477,12 +473,12 @@ class EnrichmentFinder:
 
     async def _list_enrichments(
         self, layout: _Layout, match: _Match, key: Sequence[Field], table: Table
-    ) -> list[Enrichment]:
+    ) -> list[EnrichingTable]:
         enrichments = []
         for name in match.kinds:
             links = await self._find_links(layout, match, self._schema.parsed.kinds[name])
             links = [link for link in links if all(link.name != part.name for part in key)]
-            enrichments.append(Enrichment(table, layout.rows, name, key, links))
+            enrichments.append(EnrichingTable(table, layout.rows, name, key, links))
         return enrichments
 
     async def _find_links(self, layout: _Layout, match: _Match, kind: Kind) -> list[Field]:
@@ -501,6 +497,10 @@ class EnrichmentFinder:
                     links.append(peers.build_link(relationship))
                     break
         return links
+
+
+def _remove_columns(table: Table, names: Container[str]) -> Table:
+    return table.model_copy(update={"columns": tuple(column for column in table.columns if column.name not in names)})
 
 
 def _is_key(kind: Kind, attribute: Attribute) -> bool:
@@ -531,8 +531,8 @@ def _list_items(rows: Sequence[Row], column: Column, parents: _Match) -> tuple[l
 
 
 def keep_enrichments(
-    table: Table, inventory: Inventory, entries: Sequence[EntryTable], found: Sequence[Enrichment]
-) -> list[Enrichment]:
+    table: Table, inventory: Inventory, entries: Sequence[EntryTable], found: Sequence[EnrichingTable]
+) -> list[EnrichingTable]:
     """Return the enrichments of a table whose ``entries`` only update, however many of its rows match today.
 
     Each entry keeps its identifiers and links. Of those ``found`` today, the ones that it lacks are added, unless they
@@ -540,7 +540,7 @@ def keep_enrichments(
     """
     rows = inventory.read(table.endpoint)
     lists = {entry.for_each[0] for entry in entries if entry.for_each} | {item.table.for_each for item in found}
-    own_table = table.model_copy(update={"columns": tuple(item for item in table.columns if item.name not in lists)})
+    own_table = _remove_columns(table, lists)
 
     kept = []
     for entry in entries:
@@ -558,7 +558,7 @@ def keep_enrichments(
     return [*kept, *(item for item in found if (item.table.for_each, item.kind) not in known)]
 
 
-def _read_entry(entry: EntryTable, table: Table, rows: Sequence[Row]) -> Enrichment:
+def _read_entry(entry: EntryTable, table: Table, rows: Sequence[Row]) -> EnrichingTable:
     key, links = [], []
     for item in entry.fields:
         if item.mapping is None:
@@ -570,4 +570,4 @@ def _read_entry(entry: EntryTable, table: Table, rows: Sequence[Row]) -> Enrichm
             key.append(mapped)
         elif item.reference is not None:
             links.append(mapped)
-    return Enrichment(table, rows, entry.name, key, links)
+    return EnrichingTable(table, rows, entry.name, key, links)

@@ -18,7 +18,7 @@ from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 from producers.scaffold.attributes import AttributeMapper
 from producers.scaffold.catalog import Table
 from producers.scaffold.draft import DraftEntry, UnmappableError, has_data
-from producers.scaffold.enrichment import Enrichment, draft_enrichment
+from producers.scaffold.enrichment import EnrichingTable, draft_enrichment
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.links import LinkMapper
 from producers.scaffold.pairing import Overrides, Pair, choose_pairs, list_candidates
@@ -207,7 +207,12 @@ def _list_placeholder_fields(entry: DraftEntry, derived: Sequence[DraftEntry]) -
 
 
 def draft_entries(
-    inventory: Inventory, pairs: Sequence[Pair], enrichments: Sequence[Enrichment], schema: Schema, *, can_extend: bool
+    inventory: Inventory,
+    pairs: Sequence[Pair],
+    enrichments: Sequence[EnrichingTable],
+    schema: Schema,
+    *,
+    can_extend: bool,
 ) -> MappingDraft:
     """Return the entries of the enrichments, and of all pairs that can be mapped, each after its derived peers."""
     started = [_start_entry(inventory, pair, pairs) for pair in pairs]

@@ -29,7 +29,7 @@ from producers.config.model import EntryTable, SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
 from producers.planner.outdated import list_custom_fields
 from producers.scaffold.catalog import Table
-from producers.scaffold.enrichment import Enrichment, EnrichmentFinder, keep_enrichments
+from producers.scaffold.enrichment import EnrichingTable, EnrichmentFinder, keep_enrichments
 from producers.scaffold.entries import MappingDraft, Trial, draft_entries, pair_tables
 from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_keys, propose_kinds
 from producers.scaffold.inventory import Inventory
@@ -86,7 +86,7 @@ class Scaffold:
     new_kinds: Set[str]
     rejected: Sequence[Pair]
     custom_fields: dict[str, list[str]]
-    enrichments: Sequence[Enrichment]
+    enrichments: Sequence[EnrichingTable]
 
     @property
     def kinds(self) -> dict[str, dict[str, str]]:
@@ -176,7 +176,7 @@ def _describe_tables(inventory: Inventory, schema: Schema, choices: Choices) -> 
 
 async def _find_enrichments(
     ends: Ends, reader: InfrahubReader, tables: Sequence[Table], overrides: Overrides, choices: Choices
-) -> list[Enrichment]:
+) -> list[EnrichingTable]:
     if ends.inventory.catalog.tables:  # A NetBox or a Nautobot is an inventory, however much of it Infrahub has.
         return []
     finder = await EnrichmentFinder.open(ends.inventory, ends.schema, reader)
@@ -194,7 +194,7 @@ async def _find_enrichments(
 def _draft(
     ends: Ends,
     described: Sequence[Table],
-    enrichments: Sequence[Enrichment],
+    enrichments: Sequence[EnrichingTable],
     overrides: Overrides,
     keyable: set[str],
     *,

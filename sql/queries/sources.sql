@@ -10,12 +10,16 @@ select exists (
            or exists (select from ledger.event where binding_id = b.id and kind = 'ownership.transferred')));
 
 -- name: knows_name
--- Whether a schedule or a source has had the name $1. The cheap tests come first, and settle it for a running sync.
-select exists (select from ledger.schedule where $1 in (name, source))
-    or exists (select from ledger.last_pass where source = $1)
-    or exists (select from ledger.inbox where kind = 'commit' and source = $1)
-    or exists (select from ledger.binding b join ledger.event e on e.binding_id = b.id
-               where e.kind = 'ownership.transferred' and e.body::json ->> 'to' = $1);
+-- Whether any schedule has the name $2, or a source has had it on any branch of the server $1. The cheap tests come
+-- first, and settle it for a sync that runs.
+select exists (select from ledger.schedule where name = $2 or (url, source) = ($1, $2))
+    or exists (select from ledger.last_pass where (url, source) = ($1, $2))
+    or exists (
+        select from ledger.binding b
+        where b.url = $1
+          and (exists (select from ledger.inbox where binding_id = b.id and kind = 'commit' and source = $2)
+               or exists (select from ledger.event
+                          where binding_id = b.id and kind = 'ownership.transferred' and body::json ->> 'to' = $2)));
 
 -- name: has_relevant_events
 -- Whether the event at position $2 lacks the hash $3, or a later event can affect the plans of source $4. Every kind of

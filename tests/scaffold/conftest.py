@@ -12,6 +12,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+import httpx
 import pytest
 import yaml
 from pydantic import SecretStr
@@ -64,6 +65,16 @@ def row(endpoint: str, number: int, name: str | None, **columns: Any) -> Row:
 
 def choice(value: str) -> Row:
     return {"value": value, "label": value.title()}
+
+
+def read_values(sandbox: RunningSandbox, kind_name: str, attribute_name: str) -> dict[str, Any]:
+    """Return an attribute of each object of a kind, by its name."""
+    selection = f"name {{ value }} other: {attribute_name} {{ value }}"
+    query = f"{{ {kind_name} {{ edges {{ node {{ {selection} }} }} }} }}"
+    headers = {"X-INFRAHUB-KEY": TOKEN}
+    response = httpx.post(f"{sandbox.url}/graphql", json={"query": query}, headers=headers, trust_env=False)
+    nodes = [edge["node"] for edge in response.json()["data"][kind_name]["edges"]]
+    return {item["name"]["value"]: item["other"]["value"] for item in nodes}
 
 
 @dataclass

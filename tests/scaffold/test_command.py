@@ -27,7 +27,7 @@ def test_existing_file_is_never_overwritten(trial: Trial, name: str) -> None:
     trial.serve_source({"dcim.sites": [AMS], "tenancy.tenants": [row("tenancy.tenants", 1, "Retail")]})
     trial.serve_kinds(kind("Site"))
     (trial.folder / name).write_text("mine")
-    assert f"{name} already exists" in trial.run("init", code=1)
+    assert f"{name} already exists" in trial.run("init", "--config-file", "config.yml", code=1)
     assert [(path.name, path.read_text()) for path in trial.folder.glob("*.yml")] == [(name, "mine")]
 
 
@@ -35,8 +35,10 @@ def test_extension_of_an_earlier_run_may_stay_if_it_is_the_same(trial: Trial) ->
     trial.serve_source({"tenancy.tenants": [row("tenancy.tenants", 1, "Retail")]})
     trial.serve_kinds(kind("Site"))
     trial.run("init")
-    trial.run("init", "--config-file", "second.yml")
-    assert trial.read("second.yml") == trial.read()
+    first = trial.read()
+    (trial.folder / "config.yml").unlink()
+    trial.run("init")
+    assert trial.read() == first
 
 
 def test_progress_is_shown_without_a_terminal(trial: Trial, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -63,7 +63,7 @@ def test_inventory_arrives_unchanged_without_an_edit(trial: Trial, cli_database:
     assert trial.plan() == ()
 
     # With the extension and the objects in place, the same mapping results.
-    trial.run("init", "--source", source, "--config-file", "again/config.yml")
+    trial.run("init", "--source", source, "--name", source, "--config-file", "again/config.yml")
     assert trial.read("again/config.yml").partition("schema_mapping")[2] == trial.read().partition("schema_mapping")[2]
     assert not (trial.folder / "again/schema-extension.yml").exists()
 

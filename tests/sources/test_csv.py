@@ -75,7 +75,7 @@ async def test_spreadsheet_export_is_planned_with_references_and_typed_filters(t
     [
         (b"", "header is missing"),
         (b"a,a\n", "more than once"),
-        (b"a;b\n", "another delimiter"),
+        (b"a;b\n1;2\n3\n", "line 3: the header has 2 columns"),
         (b"a,b\n1,2\n3\n", "line 3: the header has 2 columns"),
         (b'a\n"open\n', "unexpected end"),
         (b"a\n\xe9\n", "not utf-8"),
@@ -85,6 +85,27 @@ def test_malformed_file_is_refused(tmp_path: Path, content: bytes, message: str)
     (tmp_path / "rows.csv").write_bytes(content)
     with pytest.raises(SourceUnreadableError, match=message):
         CsvSource(settings={"directory": "."}, base_directory=tmp_path).count("rows")
+
+
+@pytest.mark.parametrize(
+    ("text", "row"),
+    [
+        ("\ufeffname;Cost, net\r\nsw1;1,5\r\n;\r\n \r\n", {"name": "sw1", "Cost, net": "1,5"}),
+        ("name\tA, B, C\nsw1\t0410\n", {"name": "sw1", "A, B, C": "0410"}),
+        ("name,a;b;c\nsw1,x\n", {"name": "sw1", "a;b;c": "x"}),
+        ('"name";"a,b"\n"sw1";"x;y"\n', {"name": "sw1", "a,b": "x;y"}),
+        ("name\nsw1;old\n", {"name": "sw1;old"}),
+    ],
+)
+def test_delimiter_is_detected(tmp_path: Path, text: str, row: dict[str, str]) -> None:
+    (tmp_path / "Asset register.csv").write_bytes(text.encode())
+    assert list(CsvSource(settings={"directory": "."}, base_directory=tmp_path).rows("Asset register")) == [row]
+
+
+def test_configured_delimiter_is_not_second_guessed(tmp_path: Path) -> None:
+    (tmp_path / "rows.csv").write_text("a;b\n")
+    with pytest.raises(SourceUnreadableError, match="another delimiter"):
+        CsvSource(settings={"directory": ".", "delimiter": ","}, base_directory=tmp_path).count("rows")
 
 
 def test_cell_can_hold_a_whole_device_configuration(tmp_path: Path) -> None:

@@ -38,7 +38,7 @@ class StateQuery(BaseModel, frozen=True):
 class SourceStatus(View):
     """The fingerprints of a source's last applied plan, and its runs that wait for a decision.
 
-    ``is_known`` says whether a source or a schedule has had the name, in any destination.
+    ``is_known`` says whether a schedule has the name, or a source has had it on any branch of the destination.
     """
 
     is_known: bool = False

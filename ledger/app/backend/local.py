@@ -57,7 +57,7 @@ class LocalBackend:
     async def read_source(self, binding: DestinationBinding, source: str) -> SourceStatus:
         ledger = await self.context.get_ledger()
         row = await ledger.get_binding(binding)
-        is_known = await ledger.knows_name(source)
+        is_known = await ledger.knows_name(binding.url, source)
         if row is None:
             return SourceStatus(is_known=is_known)
         baseline = await ledger.get_baseline_manifest(row.id, source)

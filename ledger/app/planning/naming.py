@@ -29,13 +29,11 @@ from ledger.app.context import Context, ledger_exists
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.events.commit import SourceName
-from producers.config.generated import EXTENSION_FILE, get_own_extension_path
+from producers.config.generated import DEFAULT_CONFIG_FILE, EXTENSION_FILE, get_own_extension_path
 from producers.config_loader import read_yaml_document
 from producers.scaffold.naming import split_words
 from producers.sources import Source, get_location
 from producers.sources.files import FileSource
-
-FIRST_CONFIG_FILE = Path("config.yml")
 
 _MAX_DERIVED_LENGTH = 60
 _GENERIC_HOSTS = {"api", "localhost", "www"}
@@ -124,13 +122,13 @@ def list_syncs(folder: Path) -> dict[Path, str]:
 
 def choose_config_file(name: str) -> Path:
     """Return the file for a new sync in the current folder: ``config.yml``, or one of its own name if that exists."""
-    return Path(f"{name}.yml") if os.path.lexists(FIRST_CONFIG_FILE) else FIRST_CONFIG_FILE
+    return Path(f"{name}.yml") if os.path.lexists(DEFAULT_CONFIG_FILE) else DEFAULT_CONFIG_FILE
 
 
 def choose_extension_file(config_file: Path) -> Path:
     """Return the file for the schema extension of a new sync. Only the first of a folder gets the short name."""
     shared = config_file.with_name(EXTENSION_FILE)
     has_other_sync = bool(list_syncs(config_file.parent))
-    if not has_other_sync or (config_file.name == FIRST_CONFIG_FILE.name and not os.path.lexists(shared)):
+    if not has_other_sync or (config_file.name == DEFAULT_CONFIG_FILE.name and not os.path.lexists(shared)):
         return shared
     return get_own_extension_path(config_file)

@@ -16,7 +16,6 @@ import yaml
 
 from ledger.app.context import ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, resolve_sync_destination
-from ledger.app.planning.naming import FIRST_CONFIG_FILE
 from ledger.app.planning.scaffold import InitOptions, open_both_ends
 from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding
@@ -24,7 +23,14 @@ from ledger.core.errors import ConfigurationError, UsageError
 from ledger.core.text import escape_text
 from ledger.infrahub.server import check_schema_file
 from ledger.plan.files import DurableFile, translate_write_errors
-from producers.config.generated import INIT_SOURCES, InitLock, find_extension_path, get_lock_path, read_lock
+from producers.config.generated import (
+    DEFAULT_CONFIG_FILE,
+    INIT_SOURCES,
+    InitLock,
+    find_extension_path,
+    get_lock_path,
+    read_lock,
+)
 from producers.config.model import EntryTable, LoadedConfiguration, SyncConfiguration
 from producers.config.settings import expand_variables, list_secrets, redact_secrets, resolve_file_token
 from producers.config_loader import load_configuration, read_yaml_document
@@ -72,7 +78,7 @@ async def update_scaffold(settings: Settings, options: InitOptions, report_progr
         UsageError: A pair names a table that has an entry, or a table or kind that does not exist.
         ApplyLedgerError: The source or the destination cannot be read, or a file cannot be written.
     """
-    config_file = options.config_file or FIRST_CONFIG_FILE
+    config_file = options.config_file or DEFAULT_CONFIG_FILE
     extension_file = find_extension_path(config_file)
     loaded = load_configuration(config_file, source_settings=options.settings)
     _require_known_source(loaded.config)
