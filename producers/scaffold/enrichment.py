@@ -18,6 +18,7 @@ Suppose that Infrahub has the devices ``sw1`` and ``sw2`` in the site ``ams``, a
 
 from __future__ import annotations
 
+import ipaddress
 from collections import defaultdict
 from collections.abc import Container, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -109,6 +110,11 @@ class _Layout:
                 self.values[column] = list(map(_read_text, Expression.from_column(column).evaluate(rows)))
 
     @cached_property
+    def keys(self) -> dict[Column, list[_Key]]:
+        """The values of each column, as keys without a parent."""
+        return {column: [(value,) for value in values] for column, values in self.values.items()}
+
+    @cached_property
     def distinct(self) -> list[Column]:
         """The columns in which most rows have a value of their own, from left to right."""
         return [column for column, values in self.values.items() if _is_distinct(values)]
@@ -119,6 +125,19 @@ class _Layout:
         noun = self.table.name
         own = {*find_synonyms("name"), *map(stem, load_vocabulary().host_names), stem(noun), stem(f"{noun} name")}
         return [column for column in self.distinct if stem(column.name) in own]
+
+    def lists_hosts(self, named: Sequence[Kind]) -> bool:
+        """Return whether the rows are hosts although their file is named after some kinds.
+
+        Those of ``locations.csv`` are if it starts with ``Hostname``, and no other column has the key of a location.
+        """
+        vocabulary = load_vocabulary()
+        first = self._first_identifier
+        if first is None or stem(first.name) not in map(stem, vocabulary.host_names):
+            return False
+        key_names = {stem(path.field) for kind in named for key in get_candidate_keys(kind) for path in key}
+        key_names.update(map(stem, vocabulary.child_names))
+        return all(key_names.isdisjoint(column.list_names()) for column in self.values if column != first)
 
     def can_identify(self, column: Column, attribute: Attribute, *, is_named_after: bool) -> bool:
         """Return whether a distinct column can be the value of an attribute of the row's own object, not a peer's."""
@@ -326,6 +345,7 @@ class EnrichmentFinder:
         self._counts = counts
         self._existing = _ExistingObjects(reader)
         self._targets = _list_targets(schema, counts)
+        self._peer_matches: dict[tuple[_Layout, Column, str], _Match | None] = {}
 
     @classmethod
     async def open(cls, inventory: Inventory, schema: Schema, reader: InfrahubReader) -> EnrichmentFinder:
@@ -339,7 +359,7 @@ class EnrichmentFinder:
         that kind, so any column may identify them.
         """
         layout = _Layout(table, self._inventory.read(table.endpoint))
-        targets = [target for target in self._targets if self._can_describe(table, target, paired)]
+        targets = self._select_targets(layout, paired)
         match = await self._match_pair_of_columns(layout, targets) or await self._match_column(layout, targets, paired)
         if match is None:
             return []
@@ -351,38 +371,50 @@ class EnrichmentFinder:
         own = await self._list_enrichments(layout, match, key, _remove_columns(table, list_names))
         return [*own, *nested]
 
-    def _can_describe(self, table: Table, target: _Target, paired: Kind | None) -> bool:
-        """Return False if the rows are known to be something else: those of ``cables.csv`` only name interfaces."""
+    def _select_targets(self, layout: _Layout, paired: Kind | None = None) -> list[_Target]:
+        """Return the targets, unless the rows are known to be something else. Those of ``cables.csv`` are no ports."""
         if paired is not None:
-            return any(kind.kind == paired.kind for kind in target.kinds)
-        nouns = list_nouns(table.name)
+            return [target for target in self._targets if paired in target.kinds]
+        nouns = list_nouns(layout.table.name)
         named = [kind for kind in self._schema.kinds if not self._schema.list_kind_names(kind).isdisjoint(nouns)]
-        if not named or any(stem(table.name) in kind.kind.lower() for kind in target.kinds):
-            return True
-        definer = self._schema.find_definer(target.kinds[0], target.attribute.name)
-        is_shared = not definer.startswith(SYSTEM_GENERICS)
-        return any(kind in target.kinds or (is_shared and definer in kind.inherit_from) for kind in named)
+        if not named or layout.lists_hosts(named):
+            return self._targets
+
+        targets = []
+        for target in self._targets:
+            definer = self._schema.find_definer(target.kinds[0], target.attribute.name)
+            is_shared = not definer.startswith(SYSTEM_GENERICS)
+            is_related = any(kind in target.kinds or (is_shared and definer in kind.inherit_from) for kind in named)
+            if is_related or any(stem(layout.table.name) in kind.kind.lower() for kind in target.kinds):
+                targets.append(target)
+        return targets
 
     async def _match_column(self, layout: _Layout, targets: Sequence[_Target], paired: Kind | None) -> _Match | None:
-        """Return the best match of a single column. A name beats a serial number, which other sources may change."""
+        """Return the best match of a single column."""
         matches = []
         for target in targets:
             for column in layout.distinct if target.parent is None else ():
                 is_named_after = self._schema.is_named_after(column, target.kinds[0], target.attribute.name)
                 is_named_after |= target.attribute.kind == "IPHost" and stem(column.name) in _ADDRESS_NAMES
-                if paired or layout.can_identify(column, target.attribute, is_named_after=is_named_after):
-                    keys = [(value,) for value in layout.values[column]]
-                    if self._has_enough_objects(target, keys):
-                        matches.append(await self._match(column, target, keys))
-        found = [match for match in matches if match is not None]
-        return max(found, key=lambda match: (match.column in layout.names, len(match.nodes)), default=None)
+                can_identify = paired or layout.can_identify(column, target.attribute, is_named_after=is_named_after)
+                if can_identify and self._has_enough_objects(target, layout.keys[column]):
+                    matches.append(await self._match(column, target, layout.keys[column]))
+
+        def rank(match: _Match) -> tuple[bool, int, bool]:
+            """Prefer a name to a serial number, which this source may correct. A site may be called like its tenant."""
+            is_named_after_kind = stem(match.column.name) in self._schema.list_kind_names(match.target.kinds[0])
+            return match.column in layout.names, len(match.nodes), is_named_after_kind
+
+        return max(filter(None, matches), key=rank, default=None)
 
     async def _match_pair_of_columns(self, layout: _Layout, targets: Sequence[_Target]) -> _Match | None:
         """Return the best match of a column within the objects that another column names."""
         matches = []
         for target in targets:
-            for parent_column in layout.values if target.parent is not None else ():
-                parent = await self._match_peers(layout, parent_column, target.parent)
+            if target.parent is None:
+                continue
+            for parent_column in layout.values:
+                parent = await self._match_peers(layout, parent_column, target.parent.peer)
                 if parent is None:
                     continue
                 for column, values in layout.values.items():
@@ -393,15 +425,17 @@ class EnrichmentFinder:
                         matches.append(replace(match, parent=parent))
         return max(matches, key=lambda match: len(match.nodes), default=None)
 
-    async def _match_peers(self, layout: _Layout, column: Column, relationship: Relationship | None) -> _Match | None:
-        """Return the match of a column with the keys of a relationship's peers, as a reference spells them."""
-        allowed = self._schema.parsed.concrete_kinds(relationship.peer) if relationship else ()
-        keys = [(value,) for value in layout.values[column]]
-        for target in self._targets:
-            kinds = tuple(kind for kind in target.kinds if kind.kind in allowed and _is_key(kind, target.attribute))
-            if kinds and (match := await self._match(column, replace(target, kinds=kinds), keys)):
-                return match
-        return None
+    async def _match_peers(self, layout: _Layout, column: Column, peer: str) -> _Match | None:
+        """Return the match of a column with the keys of a kind or a generic, as a reference spells them."""
+        if (layout, column, peer) not in self._peer_matches:
+            allowed = self._schema.parsed.concrete_kinds(peer)
+            match = None
+            for target in self._targets:
+                kinds = tuple(kind for kind in target.kinds if kind.kind in allowed and _is_key(kind, target.attribute))
+                if kinds and target.parent is None and match is None:
+                    match = await self._match(column, replace(target, kinds=kinds), layout.keys[column])
+            self._peer_matches[layout, column, peer] = match
+        return self._peer_matches[layout, column, peer]
 
     async def _find_in_lists(self, layout: _Layout, parents: _Match) -> tuple[list[EnrichingTable], set[str]]:
         """Return the enrichments by the items of nested lists, and the names of those lists."""
@@ -427,9 +461,9 @@ class EnrichmentFinder:
         self, layout: _Layout, parent_ids: Sequence[str | None], parent_kinds: Sequence[str]
     ) -> _Match | None:
         matches = []
-        for target in self._targets:
+        for target in self._select_targets(layout):
             allowed = self._schema.parsed.concrete_kinds(target.parent.peer) if target.parent else ()
-            if set(parent_kinds).isdisjoint(allowed) or not self._can_describe(layout.table, target, None):
+            if set(parent_kinds).isdisjoint(allowed):
                 continue
             for column, values in layout.values.items():
                 keys = list(zip(parent_ids, values, strict=True))
@@ -444,13 +478,15 @@ class EnrichmentFinder:
 
     async def _match(self, column: Column, target: _Target, keys: Sequence[_Key]) -> _Match | None:
         """Return the match by the weakest of the rules that find the most objects, if most values have one."""
-        with_value = {index: key for index, key in enumerate(keys) if key[-1] is not None}
-        sample = dict(list(with_value.items())[:: len(with_value) // _SAMPLE_SIZE + 1])
-        if target.attribute.kind in ("IPHost", "IPNetwork") and not any(map(_has_address, sample.values())):
+        sample = _select_filled(keys[:: len(keys) // _SAMPLE_SIZE + 1])
+        if target.attribute.kind in ("IPHost", "IPNetwork") and not any(
+            _is_address(key[-1]) for key in sample.values()
+        ):
             return None
         # The strongest rule finds what the others do. A sample can be unlucky, so it need only come close.
         if not _is_most(len(await self._find_nodes(target, target.rules[-1], sample)) * 2, len(sample)):
             return None
+        with_value = _select_filled(keys)
         matches = [
             _Match(column, target, rule, await self._find_nodes(target, rule, with_value)) for rule in target.rules
         ]
@@ -491,12 +527,16 @@ class EnrichmentFinder:
             for column, values in layout.values.items():
                 if not self._schema.is_named_after(column, kind, relationship.name):
                     continue
-                peers = await self._match_peers(layout, column, relationship)
+                peers = await self._match_peers(layout, column, relationship.peer)
                 needed = {index for index in match.nodes if values[index] is not None}
                 if peers is not None and peers.rule is None and needed <= peers.nodes.keys():
                     links.append(peers.build_link(relationship))
                     break
         return links
+
+
+def _select_filled(keys: Sequence[_Key]) -> dict[int, _Key]:
+    return {index: key for index, key in enumerate(keys) if key[-1] is not None}
 
 
 def _remove_columns(table: Table, names: Container[str]) -> Table:
@@ -508,8 +548,12 @@ def _is_key(kind: Kind, attribute: Attribute) -> bool:
     return bool(keys) and [path.field for path in keys[0]] == [attribute.name]
 
 
-def _has_address(key: _Key) -> bool:
-    return any(separator in (key[-1] or "") for separator in ".:") and any(map(str.isdigit, key[-1] or ""))
+def _is_address(text: str | None) -> bool:
+    try:
+        ipaddress.ip_interface(text or "")
+    except ValueError:
+        return False
+    return True
 
 
 def _list_items(rows: Sequence[Row], column: Column, parents: _Match) -> tuple[list[Row], list[str | None]]:
@@ -559,15 +603,12 @@ def keep_enrichments(
 
 
 def _read_entry(entry: EntryTable, table: Table, rows: Sequence[Row]) -> EnrichingTable:
-    key, links = [], []
+    fields = {}
     for item in entry.fields:
         if item.mapping is None:
             continue
         column = next((column for column in table.columns if column.name == item.mapping), None)
         value = Expression(item.mapping, is_path=True)
-        mapped = Field(item.name, value, column, item.reference, item.reference_by, match=item.match)
-        if item.name in (entry.identifiers or ()):
-            key.append(mapped)
-        elif item.reference is not None:
-            links.append(mapped)
-    return EnrichingTable(table, rows, entry.name, key, links)
+        fields[item.name] = Field(item.name, value, column, item.reference, item.reference_by, match=item.match)
+    key = [fields.pop(name) for name in entry.identifiers or () if name in fields]
+    return EnrichingTable(table, rows, entry.name, key, [item for item in fields.values() if item.reference])

@@ -60,7 +60,7 @@ def list_updating_entries(trial: Trial) -> list[str]:
     lines = []
     for entry in yaml.safe_load(trial.read())["schema_mapping"]:
         if entry.get("update_only"):
-            key = [item for item in entry["fields"] if item["name"] in entry["identifiers"]]
+            key = [item for name in entry["identifiers"] for item in entry["fields"] if item["name"] == name]
             parts = [":".join(filter(None, [item["mapping"], item.get("match")])) for item in key]
             lines.append(" ".join([entry["name"], *parts]))
     return lines
@@ -81,6 +81,7 @@ def list_fields(trial: Trial, position: int = 0) -> dict[str, str]:
         ("sheet.csv", "Asset ID\tFQDN\tS/N\nX1\tsw2.corp.example\tFOC2\n", ["DcimDevice FQDN:hostname"]),
         ("sheet.csv", "Gerät,Raum\nsw1,1\nsw2,2\n", ["DcimDevice Gerät"]),
         ("warranty.csv", "device,end\nsw1,2030\nsw2,2031\n", ["DcimDevice device"]),
+        ("platforms.csv", "Hostname,Version\nsw1,17.10\nsw2,17.9\n", ["DcimDevice Hostname"]),
         ("contracts.csv", "Contract,S/N\nC1,foc2\nC2,FOC3\nC3,OTHER\n", ["DcimDevice S/N:ignore_case"]),
         ("scan.csv", "ip,hostname\n10.0.0.1,a\n10.0.0.2,b\n10.9.9.9,c\n", ["IpamIPAddress ip:address"]),
         (
@@ -221,5 +222,5 @@ def test_new_objects_can_refer_to_those_that_another_file_enriches(trial: Trial)
 
 @pytest.mark.usefixtures("sandbox")
 def test_malformed_file_is_one_error(trial: Trial) -> None:
-    output = init(trial, "hosts.json", '[{"name": ', code=1)
+    output = init(trial, "hosts.json", '[{"name": ', code=3)
     assert output.startswith("error: Cannot read hosts.json: it has invalid JSON at line 1")
