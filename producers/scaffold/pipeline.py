@@ -235,7 +235,21 @@ def _draft(
             f"Nothing in the source fits a kind of the schema.{reasons}",
             next_action="load a schema for this data, or name each file after its kind, as in devices.csv",
         )
+    _require_one_sort_of_entry(draft)
     return draft, complete_extension(proposed, draft.entries, extended)
+
+
+def _require_one_sort_of_entry(draft: MappingDraft) -> None:
+    """Refuse a source that would both create and only update the objects of one kind, which a sync does not allow."""
+    updating = {entry.kind.kind: entry.table.endpoint for entry in draft.entries if entry.is_update_only}
+    for entry in draft.entries:
+        kind = entry.kind.kind
+        if kind in updating and not entry.is_update_only:
+            raise ConfigurationError(
+                f"The file {entry.table.endpoint!r} has new objects of {kind}, but {updating[kind]!r} only updates "
+                "existing ones, and one sync cannot do both.",
+                next_action="give each file a folder and a sync of its own, or let both create objects with --create",
+            )
 
 
 def _list_homeless(

@@ -221,6 +221,13 @@ def test_new_objects_can_refer_to_those_that_another_file_enriches(trial: Trial)
 
 
 @pytest.mark.usefixtures("sandbox")
+def test_files_that_create_and_only_update_one_kind_are_refused(trial: Trial) -> None:
+    (trial.folder / "second").mkdir()
+    (trial.folder / "second/sites.csv").write_text("name\nsite8\nsite9\n")
+    assert "one sync cannot do both" in init(trial, "opening hours.csv", "site,opens\nsite1,8\nsite2,9\n", code=1)
+
+
+@pytest.mark.usefixtures("sandbox")
 def test_malformed_file_is_one_error(trial: Trial) -> None:
     output = init(trial, "hosts.json", '[{"name": ', code=3)
     assert output.startswith("error: Cannot read hosts.json: it has invalid JSON at line 1")
