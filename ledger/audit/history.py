@@ -6,7 +6,7 @@ so a change that was made directly at the destination does not appear.
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from itertools import chain
@@ -14,6 +14,7 @@ from typing import Any
 
 from pydantic import Field
 
+from ledger.audit.claims import FieldClaim, OwnerReason, describe_claims, explain_owner, read_claimed_nodes
 from ledger.audit.field_names import read_field_names
 from ledger.audit.state import ObjectState, find_outcomes_by_name, get_state
 from ledger.core.models import Position, View
@@ -102,6 +103,12 @@ class FieldBlame(View):
     value: Any = Field(description="The last confirmed value. It is null if there is no `last_change`.")
     peer_ids: list[str | None] | None = Field(description="The node ID of each peer in `value`, where known.")
     owner: str | None = Field(description="The source that owns the field. It need not be the last to write it.")
+    owner_reason: OwnerReason | None = Field(
+        default=None,
+        description="Why the owner has won, if another source has a value too. `taken`: it took the field from its"
+        " previous owner, as with `--force-conflicts`.",
+    )
+    claims: list[FieldClaim] = Field(default=[], description="What each source says now, starting with the owner.")
     last_change: HistoryEntry | None = Field(description="Null if no write of the field is confirmed.")
     in_doubt: list[HistoryEntry] = Field(description="The later attempts with an unknown outcome, newest first.")
     former_name: str | None = Field(None, description="The name under which it was last written, if renamed since.")
@@ -117,6 +124,7 @@ class Blame(View):
     node: Node
     fields: list[FieldBlame]
     claimed_by: list[str] = Field(description="The sources that map the object.")
+    enriched_by: list[str] = Field(description="The sources that only add values to it, with `update_only`.")
     deletion: HistoryEntry | None = Field(description="The delete that removed the object or, if `unknown`, may have.")
     recorded_delete: HistoryEntry | None = Field(description="The last delete that was recorded but not executed.")
 
@@ -153,7 +161,7 @@ async def _list_positions(ledger: Ledger, node: Node, before: int | None, limit:
 
 
 async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Blame:
-    """Return the value, the owner and the last change of each field of an object, now or at a position."""
+    """Return the value, the owner, the claims and the last change of each field of an object, now or at a position."""
     at = END_OF_LOG if at is None else at
     state = await get_state(ledger, node, at)
     objects = await ledger.read_ownership_at(node.binding_id, at, [node.key])
@@ -163,7 +171,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     entries = await _load_entries(ledger, node, _list_state_positions(state))
 
     fields = []
-    for name in sorted({*state.writes, *state.in_doubt, *inherited, *owned.owners}):
+    for name in sorted({*state.writes, *state.in_doubt, *inherited, *owned.owners, *_list_shared_lists(owned)}):
         last, owner = state.writes.get(name), owned.owners.get(name)
         doubts = [
             _describe_doubt(entries[write.order], write, name) for write in reversed(state.in_doubt.get(name, []))
@@ -185,11 +193,32 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
         )
     return Blame(
         node=node,
-        fields=fields,
+        fields=await _add_claims(ledger, node, owned, fields, at),
         claimed_by=owned.claimants,
+        enriched_by=sorted(source for source, claim in owned.claims.items() if claim.update_only),
         deletion=entries.get(state.deletion.order) if state.deletion else None,
         recorded_delete=entries.get(Order(state.recorded_delete)) if state.recorded_delete else None,
     )
+
+
+def _list_shared_lists(owned: ObjectOwnership) -> list[str]:
+    """Return the lists to which several sources add peers. They have no owner, and may never have been written."""
+    counts = Counter(name for claim in owned.claims.values() for name in claim.peers)
+    return [name for name, count in counts.items() if count > 1]
+
+
+async def _add_claims(
+    ledger: Ledger, node: Node, owned: ObjectOwnership, fields: Sequence[FieldBlame], at: int
+) -> list[FieldBlame]:
+    precedence = await ledger.read_precedence(node.binding_id, at)
+    nodes = await read_claimed_nodes(ledger, node.binding_id, {node.key: owned})
+    taken_fields = await ledger.find_taken_fields(node.binding_id, node.key, at) if len(owned.claims) > 1 else set()
+    completed = []
+    for item in fields:
+        claims = describe_claims(owned, item.field, precedence, nodes)
+        reason = explain_owner(owned, item.field, precedence, taken_fields)
+        completed.append(item.model_copy(update={"claims": claims, "owner_reason": reason}))
+    return completed
 
 
 def _list_state_positions(state: ObjectState) -> set[int]:

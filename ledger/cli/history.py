@@ -18,6 +18,7 @@ from ledger.app.reports import history as queries
 from ledger.app.reports.history import ExportInput, SelectedHistory
 from ledger.audit.bounds import parse_bound
 from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, label_equal_values, stream_csv
+from ledger.audit.claims import label_claim
 from ledger.audit.history import Blame, FieldBlame, History, HistoryEntry, ValueChange
 from ledger.audit.lookup import AmbiguousNameError
 from ledger.cli.invocation import call_app
@@ -59,6 +60,7 @@ MAX_CANDIDATES = 10
 HISTORY_COLUMNS = ("position", "recorded_at", "outcome", "action", "source", "actor", "run_id", "reason", "changes")
 CHANGE_COLUMNS = ("time", "action", "kind", "name", "changes")
 BLAME_COLUMNS = ("field", "value", "owner", "position", "recorded_at", "source", "actor", "run_id", "reason")
+CLAIM_COLUMNS = ("field", "source", "says", "result")
 OPTIONAL_COLUMNS = ("in_doubt", "approver", "merged_at")
 """Columns that are shown only if a row has a value."""
 SPARE_COLUMNS = ("merged_at", "position", "source", "run_id", "action")
@@ -147,7 +149,8 @@ def blame(
 ) -> None:
     """Show who last set each field of one object, when and why, and which source owns it.
 
-    A field is in doubt if a later write has an unknown outcome.
+    If several sources have a value for a field, a second table shows what each says and whose value won. A field is in
+    doubt if a later write has an unknown outcome.
     """
     bound = None if at is None else parse_bound(at, option="--at", upper=True)
     with _listing_candidates("blame"):
@@ -299,6 +302,9 @@ def _print_history(item: History) -> None:
 
 def _print_blame(item: Blame) -> None:
     _print_heading(item.node)
+    if item.enriched_by:
+        mapped = f"Mapped by {', '.join(item.claimed_by)}." if item.claimed_by else "No source maps it."
+        print_line(f"{mapped} Only enriched by {', '.join(item.enriched_by)}.")
     _print_object_table([_describe_field(field) for field in item.fields], BLAME_COLUMNS)
     inherited = [field.field for field in item.fields if field.inherited_from is not None]
     if inherited:
@@ -315,6 +321,24 @@ def _print_blame(item: Blame) -> None:
     entries = [entry for entry in last_changes if entry]
     _print_approvals(entries)
     _print_merges(entries)
+    _print_claims([field for field in item.fields if len(field.claims) > 1])
+
+
+def _print_claims(fields: Sequence[FieldBlame]) -> None:
+    rows = []
+    for field in fields:
+        for claim in field.claims:
+            row = {
+                "field": field.field if claim is field.claims[0] else "",
+                "source": claim.source,
+                "says": format_value(claim.value),
+                "result": label_claim(claim, field.owner_reason),
+            }
+            rows.append(row)
+    if rows:
+        print_line("")
+        print_line("Fields with several sources:")
+        print_table(rows, CLAIM_COLUMNS, folded=("says",))
 
 
 def _print_heading(node: Node) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import groupby
 from typing import Annotated
 
@@ -117,12 +117,27 @@ def conflicts(
         write_rows([item.model_dump() for item in found], output, stream="conflicts")
         return
     for destination, group in groupby(found, lambda item: f"{item.url} [{item.branch}]"):
+        items = list(group)
         print_line(destination)
-        print_table([_build_row(item, "owner_value", "value") for item in group], _CONFLICT_COLUMNS, folded=_FOLDED)
+        print_table([_build_row(item, "owner_value", "value") for item in items], _CONFLICT_COLUMNS, folded=_FOLDED)
+        _print_precedence_lines(items)
     if any(item.status == "open" for item in found):
-        stderr.print("To resolve one, correct a source, set [destination.precedence], or plan with --force-conflicts.")
+        stderr.print("You can also correct a source, or plan with --force-conflicts.")
     else:
         stderr.print("There are no open conflicts.")
+
+
+def _print_precedence_lines(found: Sequence[ConflictView]) -> None:
+    lines = set()
+    for item in found:
+        lines.update((item.kind, item.field, source, line) for source, line in item.precedence_lines.items())
+    if not lines:
+        return
+    print_line("")
+    print_line("To settle a field, put one of its lines under [destination.precedence]")
+    print_line("in apply-ledger.toml, and sync the source that the line names last:")
+    for *_, line in sorted(lines):
+        print_line(f"  {line}")
 
 
 @with_option_groups

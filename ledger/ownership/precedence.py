@@ -8,6 +8,7 @@ Both ends of a one-to-one link must have the same owner, so the most specific en
 
 from __future__ import annotations
 
+import json
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
@@ -48,6 +49,21 @@ def resolve_precedence(precedence: Precedence, schema: DestinationSchema) -> Pre
         for path in sorted(find_reachable(opposite_ends, paths)):
             fields.setdefault(path, order)
     return Precedence(sources=precedence.sources, kinds=kinds, fields=fields)
+
+
+def format_precedence_lines(precedence: Precedence, kind: str, field: str, sources: Iterable[str]) -> dict[str, str]:
+    """Return, for each of the sources in an open conflict, the line of ``[destination.precedence]`` that prefers it.
+
+    A list for a field beats all others. The line therefore starts with the sources that ``precedence`` already ranks,
+    so that it changes no earlier decision. With ``sources = ["netbox"]``, the line that prefers a sheet is::
+
+        fields."DcimDevice.serial" = ["netbox", "sheet"]
+    """
+    path = f"{kind}.{field}"
+    ranked = {*precedence.fields.get(path, ()), *precedence.kinds.get(kind, ()), *precedence.sources}
+    order = sorted(ranked, key=lambda source: precedence.rank(source, kind, field))
+    # These JSON strings and arrays are valid TOML.
+    return {source: f"fields.{json.dumps(path)} = {json.dumps([*order, source])}" for source in sources}
 
 
 def _pair_one_to_one_ends(schema: DestinationSchema) -> dict[str, set[str]]:

@@ -24,6 +24,8 @@ from ledger.plan.canonical import Identity, same_bytes
 from ledger.plan.claims import Claim, OwnedValue, Restoration, rename_keys
 from ledger.plan.manifest import DriftPolicies
 
+ConflictStatus = Literal["open", "overruled", "prevails"]
+
 
 @dataclass(frozen=True, slots=True)
 class Conflict:
@@ -35,13 +37,18 @@ class Conflict:
     source: str
     value: Any
 
-    def get_status(self, kind: str, precedence: Precedence) -> Literal["open", "overruled", "prevails"]:
+    def get_status(self, kind: str, precedence: Precedence) -> ConflictStatus:
         """Return whether precedence leaves the conflict open, or decides against or for ``source``."""
-        if precedence.outranks(self.owner, self.source, kind, self.field):
-            return "overruled"
-        if precedence.outranks(self.source, self.owner, kind, self.field):
-            return "prevails"
-        return "open"
+        return decide_conflict(precedence, kind, self.field, owner=self.owner, source=self.source)
+
+
+def decide_conflict(precedence: Precedence, kind: str, field: str, *, owner: str, source: str) -> ConflictStatus:
+    """Return the status of every conflict that ``source`` has with ``owner`` in a field."""
+    if precedence.outranks(owner, source, kind, field):
+        return "overruled"
+    if precedence.outranks(source, owner, kind, field):
+        return "prevails"
+    return "open"
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,15 +5,15 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import Collection, Mapping
-from typing import Any, Literal, NamedTuple
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
 from ledger.database.log import BindingQueries
-from ledger.events.catalog import SchemaRecorded
+from ledger.events.catalog import Precedence, SchemaRecorded
 from ledger.ownership.field_history import FieldHistory
-from ledger.ownership.rules import Conflict, ObjectOwnership, Ownership
+from ledger.ownership.rules import Conflict, ConflictStatus, ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
 from ledger.plan.manifest import DriftPolicies
 from ledger.projections.branches import Base, read_base
@@ -33,7 +33,30 @@ class ObjectConflict(NamedTuple):
     node_id: str
     owned: ObjectOwnership
     conflict: Conflict
-    status: Literal["open", "overruled", "prevails"]
+    status: ConflictStatus
+
+
+class ValueCount(NamedTuple):
+    """The number of objects on which ``source`` claims a value for a field that ``owner`` owns.
+
+    Attributes:
+        differs: Whether those values differ from the owner's, and so are conflicts.
+    """
+
+    kind: str
+    field: str
+    owner: str
+    source: str
+    differs: bool
+    number: int
+
+
+class ValueKey(NamedTuple):
+    """The value that a source claims for a field of a node."""
+
+    node_id: str
+    field: str
+    source: str
 
 
 class RunOwnership(NamedTuple):
@@ -136,6 +159,41 @@ class OwnershipQueries(Projector, BindingQueries):
             conflicts = await self.list_conflicts(binding_id)
             counts[DestinationBinding(url=url, branch=branch)] = sum(item.status == "open" for item in conflicts)
         return counts
+
+    async def list_binding_ids_with_claims(self) -> set[int]:
+        """Return the bindings in which a source claims something, without the branches that are merged or deleted."""
+        await self.catch_up()
+        return {row["id"] for row in await self._session.fetch_all("bindings_with_ownership")}
+
+    async def count_claimed_values(self, binding_id: int, kind: str | None = None) -> list[ValueCount]:
+        """Count the claimed values and links of all kinds, or of one. Lists of peers have no owner, and are left out.
+
+        A branch has only the objects whose claims it has changed, and the conflicts of :meth:`list_conflicts`.
+        """
+        base = await self._catch_up_with_base(binding_id)
+        rows = await self._session.fetch_all("count_claimed_values", binding_id, base and base.binding_id, kind)
+        return [ValueCount(*row) for row in rows]
+
+    async def list_claimed_values(
+        self, binding_id: int, counts: Sequence[ValueCount], *, start: int, limit: int
+    ) -> list[ValueKey]:
+        """Return a page of the values behind some counts, by kind, field and name. All or none must be conflicts."""
+        base = await read_base(self._session, binding_id)
+        kinds, fields, owners, sources, differs, _ = zip(*counts, strict=True)
+        wanted = kinds, fields, owners, sources, all(differs)
+        base_id = base and base.binding_id
+        rows = await self._session.fetch_all("list_claimed_values", binding_id, base_id, *wanted, start, limit)
+        return [ValueKey(*row) for row in rows]
+
+    async def find_taken_fields(self, binding_id: int, node_id: str, position: int) -> set[str]:
+        """Return the fields of a node that their owners at a position took from a source that still had a value."""
+        base = await read_base(self._session, binding_id, position) or Base(None, None)
+        rows = await self._session.fetch_all("taken_fields", binding_id, node_id, position, *base)
+        return {row["field"] for row in rows}
+
+    async def read_precedence(self, binding_id: int, position: int | None = None) -> Precedence:
+        """Return the precedence that was in force at a position, or else the last recorded one."""
+        return await read_precedence(self._session, binding_id, position)
 
     async def read_ownership_at(
         self, binding_id: int, position: int, node_ids: Collection[str]

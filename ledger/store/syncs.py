@@ -122,6 +122,11 @@ class SyncStatus(BaseModel):
         default=(), description="The warnings of the last pass, unless it failed. At most 20."
     )
 
+    @property
+    def is_unattended(self) -> bool:
+        """Whether it should run on a schedule, but no worker looks after that."""
+        return bool(self.schedule) and not (self.paused or self.served or self.running)
+
     def redact(self) -> Self:
         """Return a copy without the texts of its error, problems and warnings, which may quote a server or a source."""
         texts = {

@@ -318,7 +318,7 @@ async def get_history(
 async def get_blame(
     service: Service, binding_id: BindingId, object_key: ObjectKey, query: Annotated[BlameQuery, Query()]
 ) -> Blame:
-    """Return each field with its value, its owner, its last change and any later unconfirmed writes."""
+    """Return each field with its value, its owner, what each source says, its last change and unconfirmed writes."""
     node = await lookup.get_node(service.ledger, binding_id, object_key)
     return await history.get_blame(service.ledger, node, at=query.at)
 

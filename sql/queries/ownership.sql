@@ -105,3 +105,86 @@ cross join lateral (
 select a.run_id from ledger.artifact a join ledger.plan p on p.checksum = a.plan_checksum
 where (a.binding_id = $1 or a.binding_id in (select branch_binding_id from ledger.merge where binding_id = $1))
   and p.body::json ->> 'claims' is null;
+
+-- name: bindings_with_ownership
+-- The bindings in which a source claims something, without finished branches.
+select b.id from ledger.binding b
+where exists (select from ledger.ownership where binding_id = b.id and to_position is null and not is_empty)
+  and b.id not in (select binding_id from ledger.finished_branch);
+
+-- name: count_claimed_values
+-- The number of values that each source claims in binding $1, by kind, field and owner, and by whether they differ from
+-- the owner's. $3 selects one kind. Claims are canonical JSON, so equal values have equal texts.
+-- As in list_claimed_values, a conflict is left out if the default branch $2 has the same one.
+with present as not materialized (
+    select * from ledger.ownership where binding_id = $1 and to_position is null and ($3::text is null or kind = $3)
+),
+-- Most objects have one source, and their claims need not be taken apart.
+shared as materialized (
+    select node_id, kind, claims, owners::jsonb, has_conflict from present
+    where (select count(*) from json_object_keys(claims)) > 1
+),
+unowned as materialized (
+    select o.node_id, o.kind, v.key as field, o.owners ->> v.key as owner, c.key as source, v.value::text as value,
+           case when o.has_conflict then (o.claims -> (o.owners ->> v.key) -> part.name -> v.key)::text end as owner_value,
+           part.name as part
+    from shared o
+    cross join json_each(o.claims) c
+    cross join (values ('values'), ('links')) part (name)
+    cross join json_each(c.value -> part.name) v
+    where o.owners ->> v.key <> c.key and json_typeof(v.value) <> 'null'
+)
+select o.kind, f.key as field, f.value as owner, f.value as source, false as differs, count(*)
+from present o cross join json_each_text(o.owners) f
+group by 1, 2, 3
+union all
+select kind, field, owner, source, coalesce(value <> owner_value, false) as differs, count(*)
+from unowned u
+where owner_value is null or value = owner_value or not exists (
+    select from ledger.ownership base
+    where base.binding_id = $2 and base.node_id = u.node_id and base.to_position is null
+      and base.owners ->> u.field = u.owner
+      and (base.claims -> u.owner -> u.part -> u.field)::text = u.owner_value
+      and (base.claims -> u.source -> u.part -> u.field)::text = u.value)
+group by 1, 2, 3, 4, 5;
+
+-- name: list_claimed_values
+-- One page of the values that count_claimed_values has counted. $3 to $6 are the columns of the wanted rows of its
+-- result, and $7 says whether those differ from the owner's.
+select o.node_id, wanted.field, wanted.source
+from unnest($3::text[], $4::text[], $5::text[], $6::text[]) as wanted (kind, field, owner, source)
+join ledger.ownership o on o.kind = wanted.kind and o.owners ->> wanted.field = wanted.owner
+left join ledger.node n on (n.binding_id, n.node_id) = (o.binding_id, o.node_id)
+where o.binding_id = $1 and o.to_position is null and (o.has_conflict or not $7::boolean)
+  and (wanted.source = wanted.owner or exists (
+      select from (values ('values'), ('links')) part (name)
+      cross join lateral (
+          select (o.claims -> wanted.source -> part.name -> wanted.field)::text as value,
+                 (o.claims -> wanted.owner -> part.name -> wanted.field)::text as owner_value
+      ) claimed
+      where claimed.value <> 'null' and (claimed.value <> claimed.owner_value) = $7
+        and not ($7 and exists (
+            select from ledger.ownership base
+            where base.binding_id = $2 and base.node_id = o.node_id and base.to_position is null
+              and base.owners ->> wanted.field = wanted.owner
+              and (base.claims -> wanted.owner -> part.name -> wanted.field)::text = claimed.owner_value
+              and (base.claims -> wanted.source -> part.name -> wanted.field)::text = claimed.value))))
+order by o.kind, wanted.field, n.name, o.node_id, wanted.source
+offset $8 limit $9;
+
+-- name: taken_fields
+-- The fields of node $2 whose owner at position $3 took them from a source that still claimed a value. The versions
+-- that a branch has follow those of the default branch $4, up to its position $5.
+with version as (
+    select claims, owners, lag(owners) over in_order as previous_owners, row_number() over in_order as number
+    from ledger.ownership
+    where node_id = $2 and (binding_id = $1 and from_position <= $3 or binding_id = $4 and from_position <= $5)
+    window in_order as (order by binding_id = $1, from_position)
+),
+last_change as (
+    select distinct on (f.key) f.key as field, v.claims -> (v.previous_owners ->> f.key) as loser
+    from version v cross join json_each_text(v.owners) f
+    where f.value is distinct from v.previous_owners ->> f.key
+    order by f.key, v.number desc
+)
+select field from last_change where coalesce(loser -> 'values' -> field, loser -> 'links' -> field) is not null;

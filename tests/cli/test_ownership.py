@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.support.harness.cli import (
@@ -27,6 +29,24 @@ def test_conflict_is_listed_until_the_sources_agree(cli: CommandLine) -> None:
     assert '"scorching"' in cli.expect(0, "conflicts", "--branch", cli.branch)
     sync_as(cli, "second", "warm")
     assert cli.read(0, "conflicts", "--all", "--branch", cli.branch) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("preferred", "value"), [("first", "warm"), ("second", "scorching")])
+def test_printed_line_of_precedence_settles_a_conflict(cli: CommandLine, preferred: str, value: str) -> None:
+    sync_as(cli, "first", "warm")
+    assert "several sources" not in cli.expect(0, "blame", "a", "--branch", cli.branch)
+    sync_as(cli, "second", "scorching")
+    assert "owner, came first" in cli.expect(0, "blame", "a", "--branch", cli.branch)
+    [conflict] = cli.read(0, "conflicts", "--branch", cli.branch)
+    line = conflict["precedence_lines"][preferred]
+    assert f"  {line}\n" in cli.expect(0, "conflicts", "--branch", cli.branch)
+
+    cli.declare("[destination.precedence]", line)
+    sync_as(cli, preferred, value)
+    assert cli.read(0, "conflicts", "--branch", cli.branch) == []
+    blame = cli.expect(0, "blame", "a", "--branch", cli.branch)
+    assert re.search(rf'description +{preferred} +"{value}" +owner by precedence', blame)
 
 
 @pytest.mark.slow

@@ -23,6 +23,12 @@ def claim(name: str, *, node: str = "", forced: Sequence[str] = (), links: Any =
     return ClaimChange(kind=TAG, node=TargetId(node or f"node-{name}"), claim=asserted, forced=list(forced))
 
 
+def enrich(name: str, *, links: Any = None, **values: Any) -> ClaimChange:
+    """Return the claim of an ``update_only`` entry."""
+    asserted = Claim(values=values, links=links or {}, update_only=True, row_key=f'{{"name":"{name}"}}')
+    return ClaimChange(kind=TAG, node=TargetId(f"node-{name}"), claim=asserted)
+
+
 def delete_tags(*names: str, linked_to: str | None = None) -> PlannedOperation:
     """Return the executed delete of the first tag, whose cascade has the others. ``linked_to`` is a peer of each."""
     links = {"peers": {linked_to: TAG}} if linked_to else {}

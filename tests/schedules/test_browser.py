@@ -1,4 +1,4 @@
-"""The problems of a sync on the home page, in Chromium."""
+"""The problems of a sync on the home page and on its own, in Chromium."""
 
 from __future__ import annotations
 
@@ -25,15 +25,17 @@ async def test_problem_appears_and_disappears(site: Installation, private_dsns: 
     ):
         await window.log_in(server.tokens[Role.OPERATOR], "/")
         page, state = window.page, window.page.locator("#syncs .chip")
-        problem = page.locator("#attention li", has_text="has a problem, first seen")
+        problem = page.locator(".problems li", has_text="First seen")
         await expect(state).to_have_text("in sync")
 
         site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains="poison", count=None))
         site.write(description="poison")
         await site.sync()
-        await expect(problem).to_contain_text("The value is not valid")  # The page refreshes itself.
+        await expect(state).to_have_text("problems")  # The page refreshes itself.
+        await page.get_by_role("link", name="hourly: ").click()
+        await expect(problem).to_contain_text("The value is not valid")
         await expect(problem).to_contain_text("3 objects have this problem")
-        await expect(state).to_have_text("problems")
+        state = page.locator("h2 .chip")
         await window.require_accessible()
         await page.set_viewport_size({"width": NARROW[0], "height": NARROW[1]})
         await window.require_no_sideways_scroll()
@@ -47,6 +49,6 @@ async def test_problem_appears_and_disappears(site: Installation, private_dsns: 
         held = str((await site.sync(approve_deletes=False)).waiting_run)
         await site.app.reject(held, reason="in use")
         await expect(state).to_have_text("rejected")
-        await expect(page.locator("#attention")).to_contain_text(f"apply-ledger approve {held}")
+        await expect(page.locator(".problems")).to_contain_text(f"apply-ledger approve {held}")
         await window.require_no_sideways_scroll()
         await window.require_clean()

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import tomllib
+
 import pytest
 
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship
 from ledger.events.catalog import Precedence
-from ledger.ownership.precedence import resolve_precedence
+from ledger.ownership.precedence import format_precedence_lines, resolve_precedence
 
 
 def build_kind(name: str, *links: Relationship) -> Kind:
@@ -69,3 +71,10 @@ def test_most_specific_entry_decides_all_ends_of_a_one_to_one_link(declared: Pre
 def test_entry_without_effect_is_an_error(field: str, message: str) -> None:
     with pytest.raises(ConfigurationError, match=message):
         resolve_precedence(Precedence(fields={field: ["a"]}), SCHEMA)
+
+
+def test_line_that_prefers_a_source_keeps_earlier_decisions() -> None:
+    recorded = Precedence(sources=["c", "b"], kinds={"Device": ["b"], "Rack": ["z"]}, fields={"Device.serial": ["a"]})
+    line = format_precedence_lines(recorded, "Device", "serial", ["sheet"])["sheet"]
+    loaded = resolve_precedence(Precedence.model_validate(tomllib.loads(line)), SCHEMA)
+    assert loaded.fields == {"Device.serial": ["a", "b", "c", "sheet"]}

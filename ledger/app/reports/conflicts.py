@@ -7,16 +7,20 @@ needs only the claims in the ledger. :mod:`ledger.app.reports.drift` compares th
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Literal
+from typing import Any
 
 from pydantic import Field
 
 from ledger.app.context import Context
 from ledger.app.lookup import select_bindings
 from ledger.app.runs.branches import try_noticing_endings
+from ledger.audit.claims import describe_claims, read_claimed_nodes
 from ledger.core.models import View
 from ledger.database.log import BindingRow
-from ledger.ownership.rules import Conflict, ObjectOwnership
+from ledger.ownership.precedence import format_precedence_lines
+from ledger.ownership.rules import ConflictStatus
+from ledger.plan.describe import format_name
+from ledger.plan.model import NODE_ID
 from ledger.store.history import Node
 from ledger.store.ledger import Ledger
 
@@ -36,6 +40,21 @@ class NodeView(View):
         """Return the values of these fields for a node."""
         return {name: getattr(node, name) for name in NodeView.model_fields} | {"node_id": node.key}
 
+    @staticmethod
+    def describe_claimed(row: BindingRow, node_id: str, kind: str, nodes: Mapping[str, Node]) -> dict[str, Any]:
+        """Return the same for a claimed object. One that sources only enrich may have no recorded name."""
+        node = nodes.get(node_id)
+        identity = node.identity if node else {NODE_ID: node_id}
+        name = node.name if node else format_name(identity)
+        return {
+            "url": row.url,
+            "branch": row.branch,
+            "node_id": node_id,
+            "kind": kind,
+            "name": name,
+            "identity": identity,
+        }
+
     def get_sort_key(self) -> tuple[str, str, str]:
         """Return the key by which lists are ordered: the kind, then the name."""
         return self.kind, self.name, self.node_id
@@ -49,8 +68,11 @@ class ConflictView(NodeView):
     owner_value: Any
     source: str
     value: Any
-    status: Literal["open", "overruled", "prevails"] = Field(
+    status: ConflictStatus = Field(
         description="Unless it is `open`, precedence decides: against `source`, or for it on its next run."
+    )
+    precedence_lines: dict[str, str] = Field(
+        description="For both sources of an open conflict, the line of `[destination.precedence]` that prefers it."
     )
 
 
@@ -69,31 +91,22 @@ async def find_conflicts(
 async def list_conflicts(ledger: Ledger, row: BindingRow, *, resolved: bool = False) -> list[ConflictView]:
     """Return the open conflicts by kind, name and field. ``resolved`` adds those that precedence decides."""
     conflicts = [item for item in await ledger.list_conflicts(row.id) if item.status == "open" or resolved]
-    node_ids = {item.node_id for item in conflicts}
-    for item in conflicts:
-        for claim in item.owned.claims.values():
-            node_ids.update(claim.links.values())
-    nodes = {node.key: node for node in await ledger.list_nodes([row.id], node_ids)}
+    nodes = await read_claimed_nodes(ledger, row.id, {item.node_id: item.owned for item in conflicts})
+    precedence = await ledger.read_precedence(row.id)
 
     views = []
     for node_id, owned, conflict, status in conflicts:
+        values = {claim.source: claim.value for claim in describe_claims(owned, conflict.field, precedence, nodes)}
+        parties = [conflict.owner, conflict.source] if status == "open" else []
         view = ConflictView(
-            **NodeView.describe(nodes[node_id]),
-            **_describe_values(conflict, owned, nodes),
+            **NodeView.describe_claimed(row, node_id, owned.kind, nodes),
             field=conflict.field,
             owner=conflict.owner,
+            owner_value=values[conflict.owner],
             source=conflict.source,
+            value=values[conflict.source],
             status=status,
+            precedence_lines=format_precedence_lines(precedence, owned.kind, conflict.field, parties),
         )
         views.append(view)
     return sorted(views, key=NodeView.get_sort_key)
-
-
-def _describe_values(conflict: Conflict, owned: ObjectOwnership, nodes: Mapping[str, Node]) -> dict[str, Any]:
-    """Return both values of a conflict. A claim has a peer's node id, for which a reader needs a name."""
-    values = {"owner_value": conflict.owner_value, "value": conflict.value}
-    if conflict.field in owned.claims[conflict.owner].links:
-        for side, peer_id in values.items():
-            if peer := nodes.get(str(peer_id)):
-                values[side] = {"identity": peer.identity, "peer_kind": peer.kind}
-    return values

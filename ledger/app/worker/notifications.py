@@ -189,7 +189,7 @@ class Outbox(BaseModel):
                 self.outages[key] = sync.last_success
                 last = f"{sync.last_success:%Y-%m-%d %H:%M %Z}" if sync.last_success else "never"
                 text = f"The sync {key} is failing. Last success: {last}."
-                yield Notification(subject="sync_failing", about=sync.name, text=text, path="/")
+                yield Notification(subject="sync_failing", about=sync.name, text=text, path=f"/syncs/{sync.name}")
             if is_active:
                 yield from self._check_problems(key, sync)
                 yield from self._check_rejections(key, sync)
@@ -216,7 +216,7 @@ class Outbox(BaseModel):
         if new:
             codes = ", ".join(sorted({problem.code for problem in new}))  # The texts may quote the source.
             text = f"The sync {key} has {format_count(len(new), 'new problem')} ({codes})."
-            yield Notification(subject="new_problem", about=sync.name, text=text, path="/")
+            yield Notification(subject="new_problem", about=sync.name, text=text, path=f"/syncs/{sync.name}")
 
 
 def _describe_failure(event: StoredEvent, state: RunState) -> str:

@@ -1,11 +1,12 @@
-"""The pages about the whole installation: the home page with its chart and its syncs, and the status page."""
+"""The pages about the whole installation: the home page with its chart, the page of a sync, and the status page."""
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple
 
 from fastapi import APIRouter, Form, Query, Request
 from starlette.responses import RedirectResponse, Response
@@ -13,7 +14,11 @@ from starlette.responses import RedirectResponse, Response
 from ledger.app.reports.bindings import list_bindings
 from ledger.app.sync.schedules import pause_sync, trigger_sync, unpause_sync
 from ledger.audit.verify import VerifyReport
+from ledger.core.errors import NotFoundError
+from ledger.core.text import format_count
+from ledger.plan.errors import OwnershipConflictError
 from ledger.store.ledger import Ledger
+from ledger.store.syncs import SyncStatus
 from ledger.web.auth import CAN_AUDIT, CAN_OPERATE, CAN_READ, CSRF_CHECK, CurrentCaller, get_caller
 from ledger.web.dashboard.rendering import PageQuery, href, is_refresh, render
 from ledger.web.parameters import MAX_BIGINT, SyncName
@@ -41,6 +46,7 @@ async def show_home(
     ledger = service.ledger
     # A refresh leaves the chart as it is.
     activity = None if is_refresh(request) else await load_activity(ledger, query.period, datetime.now(UTC))
+    syncs = await service.list_syncs(caller)
     return render(
         request,
         "home.html",
@@ -48,9 +54,27 @@ async def show_home(
         title="Overview",
         current="/",
         activity=activity,
-        syncs=await service.list_syncs(caller),
+        syncs=syncs,
+        attention=list_attention(syncs),
         bindings=await list_bindings(ledger),
         runs=await ledger.list_runs(limit=LATEST_RUNS),
+    )
+
+
+@router.get("/syncs/{name}")
+async def show_sync(request: Request, service: Service, caller: CurrentCaller, name: SyncName) -> Response:
+    """Show everything about a sync that needs attention. A source without a schedule can have several destinations."""
+    syncs = [sync for sync in await service.list_syncs(caller) if sync.name == name]
+    if not syncs:
+        raise NotFoundError(f"There is no sync '{name}'.", next_action="choose one on the overview")
+    return render(
+        request,
+        "sync.html",
+        fragment="_sync.html",
+        title=name,
+        current="/",
+        syncs=syncs,
+        conflict_code=OwnershipConflictError.code,
     )
 
 
@@ -104,6 +128,53 @@ async def _render_status(request: Request, service: WebService, reports: dict[in
         refused_messages=refused_messages,
         reports=reports,
     )
+
+
+# What needs attention
+
+
+class Attention(NamedTuple):
+    """The line of a sync on the home page: its most urgent state, and a few words about everything."""
+
+    sync: SyncStatus
+    state: str
+    summary: str
+
+
+def list_attention(syncs: Sequence[SyncStatus]) -> list[Attention]:
+    """Return a line for each sync that needs attention, the most urgent first."""
+    lines = []
+    for sync in syncs:
+        phrases = _describe_needs(sync)
+        if phrases:
+            states = sorted(phrases, key=_URGENCY.index)
+            lines.append(Attention(sync, states[0], ", ".join(phrases[state] for state in states)))
+    return sorted(lines, key=lambda line: _URGENCY.index(line.state))
+
+
+_URGENCY = ("failing", "waiting", "proposed", "no_worker", "problems", "rejected", "paused", "warning")
+
+
+def _describe_needs(sync: SyncStatus) -> dict[str, str]:
+    """Return a phrase for each state of ``_URGENCY`` that applies."""
+    phrases = {}
+    if sync.error:
+        phrases["failing"] = "its last pass or run failed"
+    if sync.waiting_run:
+        phrases["waiting"] = "changes wait for a decision"
+    if sync.proposal:
+        phrases["proposed"] = "changes wait for a merge"
+    if sync.is_unattended:
+        phrases["no_worker"] = "no worker checks it"
+    if sync.problems:
+        phrases["problems"] = format_count(len(sync.problems), "problem")
+    if sync.rejected_runs:
+        phrases["rejected"] = "asks for changes that were rejected"
+    if sync.paused:
+        phrases["paused"] = "paused"
+    if sync.warnings:
+        phrases["warning"] = format_count(len(sync.warnings), "warning")
+    return phrases
 
 
 # The chart

@@ -1,4 +1,4 @@
-"""The search, the pages of objects, and the conflicts between sources."""
+"""The search and the pages of objects."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from fastapi import APIRouter, Query, Request
 from pydantic import Field
 from starlette.responses import Response
 
-from ledger.app.reports.conflicts import list_conflicts
 from ledger.audit.bounds import parse_bound, resolve_upper_bound
 from ledger.audit.history import get_blame, get_history
 from ledger.audit.lookup import get_node, search_nodes
@@ -21,7 +20,6 @@ router = APIRouter(dependencies=[CAN_READ])
 
 MAX_RESULTS = 50
 ENTRIES_PER_PAGE = 20
-CONFLICTS_PER_PAGE = 50
 
 
 class SearchQuery(PageQuery):
@@ -35,12 +33,6 @@ class ObjectPageQuery(PageQuery):
 
     at: Annotated[str | None, Field(max_length=64)] = None
     before: Annotated[int | None, Field(ge=1, le=MAX_BIGINT)] = None
-
-
-class ConflictsQuery(PageQuery):
-    """The number of entries to skip in each list."""
-
-    start: Annotated[int, Field(ge=0, le=2**31)] = 0
 
 
 @router.get("/search")
@@ -92,23 +84,4 @@ async def show_object(
         history=await get_history(ledger, node, before=query.before, limit=ENTRIES_PER_PAGE),
         query=query,
         shown_at=shown_at,
-    )
-
-
-@router.get("/conflicts")
-async def show_conflicts(request: Request, service: Service, query: Annotated[ConflictsQuery, Query()]) -> Response:
-    """Show the open conflicts, and those that precedence decides."""
-    ledger = service.ledger
-    conflicts = []
-    for row in await ledger.list_bindings():
-        conflicts += [(row, item) for item in await list_conflicts(ledger, row, resolved=True)]
-    return render(
-        request,
-        "conflicts.html",
-        title="Conflicts",
-        current="/conflicts",
-        open=[(row, item) for row, item in conflicts if item.status == "open"],
-        resolved=[(row, item) for row, item in conflicts if item.status != "open"],
-        start=query.start,
-        end=query.start + CONFLICTS_PER_PAGE,
     )

@@ -15,8 +15,10 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
+from ledger.app.reports.supply import list_sources
 from ledger.app.tokens import Caller, Permission, redact_tokens
 from ledger.audit.changes import label_equal_values
+from ledger.audit.claims import label_claim
 from ledger.core.errors import format_sentence
 from ledger.core.text import escape_text, format_duration, shorten_text
 from ledger.plan.canonical import object_key
@@ -267,6 +269,8 @@ def _create_environment() -> Environment:
         "object_url": build_object_url,
         "object_key": get_object_key,
         "format_command": format_command,
+        "label_claim": label_claim,
+        "list_sources": list_sources,
         "label_equal_values": label_equal_values,
         "ago": format_age,
     }

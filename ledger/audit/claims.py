@@ -1,0 +1,131 @@
+"""What each source says about a field, in the form in which people read it.
+
+For example, a sheet and a discovery tool both have a serial number for ``sw1``, and the sheet synced first:
+
+    source     value   status
+    sheet      "SN1"   owner
+    discovery  "SN2"   open
+
+The ledger's claims name peers by node id, and have the values that lost, which no run has written. Here, peers get
+their names, and the values of fields that are named like secrets are masked, as in the review of a plan.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any, Literal
+
+from pydantic import Field
+
+from ledger.core.models import View
+from ledger.events.catalog import Precedence
+from ledger.ownership.rules import ConflictStatus, ObjectOwnership
+from ledger.plan.describe import mask_value
+from ledger.store.history import END_OF_LOG, Node
+from ledger.store.ledger import Ledger
+
+ClaimStatus = Literal["owner", "agrees", "merged"] | ConflictStatus
+OwnerReason = Literal["first", "precedence", "taken"]
+
+STATUS_LABELS: Mapping[ClaimStatus, str] = {
+    "owner": "owner",
+    "agrees": "agrees",
+    "merged": "merged",
+    "open": "open conflict",
+    "overruled": "overruled",
+    "prevails": "prevails on its next run",
+}
+REASON_LABELS: Mapping[OwnerReason, str] = {
+    "first": "owner, came first",
+    "precedence": "owner by precedence",
+    "taken": "owner, took it over",
+}
+
+
+class FieldClaim(View):
+    """What one source says about a field."""
+
+    source: str
+    value: Any = Field(description="It is masked if the field is named like a secret.")
+    peer_ids: list[str] | None = Field(description="The node ID of each peer in `value`.")
+    status: ClaimStatus = Field(
+        description="`merged` is for a list of peers, which has no owner. The last three are those of a conflict."
+    )
+    update_only: bool = Field(description="Whether the source only enriches the object.")
+
+
+def describe_claims(
+    owned: ObjectOwnership, field: str, precedence: Precedence, nodes: Mapping[str, Node]
+) -> list[FieldClaim]:
+    """Return the claims on a field: the owner's, and then the others by source. ``nodes`` has the peers by id."""
+    conflicts = {conflict.source: conflict for conflict in owned.iter_conflicts() if conflict.field == field}
+    described = []
+    for source, claim in sorted(owned.claims.items()):
+        value, peer_ids = claim.get(field), None
+        if field in claim.links:
+            value, peer_ids = _describe_peer(value, nodes), [value]
+        elif field in claim.peers:
+            peer_ids = claim.peers[field]
+            value = [_describe_peer(peer_id, nodes) for peer_id in peer_ids]
+        if value is None:
+            continue
+
+        status: ClaimStatus
+        if field in claim.peers:
+            status = "merged"
+        elif source == owned.owners.get(field):
+            status = "owner"
+        elif source in conflicts:
+            status = conflicts[source].get_status(owned.kind, precedence)
+        else:
+            status = "agrees"
+        masked = mask_value(field, value)
+        described.append(
+            FieldClaim(source=source, value=masked, peer_ids=peer_ids, status=status, update_only=claim.update_only)
+        )
+    return sorted(described, key=lambda item: item.status != "owner")
+
+
+def _describe_peer(node_id: str, nodes: Mapping[str, Node]) -> Any:
+    node = nodes.get(node_id)
+    return node_id if node is None else {"identity": node.identity, "peer_kind": node.kind}
+
+
+def explain_owner(
+    owned: ObjectOwnership, field: str, precedence: Precedence, taken_fields: Collection[str]
+) -> OwnerReason | None:
+    """Return why the owner of a field has won, or None if no other source has a value for it."""
+    owner = owned.owners.get(field)
+    rivals = [source for source, claim in owned.claims.items() if source != owner and claim.get(field) is not None]
+    if owner is None or not rivals:
+        return None
+    if all(precedence.outranks(owner, rival, owned.kind, field) for rival in rivals):
+        return "precedence"
+    return "taken" if field in taken_fields else "first"
+
+
+def label_claim(claim: FieldClaim, reason: OwnerReason | None = None) -> str:
+    """Return what became of a claim, such as "owner by precedence" or "overruled"."""
+    return REASON_LABELS[reason] if reason and claim.status == "owner" else STATUS_LABELS[claim.status]
+
+
+async def read_claimed_nodes(
+    ledger: Ledger, binding_id: int, objects: Mapping[str, ObjectOwnership]
+) -> dict[str, Node]:
+    """Return some objects and the peers in their claims, by node id. Those without a recorded name are left out."""
+    node_ids = {*objects, *_list_peers(objects.values())}
+    nodes = {node.key: node for node in await ledger.list_nodes([binding_id], node_ids)}
+    # A branch has names only for the nodes that its own runs have touched.
+    base = await ledger.read_base(binding_id, END_OF_LOG)
+    if base is not None and base.binding_id is not None:
+        inherited = await ledger.list_nodes([base.binding_id], node_ids - nodes.keys())
+        nodes |= {node.key: node for node in inherited}
+    return nodes
+
+
+def _list_peers(objects: Iterable[ObjectOwnership]) -> list[str]:
+    peer_ids = []
+    for owned in objects:
+        for claim in owned.claims.values():
+            peer_ids += claim.list_peers()
+    return peer_ids
