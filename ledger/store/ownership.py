@@ -6,6 +6,7 @@ import asyncio
 import json
 import time
 from collections.abc import Collection, Mapping, Sequence
+from itertools import groupby
 from typing import Any, NamedTuple
 
 from ledger.core.binding import DestinationBinding
@@ -179,6 +180,9 @@ class OwnershipQueries(Projector, BindingQueries):
     ) -> list[ValueKey]:
         """Return a page of the values behind some counts, by kind, field and name. All or none must be conflicts."""
         base = await read_base(self._session, binding_id)
+        counts, start = _narrow_to_page(counts, start, limit)
+        if not counts:
+            return []
         kinds, fields, owners, sources, differs, _ = zip(*counts, strict=True)
         wanted = kinds, fields, owners, sources, all(differs)
         base_id = base and base.binding_id
@@ -259,6 +263,19 @@ class OwnershipQueries(Projector, BindingQueries):
             await self.catch_up(base.binding_id)
         await self.catch_up(binding_id)
         return base
+
+
+def _narrow_to_page(counts: Sequence[ValueCount], start: int, limit: int) -> tuple[list[ValueCount], int]:
+    """Return the counts of the fields that reach into a page, and its start among them. Only those need sorting."""
+    on_page: list[ValueCount] = []
+    for _, group in groupby(sorted(counts), lambda count: (count.kind, count.field)):
+        of_field = list(group)
+        size = sum(count.number for count in of_field)
+        if not on_page and size <= start:
+            start -= size
+        elif sum(count.number for count in on_page) < start + limit:
+            on_page += of_field
+    return on_page, start
 
 
 def _dump(objects: Mapping[str, ObjectOwnership], node_id: str) -> dict[str, Any] | None:

@@ -134,8 +134,10 @@ unowned as materialized (
     cross join json_each(c.value -> part.name) v
     where o.owners ->> v.key <> c.key and json_typeof(v.value) <> 'null'
 )
-select o.kind, f.key as field, f.value as owner, f.value as source, false as differs, count(*)
-from present o cross join json_each_text(o.owners) f
+select o.kind, f.key as field, f.value as owner, f.value as source, false as differs, sum(o.objects)::bigint as number
+-- The objects of a kind have few different sets of owners, so each set is taken apart only once.
+from (select kind, owners::text, count(*) as objects from present group by 1, 2) o
+cross join json_each_text(o.owners::json) f
 group by 1, 2, 3
 union all
 select kind, field, owner, source, coalesce(value <> owner_value, false) as differs, count(*)
@@ -169,7 +171,7 @@ where o.binding_id = $1 and o.to_position is null and (o.has_conflict or not $7:
               and base.owners ->> wanted.field = wanted.owner
               and (base.claims -> wanted.owner -> part.name -> wanted.field)::text = claimed.owner_value
               and (base.claims -> wanted.source -> part.name -> wanted.field)::text = claimed.value))))
-order by o.kind, wanted.field, n.name, o.node_id, wanted.source
+order by o.kind collate "C", wanted.field collate "C", n.name, o.node_id, wanted.source
 offset $8 limit $9;
 
 -- name: taken_fields

@@ -119,6 +119,7 @@ async def test_each_number_leads_to_its_objects(tags: Tags) -> None:
     assert await list_names(tags, "resolved", field="size") == ["red"]
     assert await list_names(tags, "owned", field="color", limit=2) == ["blue", "green"]
     assert await list_names(tags, "owned", field="color", start=2) == ["red"]
+    assert await list_names(tags, "owned", start=5, limit=3) == ["red", "red", "blue"]  # Of parent, shape and size.
 
 
 async def test_conflict_on_an_object_that_no_source_maps_is_listed(tags: Tags) -> None:

@@ -170,8 +170,6 @@ async def list_values(
     ledger: Ledger, supply: Supply, counts: Sequence[ValueCount], *, start: int = 0, limit: int
 ) -> ValuePage:
     """Return a page of the values behind a result of :meth:`Supply.select`, by kind, field and name."""
-    if not counts:
-        return ValuePage([], 0)
     row = supply.binding
     keys = await ledger.list_claimed_values(row.id, counts, start=start, limit=limit)
     objects = dict((await ledger.read_ownership(row.id, {key.node_id for key in keys})).objects)
