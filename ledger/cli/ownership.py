@@ -128,15 +128,13 @@ def conflicts(
 
 
 def _print_precedence_lines(found: Sequence[ConflictView]) -> None:
-    lines = set()
-    for item in found:
-        lines.update((item.kind, item.field, source, line) for source, line in item.precedence_lines.items())
+    lines = {line for item in found for line in item.precedence_lines.values()}
     if not lines:
         return
     print_line("")
     print_line("To settle a field, put one of its lines under [destination.precedence]")
     print_line("in apply-ledger.toml, and sync the source that the line names last:")
-    for *_, line in sorted(lines):
+    for line in sorted(lines):
         print_line(f"  {line}")
 
 

@@ -77,7 +77,7 @@ def _strip(markup: str) -> str:
 
 
 def _find_link(markup: str, text: str) -> str:
-    links = re.findall(r'<a [^>]*href="([^"]*)"[^>]*>(.*?)</a>', markup, re.DOTALL)
+    links: list[tuple[str, str]] = re.findall(r'<a [^>]*href="([^"]*)"[^>]*>(.*?)</a>', markup, re.DOTALL)
     return html.unescape(next(url for url, label in links if _strip(label) == text))
 
 

@@ -121,7 +121,7 @@ class Supply:
 
     def list_precedence_lines(self, kind: str, field: str) -> dict[str, str]:
         """Return the line of precedence that prefers each party to the open conflicts of a field, by source."""
-        parties = set()
+        parties: set[str] = set()
         for count in self.select("open", field=field):
             if count.kind == kind:
                 parties.update((count.owner, count.source))
