@@ -42,6 +42,7 @@ nav:
   - Tutorials:
       - tutorials/first-ten-minutes.md
       - tutorials/from-netbox.md
+      - tutorials/second-source.md
       - tutorials/documents.md
       - tutorials/python-api.md
       - tutorials/source-plugin.md

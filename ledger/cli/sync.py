@@ -154,6 +154,8 @@ class _Dialogue:
         # The same run can be in several of these fields, and is printed once.
         runs = {run.run_id: run for run in (*result.earlier_runs, result.run, result.held_run) if run is not None}
         if is_table:
+            if plan.run not in self._previewed:
+                _print_unmatched_rows(plan)
             print_unclaimed(plan)
             for run in runs.values():
                 print_run(run, verbose=self._view.verbose)
@@ -166,9 +168,6 @@ class _Dialogue:
                 print_problem(problem)
             if is_table:
                 printer = Printer(get_stdout_console())
-                print_unmatched_rows(
-                    printer, plan.unmatched_examples, total=plan.omissions.unmatched_rows, detail=False
-                )
                 print_selected(printer, plan.selected)
                 printer.flush()
 
@@ -192,6 +191,12 @@ class _Dialogue:
         print_advice(self._settings, run, f"{sync_name}/{run.run_id}", plan_command, target)
         if run.failure is not None and run.failure.is_about_write and plan.is_repeatable:
             stderr.print("With --continue-on-error, `sync` skips such a write and applies the rest.")
+
+
+def _print_unmatched_rows(plan: Plan) -> None:
+    printer = Printer(get_stdout_console())
+    print_unmatched_rows(printer, plan.unmatched_examples, total=plan.omissions.unmatched_rows, detail=False)
+    printer.flush()
 
 
 def _print_backlog(backlog: Backlog) -> None:

@@ -1,0 +1,73 @@
+"""The tutorial "Add a second source", and what a pass says about rows without an object."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+import subprocess
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from scripts.paths import ROOT
+from tests.support.harness.cli import SCHEMA, SYNC, TOKEN, CommandLine, make_tags
+from tests.support.servers.sandbox import RunningSandbox
+
+pytestmark = pytest.mark.slow
+
+_BLOCK = re.compile(r"^```(\w+)\n(.*?)^```", re.DOTALL | re.MULTILINE)
+_COMMAND = re.compile(r"^\$ (.*)\n([^$]*)", re.MULTILINE)
+_OMISSION = re.compile(r"\.\.\.|(?<=  run )\S+")  # Each run has another ID.
+
+
+@pytest.fixture
+def newcomer(cli: CommandLine, private_cli_database: Path) -> Iterator[CommandLine]:
+    """Yield the command line with an Infrahub and a ledger that know no source yet."""
+    with RunningSandbox(SCHEMA, token=TOKEN) as sandbox:
+        yield replace(cli, sandbox=sandbox, branch="main", data_dir=private_cli_database)
+
+
+def check_commands(cli: CommandLine, transcript: str) -> None:
+    for command, shown in _COMMAND.findall(transcript):
+        program, *arguments = shlex.split(command)
+        if program != "apply-ledger":
+            subprocess.run([program, *arguments], cwd=cli.folder, check=True)
+            continue
+        printed = "\n".join(line.rstrip() for line in cli.expect(0, *arguments).splitlines())
+        for excerpt in _OMISSION.split(shown):
+            assert excerpt.strip() in printed, command
+
+
+def test_tutorial_prints_what_it_shows(newcomer: CommandLine) -> None:
+    folder = newcomer.folder
+    shutil.copytree(ROOT / "examples/second-source", folder, dirs_exist_ok=True)
+    tutorial = (ROOT / "docs/tutorials/second-source.md").read_text(encoding="utf-8")
+    for language, text in _BLOCK.findall(tutorial.replace("http://127.0.0.1:8000", newcomer.sandbox.url)):
+        if language == "console":
+            check_commands(newcomer, text)
+        elif language == "toml":
+            (folder / "apply-ledger.toml").write_text(text)
+        else:
+            assert text in (folder / {"csv": "assets/register.csv", "yaml": "assets.yml"}[language]).read_text()
+    assert newcomer.sandbox.store.count("DcimDevice") == 3
+
+
+def test_pass_names_three_rows_without_an_object_and_status_leads_to_all(cli: CommandLine) -> None:
+    cli.source(*make_tags("vwxyz"), name="sheet")
+    config = cli.folder / "config.yml"
+    config.write_text(config.read_text().replace("    mapping: tags\n", "    mapping: tags\n    update_only: true\n"))
+    for _ in range(2):  # The second pass takes the shortcut.
+        printed = cli.expect(0, *SYNC)
+        assert "Rows without an object (5)" in printed
+        assert re.findall(r"BuiltinTag '(.)'", printed) == ["v", "w", "x"]
+
+    statuses = cli.read(0, "status")
+    (status,) = (item for item in statuses if item["branch"] == cli.branch)
+    assert (status["state"], status["unmatched_rows"]) == ("in_sync", 5)
+    assert f"5 rows without an object. See `apply-ledger show {status['last_plan']} --detail`" in cli.expect(
+        0, "status"
+    )
+    assert re.findall(r"BuiltinTag '(.)'", cli.expect(0, "show", status["last_plan"], "--detail")) == list("vwxyz")
