@@ -156,7 +156,7 @@ async def test_any_field_can_identify_and_a_mapped_name_is_not_written(team: Tea
     by_serial = enrich(
         "LabHost", ["serial"], mapped("serial") | {"match": "ignore_case"}, mapped("name"), mapped("note")
     )
-    rows = [{"serial": "b2", "name": "other", "note": "found"}, {"serial": None, "name": "sw1", "note": "blank"}]
+    rows: Rows = [{"serial": "b2", "name": "other", "note": "found"}, {"serial": None, "name": "sw1", "note": "blank"}]
     run = await team.sync_sheet(*rows, mapping=[by_serial])
     assert team.read("note") == {"sw1": None, "sw2": "found", "sw3": None}
     assert team.read("serial")["sw2"] == "B2"
