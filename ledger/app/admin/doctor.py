@@ -24,7 +24,7 @@ from ledger.app.worker.notifications import create_client
 from ledger.core.errors import ApplyLedgerError, Finding, SafeText, format_sentence
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, with_close_match
-from ledger.database.errors import ACCEPT_LOSS
+from ledger.database.errors import ACCEPT_LOSS, LedgerPermissionError
 from ledger.infrahub import server
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.errors import DestinationReadError
@@ -36,6 +36,7 @@ from ledger.ownership.precedence import resolve_precedence
 from ledger.plan.remote import ObjectStore
 from ledger.store.losses import select_highest
 from producers import sources
+from producers.cache import FullReadRequiredError
 from producers.config.model import LoadedConfiguration
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
@@ -43,6 +44,7 @@ from producers.planner.extract.mapping import CompiledMapping, compile_mapping
 from producers.planner.outdated import advise_loading
 from producers.scaffold.report import MappingReport
 from producers.sources.context import SourceContext
+from producers.sources.rest import LoggedSource
 
 TESTED_SERIES = (1, 11)
 OLDEST_SERIES = (1, 5)
@@ -101,7 +103,7 @@ def _list_subjects(context: Context, source: Source | None, is_selected: bool) -
         for destination in settings.destination:
             subjects.append((f"Destination {destination.binding}", _check_destination(context, destination)))
         for entry in settings.sync:
-            subjects.append((f"Sync {entry.name}", _check_sync(context, get_scheduled_source(entry))))
+            subjects.append((f"Sync {entry.label}", _check_sync(context, get_scheduled_source(entry))))
         for receiver in settings.notification:
             subjects.append((f"Receiver {receiver.name}", _check_receiver(receiver)))
     if source is not None:
@@ -110,6 +112,7 @@ def _list_subjects(context: Context, source: Source | None, is_selected: bool) -
         subjects.append(("Server", _check_ledger_server(context, source)))
     if settings.server is None or settings.dsn is not None:
         subjects.append(("Ledger", _check_ledger(context)))
+        subjects.append(("Names of sources", _check_source_names(context, source)))
     if settings.kafka.is_configured:
         subjects.append((f"Kafka at {settings.kafka.brokers}", _check_kafka(context)))
     if isinstance(settings.artifact_root, ObjectStore):
@@ -201,6 +204,8 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
         yield await _check_permissions(context, gateway, kinds)
         async with _open_source(context, resolved, resolved.content, schema) as opened:
             yield await _check_endpoints(opened, mapping)
+            if isinstance(opened, LoggedSource):
+                yield await _check_change_log(opened, mapping)
             if in_depth:
                 reader = InfrahubReader(gateway, schema=schema)
                 for result in _judge_report(await report_on_mapping(resolved.content.config, mapping, opened, reader)):
@@ -249,6 +254,25 @@ async def _check_endpoints(source: sources.Source, mapping: CompiledMapping) -> 
     if empty:
         return _warn(f"The source has no rows in {', '.join(empty)}.", "Check that these endpoints should be empty.")
     return _ok(f"The source has {format_count(len(counts), 'mapped endpoint')}.")
+
+
+async def _check_change_log(source: LoggedSource, mapping: CompiledMapping) -> CheckResult:
+    """Check that NetBox or Nautobot can be read incrementally. A pass that cannot is only slower, and says nothing."""
+    try:
+        await asyncio.to_thread(source.change_log.read_cursor)
+    except FullReadRequiredError as error:
+        return _warn(
+            f"Every pass reads the whole source, because {error.reason}.",
+            "Incremental reads need at least NetBox 4.1 or Nautobot 3.2.2, and a token that may view object changes.",
+        )
+    endpoints = dict.fromkeys(entry.endpoint for entry in mapping.entries)
+    unlogged = [name for name in endpoints if not source.is_logged(name)]
+    if unlogged:
+        return _warn(
+            f"Every pass reads all of {', '.join(unlogged)}, because the change log does not cover what is mapped.",
+            "If passes take too long, map these endpoints in a sync of their own that runs less often.",
+        )
+    return _ok("The source can be read incrementally.")
 
 
 def _judge_report(report: MappingReport) -> Iterator[CheckResult]:
@@ -322,6 +346,37 @@ async def _check_ledger(context: Context) -> Results:
             f"The login {login.name} can only read and plan.",
             "If it should commit or apply plans, grant it ledger_committer or ledger_writer.",
         )
+
+
+async def _check_source_names(context: Context, source: Source | None) -> Results:
+    """Warn about the names in precedences, scopes and tokens that neither a sync's file nor the ledger has."""
+    settings = context.settings
+    known = {name for entry in settings.sync if (name := entry.read_source_name())}
+    if source is not None:
+        with suppress(ApplyLedgerError):  # The check of the sync reports this.
+            known.add(resolve_source(settings, source).name)
+    # Another check reports the names of schedules in a destination.
+    schedules = {entry.name for entry in settings.sync}
+    places = {}
+    for destination in settings.destination:
+        places[f"The precedence of {destination.binding}"] = destination.precedence.source_names - schedules
+        places[f"A scope of {destination.binding}"] = destination.scopes.keys() - schedules
+    if ledger_exists(settings):
+        try:
+            ledger = await context.get_ledger()
+            known.update(status.source for status in await ledger.list_syncs())
+        except ApplyLedgerError:  # The check of the ledger reports this.
+            return
+        with suppress(LedgerPermissionError):  # Not every login may list tokens.
+            for token in await ledger.list_tokens():
+                if token.active and token.sources:
+                    places[f"The token {token.name!r}"] = set(token.sources)
+    for place, names in places.items():
+        for name in sorted(names - known):
+            yield _warn(
+                f"{place} names a source that neither a sync nor the ledger has: {with_close_match(name, known)}.",
+                "Use the name in the sync's file, unless this source has yet to run.",
+            )
 
 
 async def _is_writer(context: Context) -> bool:

@@ -14,7 +14,7 @@ import asyncio
 import hashlib
 import json
 import os
-from contextlib import suppress
+from collections.abc import Set
 from dataclasses import asdict, dataclass, replace
 from importlib.metadata import version
 from pathlib import Path
@@ -30,7 +30,6 @@ from ledger.app.policy import has_unrecorded_policy
 from ledger.app.runs.branches import explaining_unknown_branch
 from ledger.app.runs.execution import get_run
 from ledger.core.errors import ApplyLedgerError
-from ledger.database.errors import LedgerUnavailableError
 from ledger.events.commit import Policy
 from ledger.events.run_state import RunState
 from ledger.infrahub.branches import Branch
@@ -112,7 +111,7 @@ class PendingShortcut:
         """Let later passes repeat a plan that had nothing to commit."""
         if self.watch.revision is None:  # A change of the destination could go unnoticed.
             return
-        if plan.claims_count is None or plan.full_read_due_at is None:  # It was made without ownership, or the cache.
+        if plan.full_read_due_at is None:  # It was made without the cache.
             return
         saved = _SavedPass(
             revisions=self.revisions,
@@ -146,7 +145,7 @@ class Shortcut:
         revisions.
 
         Raises:
-            ApplyLedgerError: The destination cannot be read.
+            ApplyLedgerError: The destination or the ledger cannot be read.
         """
         if self.options.only or not self.options.use_cache:
             return None
@@ -156,13 +155,11 @@ class Shortcut:
         if source_revision is None:
             return None
         settings = self.source.build_infrahub_settings(self.context.settings)
-        with suppress(LedgerUnavailableError):  # Planning reports this.
-            async with (
-                explaining_unknown_branch(settings),
-                open_reader(settings, schema_cache=get_schema_cache()) as reader,
-            ):
-                return await self._compare(reader, source_revision)
-        return None
+        async with (
+            explaining_unknown_branch(settings),
+            open_reader(settings, schema_cache=get_schema_cache()) as reader,
+        ):
+            return await self._compare(reader, source_revision)
 
     async def _compare(self, reader: InfrahubReader, source_revision: str) -> Plan | PendingShortcut:
         path = self.context.settings.cache_dir / self.source.name / SHORTCUT_FILE
@@ -316,12 +313,18 @@ def _read_document(path: Path) -> list[Any] | None:
 
 
 def _hash(parts: list[Any], *, salt: str) -> str:
-    """Return a hash of some values. They can include credentials, so it is salted and slow to compute (G12)."""
-    text = json.dumps(parts, default=_encode)
+    """Return a hash of some values. They can include credentials, so it is salted and slow to compute (G12).
+
+    Another process must arrive at the same hash, so neither the order of a mapping nor that of a set counts.
+    """
+    plain = json.loads(json.dumps(parts, default=_encode))  # Now all keys are text, and can be sorted.
+    text = json.dumps(plain, sort_keys=True)
     return hashlib.scrypt(text.encode(), salt=salt.encode(), n=2**12, r=8, p=1, dklen=16).hex()
 
 
 def _encode(value: Any) -> Any:
     if isinstance(value, SecretStr):
         return value.get_secret_value()
+    if isinstance(value, Set):
+        return sorted(value, key=repr)
     return _ANY.dump_python(value, mode="json", fallback=repr)

@@ -16,14 +16,20 @@ A problem is no evidence that the source has dropped something, so two things ar
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Sequence, Set
+from collections.abc import Collection, Iterable, Sequence, Set
 from copy import copy
 
 from ledger.core.text import format_count
 from ledger.infrahub.nodes import PeerPointer
+from ledger.lifecycle.scopes import Scope
 from ledger.plan.canonical import canonical_operation_id, same_bytes
+from ledger.plan.changes import Change
 from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.describe import format_object
 from ledger.plan.ids import TargetId
+from ledger.plan.report import MAX_EXAMPLES
+from ledger.plan.values import omit_blanks
+from producers.planner.extract.records import ObjectRef
 from producers.planner.match.row_ids import choose_issuers
 from producers.planner.model import DesiredObject, ObjectId, PlanningContext
 from producers.planner.ownership.edits import EditFinder
@@ -33,20 +39,22 @@ from producers.planner.problems import Problems
 
 def build_claim_changes(
     context: PlanningContext, resolution: Resolution, untouched: Set[str], problems: Problems
-) -> list[ClaimChange] | None:
-    """Return the claims that are new, different or released, or that take over a field. None if ownership is unknown.
+) -> list[ClaimChange]:
+    """Return the claims that are new, different or released, or that take over a field.
 
     The claims on the ``untouched`` nodes stay as they are, because the plan skips a change to those nodes.
     """
     claims = context.claims
-    if not claims.is_known:
-        return None
     planned = _PlannedClaims(context, resolution, problems)
     unseen = _find_unseen_nodes(context)  # The merge of this branch must not release them.
     objects = dict.fromkeys([*planned.list_objects(), *claims.own])
     seen = (object_id for object_id in objects if object_id not in unseen)
     edits = EditFinder(context, resolution.matches)
-    changes = (_build_change(context, resolution, planned, edits, object_id, untouched) for object_id in seen)
+    with_blanks = _find_blanks_to_release(context)
+    changes = (
+        _build_change(context, resolution, planned, edits, object_id, untouched, object_id in with_blanks)
+        for object_id in seen
+    )
     return [change for change in changes if change is not None]
 
 
@@ -63,9 +71,47 @@ def warn_about_unseen_nodes(context: PlanningContext, resolution: Resolution, pr
     return [warning]
 
 
+def warn_about_kept_objects(context: PlanningContext, changes: Iterable[Change]) -> list[str]:
+    """Return a warning that names the objects which the source drops, but which stay for other sources.
+
+    Later plans ignore such an object, so this is the only time that anybody hears of it.
+    """
+    claims = context.claims
+    kept: list[tuple[ObjectRef, str]] = []
+    for change in changes:
+        if change.claim is None or not claims.is_used_by_others(change.target) or not claims.is_release(change.claim):
+            continue
+        if ref := context.destination.get_ref(change.target):
+            kept.append((ref, change.target))
+    if not kept:
+        return []
+
+    kept.sort(key=lambda item: (item[0].parents_first_key, item[0]))  # A device says more than three of its ports.
+    examples = [_explain_kept_object(context, ref, node_id) for ref, node_id in kept[:MAX_EXAMPLES]]
+    if omitted := len(kept) - len(examples):
+        examples.append(f"and {omitted:,} more")
+    return [f"{context.source} has dropped {format_count(len(kept), 'shared object')}: {'; '.join(examples)}."]
+
+
+def _explain_kept_object(context: PlanningContext, ref: ObjectRef, node_id: str) -> str:
+    claimants = context.claims.list_other_claimants(node_id)
+    sources = claimants or context.claims.list_other_users(node_id)
+    singular, plural = ("has", "have") if claimants else ("links to", "link to")
+    verb = singular if len(sources) == 1 else plural
+    return f"{format_object(ref.kind, ref.identity)} stays, because {' and '.join(sources)} still {verb} it"
+
+
 def _find_unseen_nodes(context: PlanningContext) -> Set[str]:
     """Return the source's nodes that were created on the default branch after this branch was forked."""
     return context.claims.own.intersection(context.claims.inherited).difference(context.destination.nodes)
+
+
+def _find_blanks_to_release(context: PlanningContext) -> Set[str]:
+    """Return the nodes with recorded blanks, except where the writer would refuse a claim as out of scope."""
+    if not context.claims.with_blanks:
+        return set()
+    forbidden = Scope(context.source, context.ledger.scopes, context.schema).forbidden
+    return {node_id for node_id, kind in context.claims.with_blanks.items() if kind not in forbidden}
 
 
 def _build_change(
@@ -75,6 +121,7 @@ def _build_change(
     edits: EditFinder,
     object_id: ObjectId,
     untouched: Set[str],
+    releases_blanks: bool,
 ) -> ClaimChange | None:
     """Return the new claim on an object, or None if there is no need to record it."""
     previous = context.claims.get_own_claim(object_id)
@@ -96,7 +143,7 @@ def _build_change(
             after = state.model_copy(update={name: copy(value) for name, value in state})
             after.set_claim(context.source, claim, context.claims.precedence, forced)
         agreed = edits.list_agreed_fields(node, after) if after.baseline_overrides.fields else []
-    if not is_changed and not agreed:
+    if not is_changed and not agreed and not releases_blanks:
         return None
     return ClaimChange(
         kind=state.kind if state else planned.get_kind(object_id),
@@ -104,6 +151,7 @@ def _build_change(
         claim=claim,
         forced=sorted(forced),
         agreed=agreed,
+        releases_blanks=releases_blanks,
         # The writer refuses the plan if these owners or their values have changed since the review.
         contested=state.find_contested(context.source, claim) if state else {},
     )
@@ -150,6 +198,7 @@ class _PlannedClaims:
         # What becomes ``Claim.links`` and ``Claim.peers``, by object and relationship.
         self._links: dict[ObjectId, dict[str, ObjectId]] = defaultdict(dict)
         self._peers: dict[ObjectId, dict[str, list[ObjectId]]] = defaultdict(dict)
+        self._linked_by_ordinary_rows: set[ObjectId] = set()
 
         for item in self._objects.values():
             for name in problems.get_incomplete_fields(item.record):
@@ -177,6 +226,8 @@ class _PlannedClaims:
         for (object_id, field), points_to in ends.items():
             if lost_ends is None or (object_id, field) in lost_ends:
                 self._links[object_id][field] = points_to
+                if object_id != item.id and not item.record.entry.update_only:
+                    self._linked_by_ordinary_rows.add(object_id)
 
     def list_objects(self) -> list[ObjectId]:
         """Return the objects of the rows, and the peers on which they claim a link. An object can be listed twice."""
@@ -195,8 +246,16 @@ class _PlannedClaims:
         """Return what the rows claim about an object, or None if they claim nothing."""
         item = self._objects.get(object_id)
         links: dict[str, str] = {name: self.get_target(peer) for name, peer in self._links.get(object_id, {}).items()}
+        update_only = object_id not in self._linked_by_ordinary_rows
         if item is None:  # The object has no planned row, but another row may set a link from the other end.
-            return Claim(links=links) if links else None
+            return Claim(links=links, update_only=update_only) if links else None
+        values = omit_blanks(item.values)
+        peers: dict[str, list[str]] = {}
+        for name, ids in self._peers.get(object_id, {}).items():
+            peers[name] = sorted(set(map(self.get_target, ids)))
+        if item.record.entry.update_only:
+            row_keys = [key.text for key in item.record.row_keys]
+            return Claim(row_keys=row_keys, update_only=update_only, values=values, links=links, peers=peers)
         rows = {}
         if self._context.sync.track_renames and item.record.row_id is not None:
             rows[item.record.entry.row_set] = item.record.row_id
@@ -204,11 +263,9 @@ class _PlannedClaims:
             rows=rows,
             issuer=self._issuers[item.row.kind] if rows else None,
             identity=item.row.source_ref.identity,
-            values={name: value for name, value in item.values.items() if value is not None},
+            values=values,
             links=links,
-            peers={
-                name: sorted(set(map(self.get_target, ids))) for name, ids in self._peers.get(object_id, {}).items()
-            },
+            peers=peers,
         )
 
 
@@ -251,12 +308,12 @@ def _carry_over(
     if planned is not None:
         links.update(planned.links)
 
-    # Everything else comes from the node's own row. A claim without an identity had no such row.
-    if node_id in untouched and previous.identity is not None:
+    # Everything else comes from the node's own row.
+    if node_id in untouched and previous.has_row:
         return previous.model_copy(update={"links": links})
     if planned is not None:
         return planned.model_copy(update={"links": links})
-    return Claim(links=links) if links else None
+    return Claim(links=links, update_only=previous.update_only) if links else None
 
 
 def _list_possible_setters(context: PlanningContext, node_id: str, name: str, peer_id: str) -> list[str]:
