@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from enum import StrEnum
@@ -33,6 +33,7 @@ from ledger.cli.options import (
 )
 from ledger.cli.output import (
     OutputFormat,
+    fits_terminal,
     format_time,
     get_stdout,
     print_line,
@@ -305,7 +306,7 @@ def _print_blame(item: Blame) -> None:
     if item.enriched_by:
         mapped = f"Mapped by {', '.join(item.claimed_by)}." if item.claimed_by else "No source maps it."
         print_line(f"{mapped} Only enriched by {', '.join(item.enriched_by)}.")
-    _print_object_table([_describe_field(field) for field in item.fields], BLAME_COLUMNS)
+    _print_fields(item.fields)
     inherited = [field.field for field in item.fields if field.inherited_from is not None]
     if inherited:
         print_line(f"Inherited from the default branch: {', '.join(inherited)}")
@@ -322,6 +323,31 @@ def _print_blame(item: Blame) -> None:
     _print_approvals(entries)
     _print_merges(entries)
     _print_claims([field for field in item.fields if len(field.claims) > 1])
+
+
+def _print_fields(fields: Sequence[FieldBlame]) -> None:
+    """Print one table or, if the terminal is too narrow for that, a smaller one under each write."""
+    rows = [_describe_field(field) for field in fields]
+    needed = [column for column in _add_optional_columns(rows, BLAME_COLUMNS) if column not in SPARE_COLUMNS]
+    if fits_terminal(rows, needed, folded=FOLDED_COLUMNS):
+        _print_object_table(rows, BLAME_COLUMNS)
+        return
+
+    by_origin = defaultdict(list)
+    for field, row in zip(fields, rows, strict=True):
+        by_origin[_describe_origin(field.last_change)].append(row)
+    for origin, group in sorted(by_origin.items()):
+        doubts = ["in_doubt"] if any(row["in_doubt"] for row in group) else []
+        print_line("")
+        print_line(origin, "bold")
+        print_table(group, ["field", "value", "owner", *doubts], folded=FOLDED_COLUMNS)
+
+
+def _describe_origin(entry: HistoryEntry | None) -> str:
+    if entry is None:
+        return "No confirmed write"
+    origin = f"{format_time(entry.recorded_at)}, by {entry.committer} for {entry.source}"
+    return f"{origin}: {entry.reason}" if entry.reason else origin
 
 
 def _print_claims(fields: Sequence[FieldBlame]) -> None:
@@ -347,8 +373,11 @@ def _print_heading(node: Node) -> None:
 
 
 def _print_object_table(rows: Sequence[Mapping[str, Any]], columns: Sequence[str]) -> None:
-    optional = [name for name in OPTIONAL_COLUMNS if any(row.get(name) for row in rows)]
-    print_table(rows, [*columns, *optional], spare=SPARE_COLUMNS, folded=FOLDED_COLUMNS)
+    print_table(rows, _add_optional_columns(rows, columns), spare=SPARE_COLUMNS, folded=FOLDED_COLUMNS)
+
+
+def _add_optional_columns(rows: Sequence[Mapping[str, Any]], columns: Sequence[str]) -> list[str]:
+    return [*columns, *(name for name in OPTIONAL_COLUMNS if any(row.get(name) for row in rows))]
 
 
 def _print_deletion(delete: HistoryEntry) -> None:

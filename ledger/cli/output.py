@@ -163,10 +163,7 @@ def print_table(
         folded: Columns to wrap before any column is dropped.
     """
     console = get_stdout_console()
-    widths = {}
-    for column in columns:
-        texts = [_get_heading(column), *(_format_cell(row.get(column)) for row in rows)]
-        widths[column] = max(cell_len(text) for text in texts)
+    widths = _measure_columns(rows, columns)
     visible = _select_columns(widths, spare, folded, console.width)
     folded_widths = _allocate_widths(widths, visible, folded, console.width)
     table = Table(box=None, pad_edge=False, header_style="bold")
@@ -186,9 +183,27 @@ def print_table(
         stderr.print(f"too narrow for {', '.join(hidden)}; use a wider terminal or --output json", style="dim")
 
 
+def fits_terminal(rows: Sequence[Mapping[str, Any]], columns: Sequence[str], *, folded: Sequence[str] = ()) -> bool:
+    """Return whether :func:`print_table` can show these columns while it wraps only the ``folded`` ones."""
+    widths = _fold_columns(_measure_columns(rows, columns), folded)
+    return _measure_row(widths, columns) <= get_stdout_console().width
+
+
+def _measure_columns(rows: Sequence[Mapping[str, Any]], columns: Sequence[str]) -> dict[str, int]:
+    widths = {}
+    for column in columns:
+        texts = [_get_heading(column), *(_format_cell(row.get(column)) for row in rows)]
+        widths[column] = max(cell_len(text) for text in texts)
+    return widths
+
+
+def _fold_columns(widths: Mapping[str, int], folded: Sequence[str]) -> dict[str, int]:
+    return {name: min(width, _MIN_FOLDED_WIDTH) if name in folded else width for name, width in widths.items()}
+
+
 def _select_columns(widths: Mapping[str, int], spare: Sequence[str], folded: Sequence[str], limit: int) -> list[str]:
     """Return the visible columns, dropping spare ones until the table fits into ``limit``."""
-    minimum = {name: min(width, _MIN_FOLDED_WIDTH) if name in folded else width for name, width in widths.items()}
+    minimum = _fold_columns(widths, folded)
     visible = list(widths)
     for column in spare:
         if column in visible and _measure_row(minimum, visible) > limit:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from itertools import groupby
 from typing import Annotated
@@ -28,9 +29,9 @@ from ledger.cli.output import OutputFormat, print_line, print_table, stderr, wri
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.describe import format_object, format_value
 
-_CONFLICT_COLUMNS = ("object", "field", "owner", "owner_value", "source", "value", "status")
+_CONFLICT_COLUMNS = ("object", "source", "value", "status")
 _DRIFT_COLUMNS = ("object", "status", "field", "written", "current", "source", "run_id")
-_FOLDED = ("object", "owner_value", "value", "written", "current")
+_FOLDED = ("object", "value", "written", "current")
 
 ownership = typer.Typer(help="Release or transfer everything that a source claims.", no_args_is_help=True)
 
@@ -119,12 +120,26 @@ def conflicts(
     for destination, group in groupby(found, lambda item: f"{item.url} [{item.branch}]"):
         items = list(group)
         print_line(destination)
-        print_table([_build_row(item, "owner_value", "value") for item in items], _CONFLICT_COLUMNS, folded=_FOLDED)
+        _print_conflicts(items)
         _print_precedence_lines(items)
     if any(item.status == "open" for item in found):
         stderr.print("You can also correct a source, or plan with --force-conflicts.")
     else:
         stderr.print("There are no open conflicts.")
+
+
+def _print_conflicts(found: Sequence[ConflictView]) -> None:
+    """Print a table for each field, in which a conflict has the owner's line and that of the other source."""
+    tables = defaultdict(list)
+    for item in found:
+        tables[f"{item.kind}.{item.field}"] += [
+            {"object": item.name, "source": item.owner, "value": format_value(item.owner_value), "status": "owner"},
+            {"object": "", "source": item.source, "value": format_value(item.value), "status": item.status},
+        ]
+    for title, rows in sorted(tables.items()):
+        print_line("")
+        print_line(title, "bold")
+        print_table(rows, _CONFLICT_COLUMNS, folded=_FOLDED)
 
 
 def _print_precedence_lines(found: Sequence[ConflictView]) -> None:
@@ -161,6 +176,6 @@ def drift(
         stderr.print("There is no drift.")
 
 
-def _build_row(item: ConflictView | DriftView, *value_columns: str) -> dict[str, object]:
+def _build_row(item: DriftView, *value_columns: str) -> dict[str, object]:
     row = dict(item, object=format_object(item.kind, item.identity))
     return row | {name: format_value(row[name]) for name in value_columns}

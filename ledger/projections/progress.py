@@ -262,8 +262,6 @@ def build_claim(run: RunProgress, change: ClaimChange, previous: Claim) -> Claim
         values=_keep_previous(planned.values, previous.values, waiting),
         links=_keep_previous(links, previous.links, waiting),
         peers=_keep_previous(_resolve_peers(run, planned), previous.peers, waiting),
-        update_only=planned.update_only,
-        row_key=planned.row_key,
     )
     if waiting and claim.is_empty:  # All that it claims is waiting.
         return ClaimInForce(None, [])

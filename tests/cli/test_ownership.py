@@ -50,6 +50,18 @@ def test_printed_line_of_precedence_settles_a_conflict(cli: CommandLine, preferr
 
 
 @pytest.mark.slow
+def test_blame_and_conflicts_break_no_word_at_80_columns(cli: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
+    sync_as(cli, "asset-register", "a description of some length", "--reason", "CHG-1002 Import the register")
+    sync_as(cli, "network-discovery", "another description")
+    monkeypatch.setattr("ledger.cli.output.PIPE_WIDTH", 80)
+    blame = cli.expect(0, "blame", "a", "--branch", cli.branch)
+    assert re.search(r"\d{4}-\d\d-\d\dT[\d:]{8}Z, by .* for asset-register: CHG-1002 Import the register", blame)
+    assert re.search(r'description +"a description of some length" +asset-register', blame)
+    conflicts = cli.expect(0, "conflicts", "--branch", cli.branch)
+    assert re.search(r'network-discovery +"another description" +open', conflicts)
+
+
+@pytest.mark.slow
 def test_effects_of_precedence_are_explained(cli: CommandLine) -> None:
     cli.declare('precedence.fields.BuiltinTag.description = ["netbox"]')
     assert "Did you mean this sync, 'netbx'?" in sync_as(cli, "netbx", "a")
