@@ -85,7 +85,7 @@ async def test_what_sources_share_comes_first_and_the_rest_is_folded(shared: Ser
     page = await _get(shared, "/conflicts")
     table, _, rest = _strip(page).partition("1 kind with one source")
     assert "color 60 owned 1 conflict" in table
-    assert table.index("color") < table.index("cost – 1 owned") < table.index("1 more field only from netbox")
+    assert table.index("color") < table.index("cost – 1 owned") < table.index("1 more field supplied only by netbox")
     assert "AnySite" not in table
     assert "AnySite netbox 1 owned" in rest
     assert 'To prefer sheet fields."BuiltinTag.color" = ["sheet"]' in rest
