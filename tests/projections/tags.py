@@ -25,7 +25,7 @@ def claim(name: str, *, node: str = "", forced: Sequence[str] = (), links: Any =
 
 def enrich(name: str, *, links: Any = None, **values: Any) -> ClaimChange:
     """Return the claim of an ``update_only`` entry."""
-    asserted = Claim(values=values, links=links or {}, update_only=True, row_key=f'{{"name":"{name}"}}')
+    asserted = Claim(values=values, links=links or {}, update_only=True)
     return ClaimChange(kind=TAG, node=TargetId(f"node-{name}"), claim=asserted)
 
 
