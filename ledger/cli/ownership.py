@@ -130,7 +130,7 @@ def conflicts(
 
 def _print_conflicts(found: Sequence[ConflictView]) -> None:
     """Print a table for each field, in which a conflict has the owner's line and that of the other source."""
-    tables = defaultdict(list)
+    tables: dict[str, list[dict[str, str]]] = defaultdict(list)
     for item in found:
         tables[f"{item.kind}.{item.field}"] += [
             {"object": item.name, "source": item.owner, "value": format_value(item.owner_value), "status": "owner"},
