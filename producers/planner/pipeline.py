@@ -20,6 +20,7 @@ from producers.planner.checks import (
     check_drafts,
     warn_about_kind_order,
     warn_about_untracked_renames,
+    warn_about_unwritten_names,
 )
 from producers.planner.coverage import build_coverage
 from producers.planner.declared import Declaration, match_declared_objects
@@ -27,6 +28,7 @@ from producers.planner.diff import Diff, compute_diff
 from producers.planner.extract.records import SourceRecord
 from producers.planner.lineage import mark_branch_agnostic, mark_protected
 from producers.planner.match.duplicates import merge_duplicates, merge_identical_rows, skip_rows_with_several_nodes
+from producers.planner.match.enrichment import add_enriching_rows
 from producers.planner.match.matcher import match_rows
 from producers.planner.match.missing_nodes import block_default_only_rows, block_renames_to_taken_keys
 from producers.planner.match.qualified_names import qualify_names
@@ -37,7 +39,7 @@ from producers.planner.model import ComputedPlan, Matches, PlanningContext
 from producers.planner.order.changes import order_changes
 from producers.planner.order.needs import list_first_delete_needs, record_needs
 from producers.planner.order.template_order import order_after_templates
-from producers.planner.ownership.claims import build_claim_changes, warn_about_unseen_nodes
+from producers.planner.ownership.claims import build_claim_changes, warn_about_kept_objects, warn_about_unseen_nodes
 from producers.planner.ownership.drift import find_undone_edits, keep_edits
 from producers.planner.ownership.resolution import Resolution, resolve_ownership
 from producers.planner.problem_report import list_problems, require_no_conflicts, require_valid_rows
@@ -70,6 +72,7 @@ class DecidedPlan:
         unchanged: The further coverage lines of the first part, for objects that equal their rows.
         problems: What cannot be applied until something changes, by root cause.
         omissions: What else stays different from the source.
+        unmatched_rows: The names of all rows of ``update_only`` entries that have no object.
         selected: The result for each object that ``--only`` names.
         needs_second_pass: Whether there may be more to plan once Infrahub has copied a template, or once
             links are restored.
@@ -80,6 +83,7 @@ class DecidedPlan:
     unchanged: Sequence[UnchangedLine]
     problems: Sequence[Problem]
     omissions: Omissions
+    unmatched_rows: Sequence[str]
     selected: Sequence[SelectedObject]
     warnings: Sequence[str]
     needs_second_pass: bool
@@ -151,7 +155,9 @@ async def decide_plan(
     if not is_revert:  # A revert is planned without the policy.
         state = request.ledger
         scope = Scope(context.source, state.scopes, await request.reader.schema(), is_required=state.require_scope)
-        warnings += await in_thread(scope.warn, [change for part in triage.parts for change in part.content.changes])
+        changes = [change for part in triage.parts for change in part.content.changes]
+        warnings += await in_thread(scope.warn, changes)
+        warnings += await in_thread(warn_about_kept_objects, context, changes)
     if computed.needs_second_pass:
         warnings.append(_TEMPLATE_WARNING)
     return DecidedPlan(
@@ -159,6 +165,7 @@ async def decide_plan(
         unchanged=computed.unchanged,
         problems=[*problems, *triage.problems],
         omissions=triage.omissions,
+        unmatched_rows=computed.matches.unmatched_rows,
         selected=selected,
         warnings=warnings,
         needs_second_pass=computed.needs_second_pass or triage.needs_second_pass,
@@ -206,7 +213,7 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
     else:
         needs_second_pass |= may_copy_unlisted(context, ordered.drafts, context.mapping.kinds)
     claims = build_claim_changes(context, resolution, ordered.untouched, problems)
-    if context.is_sync and claims is not None:
+    if context.is_sync:
         claims = update_ids_of_skipped_rows(context, diff.matches, claims, problems)
         claims = claim_doubted_keys(context, diff.matches, claims, problems)
     warnings = [
@@ -214,6 +221,7 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
         *warn_about_unseen_nodes(context, resolution, problems),
         *ordered.warnings,
         *warn_about_kind_order(context.mapping),
+        *warn_about_unwritten_names(context.mapping),
         *warn_about_untracked_renames(context, diff.matches, ordered.drafts),
     ]
     coverage, unchanged = build_coverage(context, diff, ordered, undone, problems)
@@ -252,9 +260,11 @@ def _find_differences(context: PlanningContext, matches: Matches, problems: Prob
 def _match(context: PlanningContext, extracted: Extracted, problems: Problems) -> Matches:
     if isinstance(extracted, Declaration):
         return match_declared_objects(context, extracted)
-    qualify_names(context, extracted)
+    qualify_names(context, [record for record in extracted if not record.entry.update_only])
     source = resolve_references(context, extracted, problems)
     rows, losses = merge_duplicates(context, source.rows, problems)
-    source = replace(source, rows=merge_identical_rows(rows, problems), warnings=[*source.warnings, *losses])
+    enriching_rows, enriching_losses = merge_duplicates(context, source.enriching_rows, problems)
+    warnings = [*source.warnings, *losses, *enriching_losses]
+    source = replace(source, rows=merge_identical_rows(rows, problems), warnings=warnings)
     skip_rows_with_several_nodes(context, source.rows, problems)
-    return match_rows(context, source, problems)
+    return add_enriching_rows(match_rows(context, source, problems), source.enrichment, enriching_rows)

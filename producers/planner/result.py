@@ -25,7 +25,7 @@ class Plan(BaseModel):
         counts: The number of objects per action, such as ``create`` or ``none``.
         deletes_count: The number of objects that executed deletes remove, cascades included.
         conflicts: The number of conflicts per status: ``open``, ``overruled``, ``prevails`` or ``forced``.
-        claims_count: The number of objects whose claim changes, or None if the plan was made without ownership.
+        claims_count: The number of objects whose claim changes.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
         source_read: ``incremental`` if only the rows that changed since the last plan were fetched.
@@ -34,6 +34,7 @@ class Plan(BaseModel):
         full_read_due_at: When the caches stop serving the next plan. None if the plan was made without them.
         findings: What cannot be applied until something changes, by root cause.
         omissions: What stays different from the source after this plan and the held one.
+        unmatched_examples: Up to three of the rows that ``omissions.unmatched_rows`` counts.
         warnings: What looks wrong but skips nothing, such as a column that no row has.
         holds: Why this plan will wait for a person's decision. Empty for a safe plan.
         needs_second_pass: Whether there may be more to plan once Infrahub has copied the templates that the plan uses.
@@ -55,7 +56,7 @@ class Plan(BaseModel):
     operations_count: int
     deletes_count: int
     conflicts: dict[str, int]
-    claims_count: int | None
+    claims_count: int
     filtered_rows: dict[str, int]
     source_rows: dict[str, EndpointRows]
     source_read: ReadMode = "full"
@@ -63,6 +64,7 @@ class Plan(BaseModel):
     destination_read: ReadMode
     findings: tuple[Problem, ...]
     omissions: Omissions = Omissions()
+    unmatched_examples: tuple[str, ...] = ()
     warnings: tuple[SafeText, ...] = ()
     is_repeatable: bool = Field(default=True, exclude=True)
     full_read_due_at: datetime | None = Field(default=None, exclude=True)

@@ -123,7 +123,7 @@ class _Rules:
         self._effects = effects
         self._history = history
         self._precedence = ownership.precedence
-        self._get_ownership = lru_cache(_CACHED_OBJECTS)(ownership.objects.get)  # Each lookup parses a document.
+        self._get_ownership = lru_cache(_CACHED_OBJECTS)(ownership.get_without_blanks)  # Each lookup parses JSON.
         self._new_values: dict[NodeField, Any] = effects.values | dict(self._iter_written_single_ends())
         """The new value of each attribute and single end that the plan sets."""
 
@@ -134,11 +134,11 @@ class _Rules:
         return [*refused_claims.values(), *refused_writes, *self._check_removed_links()]
 
     def check_deletes(self) -> list[Finding]:
-        """Refuse the delete of each object on which another source has a claim."""
+        """Refuse the delete of each object on which another source has a claim, unless it only enriches it."""
         findings = []
         for node, item in self._effects.removed.items():
             state = self._get_ownership(node)
-            rivals = set() if state is None else state.claims.keys() - {self._source}
+            rivals = set() if state is None else set(state.keepers) - {self._source}
             if rivals:
                 name = format_object(item.kind, item.identity, secrets=SecretFields(self._schema))
                 findings.append(_report_delete(name, min(rivals)))

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema
 from ledger.plan.canonical import same_bytes
-from ledger.plan.values import same_instant
+from ledger.plan.values import is_blank, same_instant
 from producers.planner.model import DesiredObject, End, Matches, ObjectId, PlanningContext, Row
 
 
@@ -21,6 +21,7 @@ def build_desired_objects(context: PlanningContext, matches: Matches) -> dict[Ob
     for row in matches.rows:
         if row.has_valid_identity:
             item = _build_object(context, matches, row)
+            item = _drop_foreign_blanks(context, item)
             item = _drop_supplied_nulls(item, context.schema)
             item = _drop_inherited_links(item)
             item = _drop_derived_nulls(item)
@@ -46,6 +47,26 @@ def _build_object(context: PlanningContext, matches: Matches, row: Row) -> Desir
     return DesiredObject(row, context.schema.kinds[row.kind], matches.get_id(row.ref), node, values, peers)
 
 
+def _drop_foreign_blanks(context: PlanningContext, item: DesiredObject) -> DesiredObject:
+    """Drop the blanks of an ``update_only`` row, except those that can clear a value which its source owns.
+
+    A list has no owner. ``kept_links`` leaves it the peers that are not this source's.
+    """
+    if not item.record.entry.update_only:
+        return item
+    state = context.claims.get(item.id)
+    owned = {name for name, owner in state.owners.items() if owner == context.source} if state else set()
+    for name, value in item.values.items():
+        is_accepted = value is not None or item.kind.attributes[name].optional  # Mandatory text accepts its blank.
+        if is_blank(value) and not (name in owned and is_accepted):
+            item = item.without(name)
+    for name, peers in item.peers.items():
+        relationship = item.kind.relationships[name]
+        if not peers and relationship.cardinality == "one" and not (name in owned and relationship.optional):
+            item = item.without(name)
+    return item
+
+
 def _drop_supplied_nulls(item: DesiredObject, schema: DestinationSchema) -> DesiredObject:
     """Drop the nulls of fields that the object's template or profiles supply, because the value would stay.
 
@@ -60,7 +81,7 @@ def _drop_supplied_nulls(item: DesiredObject, schema: DestinationSchema) -> Desi
     else:  # A node shows what it has from a profile, but not what it has copied from its template.
         inherited = item.node.inherited
         suppliable = schema.find_suppliable_fields(item.kind.kind, suppliers - {PROFILES_FIELD})
-    nulls = [name for name, value in item.values.items() if value is None]
+    nulls = [name for name, value in item.values.items() if is_blank(value)]
     nulls += [name for name, peers in item.peers.items() if not peers]
     for name in nulls:
         field = item.kind.attributes.get(name) or item.kind.relationships[name]

@@ -19,6 +19,7 @@ from ledger.plan.claims import Claim, HeldLoss
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import NODE_ID, collect_removed
+from ledger.plan.values import is_blank
 from producers.planner.model import ComputedPlan, Draft, Matches, PlanningContext
 
 MIN_MASS_LOSS = 5
@@ -66,6 +67,8 @@ def _iter_dropped_claims(context: PlanningContext, change: Change) -> Iterator[L
         return
     kind = context.schema.kinds[change.kind]
     claim = change.claim.claim or Claim()
+    if claim.row_keys and previous.identity:  # The entry has become ``update_only``, and so lets go of its identifiers.
+        previous = previous.omit(previous.identity)
     for name, value in previous.values.items():
         if name in kind.attributes and _is_cleared(value, claim.values.get(name)):
             yield Loss(change.kind, change.target, name)
@@ -106,8 +109,11 @@ def _share_lost_links(context: PlanningContext, change: Change, losses: dict[Tar
 
 
 def _is_cleared(before: Any, after: Any) -> bool:
-    empty: tuple[Any, ...] = (None, "", (), [], {})
-    return before not in empty and after in empty
+    return not _is_empty(before) and _is_empty(after)
+
+
+def _is_empty(value: Any) -> bool:
+    return is_blank(value) or value in ((), [], {})
 
 
 def _is_gone(context: PlanningContext, kind: str, node_id: str) -> bool:
