@@ -38,7 +38,7 @@ from ledger.core.text import escape_text, format_count
 from producers.config.generated import DEFAULT_CONFIG_FILE, get_lock_path
 from producers.scaffold.pairing import Pair
 from producers.scaffold.pipeline import Scaffold
-from producers.scaffold.report import MappingReport, format_counts
+from producers.scaffold.report import format_counts
 
 _DIFF_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 _NOT_CHECKED = "Infrahub did not check the extension, because it has no schema check for this account, or was busy."
@@ -115,7 +115,7 @@ def init(
         result = call_app(context, lambda app: write_scaffold(app, options, report_progress))
     print_line(f"The sync is named {result.name}.")
     _print_pairs(result.scaffold)
-    _print_report(result.scaffold.report)
+    _print_report(result.scaffold)
     _print_owned(result.owned)
     _print_made_up(result.scaffold.made_up)
     _print_next_steps(result, options)
@@ -206,8 +206,15 @@ def _format_pair(pair: Pair) -> str:
     return f"{pair.table.name}={pair.kind.kind}"
 
 
-def _print_report(report: MappingReport) -> None:
-    print_line(report.summary, "bold")
+def _print_report(scaffold: Scaffold) -> None:
+    report = scaffold.report
+    for row_set, count in report.matches.items():
+        matched, *others = count.describe()
+        print_line(f"{row_set}: {matched}", "bold")
+        for sentence in others:
+            print_line(f"  {sentence}")
+    if scaffold.pairs:  # Otherwise no object arrives that Infrahub lacks.
+        print_line(report.summary, "bold")
     for sentence in report.list_omissions():
         print_line(f"  {sentence}")
     for problem in report.problems:

@@ -232,7 +232,7 @@ class Matches:
             duplicates lose.
         needs_second_pass: Whether a row refers to an object that Infrahub has yet to copy from a template.
         protected: The ids of the nodes that skipped rows of ``update_only`` entries may describe.
-        unmatched_rows: The names of the rows of such entries that have no object.
+        unmatched_rows: The names of the rows of such entries that have no object, by their position.
     """
 
     destination: DestinationSide
@@ -248,7 +248,7 @@ class Matches:
     warnings: Sequence[str] = ()
     needs_second_pass: bool = False
     protected: Set[str] = frozenset()
-    unmatched_rows: Sequence[str] = ()
+    unmatched_rows: Mapping[str, str] = field(default_factory=dict)
 
     def get_node(self, row: Row) -> NodeRecord | None:
         """Return the node of a row, or None if the row has no match."""

@@ -165,7 +165,7 @@ async def decide_plan(
         unchanged=computed.unchanged,
         problems=[*problems, *triage.problems],
         omissions=triage.omissions,
-        unmatched_rows=computed.matches.unmatched_rows,
+        unmatched_rows=list(computed.matches.unmatched_rows.values()),
         selected=selected,
         warnings=warnings,
         needs_second_pass=computed.needs_second_pass or triage.needs_second_pass,

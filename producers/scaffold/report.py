@@ -33,8 +33,39 @@ from producers.planner.pipeline import compute_plan
 from producers.planner.problem_report import list_problems
 from producers.planner.request import PlanOptions
 from producers.scaffold.delivery import Delivery, DeliveryCounter, Share
-from producers.scaffold.draft import Row
+from producers.scaffold.draft import Row, has_data
 from producers.scaffold.inventory import Inventory
+
+_MAX_NAMED_ROWS = 5
+
+
+@dataclass(slots=True)
+class MatchCount:
+    """What becomes of the rows that ``update_only`` entries take from one table.
+
+    Attributes:
+        skipped: The number of rows with a problem, such as those that fit two objects.
+        unmatched: The names of the rows without an object.
+    """
+
+    matched: int = 0
+    skipped: int = 0
+    unmatched: list[str] = field(default_factory=list)
+
+    def describe(self) -> list[str]:
+        """Return a sentence for the rows that match, and one for each other outcome."""
+        total = self.matched + self.skipped + len(self.unmatched)
+        sentences = [f"{self.matched:,} of {format_count(total, 'row')} will update an existing object."]
+        if self.unmatched:
+            names = ", ".join(self.unmatched[:_MAX_NAMED_ROWS])
+            others = len(self.unmatched) - _MAX_NAMED_ROWS
+            names += f" and {others:,} more" if others > 0 else ""
+            sentences.append(
+                f"{format_count(len(self.unmatched), 'row')} without an object will not be created: {names}."
+            )
+        if self.skipped:
+            sentences.append(f"{format_count(self.skipped, 'row')} will be skipped as ambiguous or invalid.")
+        return sentences
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +73,8 @@ class MappingReport:
     """What a sync would bring to Infrahub.
 
     Attributes:
-        objects: How many rows the source has, and how many of them Infrahub has or would get.
+        objects: How many rows the source has, and how many of them Infrahub has or would get. The rows that
+            ``update_only`` entries find no object for are not meant to arrive, and do not count.
         delivery: The same for their values and links.
         left_out: The number of the other rows, by reason and endpoint. A reason is a clause.
         problems: What the plan would report.
@@ -51,6 +83,8 @@ class MappingReport:
         unreadable: The error for each endpoint that could not be read. Their objects are not counted.
         source_warnings: What else was not read, such as a file that is named like a secret.
         unmatched: The number of objects in Infrahub that no row describes, for each kind that gets new objects.
+        matches: What becomes of the rows of ``update_only`` entries, by the name of their row set.
+        enriched_fields: The fields for which those rows have a value, by node id.
     """
 
     objects: Share
@@ -62,7 +96,8 @@ class MappingReport:
     unreadable: Mapping[str, SourceUnreadableError]
     source_warnings: Sequence[str]
     unmatched: Mapping[str, int]
-    enriched_fields: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    matches: Mapping[str, MatchCount]
+    enriched_fields: Mapping[str, Sequence[str]]
 
     @property
     def summary(self) -> str:
@@ -177,6 +212,8 @@ def build_report(
     for name, rows in sorted(_collect_rows(inventory, mapping, records).items()):
         unselected = reasons.get(name) or _explain_unselected(config, inventory, name)
         for item in rows:
+            if _is_without_object(item, computed):
+                continue
             reason = _explain_absence(item, computed, unselected)
             objects.total += 1
             if reason is None:
@@ -195,6 +232,8 @@ def build_report(
         unreadable=inventory.unreadable,
         source_warnings=inventory.list_warnings(),
         unmatched=_count_unmatched(computed),
+        matches=_count_matches(records, computed),
+        enriched_fields=_list_enriched_fields(computed),
     )
 
 
@@ -248,6 +287,42 @@ def _collect_rows(
     for name in inventory.counts.keys() - read_in_full:
         add(name, inventory.read_if_possible(name), is_outside_query=name in rows)
     return {name: known.values() for name, known in rows.items()}
+
+
+def _is_without_object(item: _SourceRow, computed: ComputedPlan) -> bool:
+    """Return whether only ``update_only`` entries select a row, and none of them finds an object."""
+    records = [record for record in item.records if not record.entry.for_each]
+    unmatched = computed.matches.unmatched_rows
+    return bool(records) and all(record.entry.update_only and record.position in unmatched for record in records)
+
+
+def _count_matches(records: Iterable[SourceRecord], computed: ComputedPlan) -> dict[str, MatchCount]:
+    row_sets = {record.position: record.entry.row_set for record in records if record.entry.update_only}
+    matches = computed.matches
+    # The planner has replaced the records that found an object, so only their position identifies them.
+    planned = [*matches.unidentified, *(row.record for row in matches.rows)]
+    skipped = {record.position for record in planned if computed.problems.is_skipped(record)}
+    counts: dict[str, MatchCount] = defaultdict(MatchCount)
+    for position, row_set in row_sets.items():
+        if position in matches.unmatched_rows:
+            counts[row_set].unmatched.append(matches.unmatched_rows[position])
+        elif position in skipped:
+            counts[row_set].skipped += 1
+        else:
+            counts[row_set].matched += 1
+    return counts
+
+
+def _list_enriched_fields(computed: ComputedPlan) -> dict[str, list[str]]:
+    fields = {}
+    for node_id, row in computed.matches.rows_by_node.items():
+        record = row.record
+        if record.entry.update_only:
+            values = {**record.values, **record.references}
+            fields[node_id] = [
+                name for name, value in values.items() if has_data(value) and name not in record.defaulted
+            ]
+    return fields
 
 
 def _explain_absence(item: _SourceRow, computed: ComputedPlan, unselected: str) -> str | None:

@@ -133,8 +133,9 @@ def test_sheet_updates_its_matches_and_reports_the_other_rows(
     rows = ["SW1;A1", "sw2.corp.example;A2", "sw3.a.example;A3", "sw3.b.example;B3", "PRINTER;P1"]
     output = init(trial, "Asset register.csv", "\n".join(["\ufeffHostname;Serial No.", *rows]))
 
-    assert "2 of 5 rows match an existing object." in output
-    assert "1 row matches nothing, and will not be created: DcimDevice 'PRINTER'" in output
+    assert "Asset register: 2 of 5 rows will update an existing object." in output
+    assert "1 row without an object will not be created: DcimDevice 'PRINTER'" in output
+    assert "2 rows will be skipped" in output
     assert "sw3.b.example" in output
     assert output.endswith("next: apply-ledger sync --continue-on-error\n")
     assert "PRINTER" in trial.run("sync", "--yes", "--continue-on-error", code=0)
@@ -151,7 +152,7 @@ def test_nested_ports_enrich_each_kind_that_they_match(trial: Trial) -> None:
     text = json.dumps({"hosts": HOSTS}).replace('"17.10"', "17.10").replace('"17.9.4"', "17.9").replace('"1.0"', "1")
     output = init(trial, "hosts.json", text)
 
-    assert "5 of 7 rows match an existing object." in output
+    assert "hosts[ports]: 3 of 4 rows will update an existing object." in output
     assert "not mapped" not in output
     assert list_updating_entries(trial) == [
         "DcimDevice sysName:hostname",
@@ -161,8 +162,8 @@ def test_nested_ports_enrich_each_kind_that_they_match(trial: Trial) -> None:
     assert list_fields(trial, 1) == {"device": "_parent", "name": "ifName", "description": "ifAlias"}
     add_inventory(trial.load_extension())
     payloads = [operation.payload or {} for operation in trial.plan()]
-    assert {"serial_number": "A1", "os_version": "17.10"} in payloads
-    assert {"description": "router id"} in payloads
+    assert {"name": "sw1", "serial_number": "A1", "os_version": "17.10"} in payloads
+    assert {"name": "Loopback0", "description": "router id"} in payloads
 
 
 @pytest.mark.usefixtures("sandbox")

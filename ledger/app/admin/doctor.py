@@ -277,6 +277,8 @@ async def _check_change_log(source: LoggedSource, mapping: CompiledMapping) -> C
 
 def _judge_report(report: MappingReport) -> Iterator[CheckResult]:
     yield _ok(report.summary)
+    for row_set, count in report.matches.items():
+        yield _ok(f"{row_set}: {' '.join(count.describe())}")
     for sentence in report.list_omissions():
         yield _warn(sentence, "")
     for problem in report.problems:

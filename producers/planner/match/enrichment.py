@@ -68,13 +68,13 @@ class Enrichment:
         nodes: The node of each record to plan. These are new records, with only the fields that may be written.
         skipped: The records that have an error, or that need one which has.
         protected: The ids of the nodes that those may describe. Their claims stay as they are.
-        unmatched: The name of each row without an object, such as ``DcimDevice 'printer' (assets row 3)``.
+        unmatched: The name of each row without an object, by its position.
     """
 
     nodes: Mapping[SourceRecord, NodeRecord] = field(default_factory=dict)
     skipped: Sequence[SourceRecord] = field(default_factory=list)
     protected: Set[str] = frozenset()
-    unmatched: Sequence[str] = field(default_factory=list)
+    unmatched: Mapping[str, str] = field(default_factory=dict)
 
 
 def add_enriching_rows(matches: Matches, enrichment: Enrichment, rows: Iterable[Row]) -> Matches:
@@ -131,7 +131,7 @@ class NodeFinder:
         for node, rows in self._rows_by_node.items():
             for record in self._merge_rows([row for row in rows if self._candidates[row].doubt is None]):
                 nodes[record] = node
-        return Enrichment(nodes, skipped, self._find_protected_nodes(skipped), self._list_unmatched_rows(records))
+        return Enrichment(nodes, skipped, self._find_protected_nodes(skipped), self._name_unmatched_rows(records))
 
     def find_peer(self, mapped: FieldMapping, reference: Reference) -> EnrichedPeer | None:
         """Return what a reference to an ``update_only`` row leads to, or None if it means no such row."""
@@ -365,7 +365,7 @@ class NodeFinder:
                 node_ids.add(node.id)
         return node_ids
 
-    def _list_unmatched_rows(self, records: Sequence[SourceRecord]) -> list[str]:
+    def _name_unmatched_rows(self, records: Sequence[SourceRecord]) -> dict[str, str]:
         """Return the names of the rows without an object, in the order of the source.
 
         A row has one if another entry finds it, either by the same columns or among the same kind.
@@ -382,7 +382,7 @@ class NodeFinder:
         for record in unmatched:
             if found.isdisjoint([(record.position, record.kind), (record.position, record.entry.identifier_paths)]):
                 labels.setdefault(record.position, record.label)
-        return list(labels.values())
+        return labels
 
 
 def _combine(results: Iterable[Candidates]) -> Candidates:
