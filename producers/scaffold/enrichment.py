@@ -30,7 +30,7 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
 from producers.config.model import EntryTable
 from producers.config.paths import PARENT_COLUMN
-from producers.config.spellings import MatchRule, SpellingIndex, read_spelling
+from producers.config.spellings import MatchRule, Spelling, SpellingIndex, read_spelling
 from producers.planner.extract.mapping import (
     DEFAULT_NAMESPACE_FLAG,
     NAMESPACE_FIELD,
@@ -41,7 +41,7 @@ from producers.planner.extract.mapping import (
 from producers.planner.extract.rows import convert_to_objects
 from producers.scaffold.attributes import AttributeMapper
 from producers.scaffold.catalog import Column, Table, find_synonyms, list_nouns, load_vocabulary, stem
-from producers.scaffold.draft import DraftEntry, Expression, Field, Row
+from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, Row
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.naming import name_object
 from producers.scaffold.schema import SYSTEM_GENERICS, Schema, list_writable_relationships
@@ -85,7 +85,8 @@ def draft_enrichment(enrichment: EnrichingTable, attributes: AttributeMapper) ->
     """Return the entry of an enrichment. It invents nothing, because an existing object has its mandatory fields."""
     table = enrichment.table
     # The ids of the rows must not go to the field that has those of another source.
-    table = table.model_copy(update={"columns": tuple(column for column in table.columns if not column.derived)})
+    row_ids = [column.name for column in table.columns if column.derived]
+    table = _remove_columns(table, [*row_ids, *_list_respellings(enrichment)])
     entry = DraftEntry(table, attributes.schema.parsed.kinds[enrichment.kind], enrichment.rows, is_update_only=True)
     entry.identifiers = tuple(part.name for part in enrichment.key)
     entry.fields = {item.name: replace(item) for item in (*enrichment.key, *enrichment.links)}
@@ -93,6 +94,26 @@ def draft_enrichment(enrichment: EnrichingTable, attributes: AttributeMapper) ->
     if not table.for_each and attributes.inventory.has_repeated_ids(table.endpoint):
         entry.id_columns = tuple(part.column.name for part in enrichment.key if part.column)
     return entry
+
+
+def _list_respellings(enrichment: EnrichingTable) -> list[str]:
+    """Return the columns that only repeat the name of a port. In SNMP's ``descr``, that is no description."""
+    name = next((part for part in enrichment.key if part.reference is None), None)
+    if name is None or len(enrichment.key) == 1:
+        return []
+    rows = enrichment.rows[:_SAMPLE_SIZE]
+
+    def spell(value: Expression | Constant) -> list[Spelling]:
+        return [read_spelling("interface", _read_text(item)) for item in value.evaluate(rows)]
+
+    names = spell(name.value)
+    respellings = []
+    for column in enrichment.table.columns:
+        if column != name.column and column.type == "text":
+            same = sum(map(Spelling.fits, names, spell(Expression.from_column(column))))
+            if _is_most(same, len(rows)):
+                respellings.append(column.name)
+    return respellings
 
 
 # Which columns identify a row

@@ -218,7 +218,7 @@ def build_report(
             objects.total += 1
             if reason is None:
                 objects.arriving += 1
-            else:
+            elif not item.records or not all(record.entry.update_only for record in item.records):  # See ``matches``.
                 left_out[reason][name] += 1
             counter.count(name, item.row, item.records if reason is None else ())
 

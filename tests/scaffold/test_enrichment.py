@@ -178,6 +178,13 @@ def test_only_existing_peers_are_linked_and_no_key_is_written(trial: Trial) -> N
 
 
 @pytest.mark.usefixtures("sandbox")
+def test_long_name_of_a_port_does_not_become_its_description(trial: Trial) -> None:
+    rows = [f"sw1.corp.example,Gi0/{n},GigabitEthernet0/{n},1500" for n in (1, 2)]
+    init(trial, "device_port.csv", "\n".join(["dns,port,descr,mtu", *rows]))  # As Netdisco exports them.
+    assert list_fields(trial) == {"device": "dns", "name": "port", "mtu": "mtu"}
+
+
+@pytest.mark.usefixtures("sandbox")
 def test_pair_lets_any_column_identify_the_rows(trial: Trial) -> None:
     init(trial, "ups.csv", "name,device\nups1,sw1\nups2,sw2\n", "--pair", "ups=DcimDevice")
     assert list_updating_entries(trial) == ["DcimDevice device"]
