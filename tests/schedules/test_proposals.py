@@ -378,6 +378,33 @@ async def test_pass_plans_again_if_the_approved_run_cannot_be_proposed(site: Ins
     assert list_states(site) == ["merged", "open"]
 
 
+async def test_approved_run_is_withdrawn_if_it_now_needs_a_change_that_it_lacks(site: Installation) -> None:
+    await sync(site, "abcde")
+    held = (await propose(site, "abf", a=NEW, f={"parent": "b"})).held_run
+    assert held is not None
+    await site.app.approve(held.run_id, reason="retired")
+    await site.app.wait(held.run_id)
+    merge(site)
+    site.cli.sandbox.store.update(site.find("b"), {"name": "x"})  # The approved create of f names its parent by key.
+
+    result = await propose(site, "abf", a=NEW, f={"parent": "b"})
+
+    assert result.run is not None
+    assert (result.run.state, (await site.app.get_run(held.run_id)).state) == ("proposed", "superseded")
+    merge(site)
+    assert "b" in site.read()
+
+
+async def test_sync_is_failing_if_its_approved_run_fails_after_a_newer_run(site: Installation) -> None:
+    approved = await defer_deletes(site)
+    merge(site)
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.PERMISSION_DENIED, mutation="LabTagDelete", count=None))
+    await sync(site, "ab", a=NEW, b=NEW)
+    status = await get_sync(site.context, "tags")
+    assert status.state == "failing"
+    assert approved in str(status.error)
+
+
 async def test_held_change_that_needs_a_proposed_one_is_requested_after_the_merge(site: Installation) -> None:
     await sync(site, "abc", a={"parent": "b"})
     result = await propose(site, "a")  # Tag b can go only after a has let go of it.

@@ -175,6 +175,13 @@ class _Round:
         return any(run is not None and run.run_id == part.run_id for run in (*self.runs, self.held_run))
 
     @property
+    def held_run_id(self) -> str | None:
+        """The run that has the held changes, be it one that waits or the approved one that was resumed."""
+        if self.held_run is not None:
+            return self.held_run.run_id
+        return next((run.run_id for run in self.runs if run.run_id == self.plan.backlog.approved_run), None)
+
+    @property
     def has_new_request(self) -> bool:
         """Whether ``held_run`` was committed in this round, and not by an earlier pass."""
         return self.plan.held_part is not None and self.has_committed(self.plan.held_part)
@@ -224,7 +231,7 @@ class _Report:
         return PassSummary(
             **dict(last.plan.omissions),
             needs_next_pass=last.is_cut_short or is_request_missing or is_proposed or last.plan.needs_second_pass,
-            held_run=None if last.held_run is None else last.held_run.run_id,
+            held_run=last.held_run_id,
             has_failed_write=last.plan.skips_failed_write or (False if has_ended_well else None),
         )
 

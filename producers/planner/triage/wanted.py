@@ -89,10 +89,12 @@ class WantedPlan:
 
     def _is_delivered_alike(self, earlier: HeldChange, repeat: Change) -> bool:
         ledger, approval = self.context.ledger, earlier.approval
-        if ledger.proposal is not None and ledger.proposal.run_id == approval.run_id:
-            # The writer checks a request again after its approval, but has no say in a merge.
+        is_proposed = ledger.proposal is not None and ledger.proposal.run_id == approval.run_id
+        if is_proposed or approval.is_deferred:
+            # These go ahead of the source's other changes, so they must contain all that they need by now. A request
+            # that still waits comes after the safe plan, which brings the rest.
             return self._list_involved(earlier, repeat) <= self._earlier_writes[approval.run_id].keys()
-        has_no_choice = ledger.requires_proposal or approval.is_deferred or bypasses_proposal(approval.request.holds)
+        has_no_choice = ledger.requires_proposal or bypasses_proposal(approval.request.holds)
         return has_no_choice or approval.request.policy.deliver == ledger.deliver
 
     def _list_involved(self, earlier: HeldChange, repeat: Change) -> set[str]:
