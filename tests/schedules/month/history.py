@@ -105,7 +105,7 @@ class Writes:
 
 @dataclass(frozen=True)
 class Outcome:
-    """The end of a pass. ``had_fault`` says that Infrahub has failed one of the source's writes at some time."""
+    """The end of a pass. ``had_fault`` says that Infrahub has failed a write of this very pass."""
 
     source: str
     nodes: Nodes

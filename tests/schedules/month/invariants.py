@@ -129,7 +129,7 @@ ON_WRITES = (
 
 
 def a_pass_completes(history: History, outcome: Outcome) -> Violations:
-    """No row and no edit stops a sync. It may fail only if Infrahub has refused a write or lost a response."""
+    """No row and no edit stops a sync. It may fail only if Infrahub has refused or lost one of this pass's writes."""
     if outcome.error is not None and not outcome.had_fault:
         yield f"The pass failed: {outcome.error}"
 

@@ -9,14 +9,19 @@ from typing import Any
 from ledger.lifecycle.held_changes import HeldChange, HeldClaim
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
+from ledger.plan.report import Problem
+from producers.errors import PlanningError
+from producers.planner.problems import RootCause, get_blocked_delete_cause
 from tests.schedules.month.delivery import PassReport
 from tests.schedules.month.history import Difference, History, Writes
-from tests.schedules.month.model import ATTRIBUTES, PARENT_FIELDS, TAGS, Identity, Item
+from tests.schedules.month.model import ATTRIBUTES, CABINET, PARENT_FIELDS, RACK, SENSOR, SITE, TAGS, Identity, Item
 from tests.schedules.month.nodes import Node, Nodes
 from tests.schedules.month.person import Held, describe_change
 
 _WAITING_REASONS = ("the next proposal", "the open proposal", "must be merged first", "is approved in run")
 """How a plan says that a change waits for a proposal. That counts only while one is open."""
+_LINKED_KINDS = {SENSOR: (RACK, CABINET, SITE)}
+"""The kinds of the same source whose skipped rows can cost an object an optional link."""
 
 
 def build_writes(source: str, before: Nodes, after: Nodes, held: Sequence[Held], approved: Sequence[Held]) -> Writes:
@@ -136,12 +141,31 @@ class Explanations:
         if self._proposed and any(words in line.reason for words in _WAITING_REASONS):
             return True
         name = format_object(line.kind, line.identity)
-        for problem in self._problems:
-            has_unnamed_objects = problem.count > len(problem.examples) or problem.held_back or problem.unlinked
-            if name in problem.examples or has_unnamed_objects:
-                return True
+        if any(name in problem.examples or _counts_without_naming(problem, line) for problem in self._problems):
+            return True
         rejections = [change.approval.run_id for change in self._held if change.approval.rejection is not None]
         return any(run_id in line.reason for run_id in rejections)
+
+
+def _counts_without_naming(problem: Problem, line: CoverageLine) -> bool:
+    """Return whether a problem has unnamed objects, and is about the very reason for which a line is skipped."""
+    reason = line.reason or ""
+    if problem.count > len(problem.examples) and problem.key in _list_own_causes(line):
+        return True
+    if problem.held_back and any(f"it needs the change to {name}:" in reason for name in problem.examples):
+        return True
+    if problem.unlinked and "a link is skipped" in reason:
+        return any(f":{kind}:" in problem.key for kind in (line.kind, *_LINKED_KINDS.get(line.kind, ())))
+    return False
+
+
+def _list_own_causes(line: CoverageLine) -> list[str]:
+    """Return the keys of the problems that a line's open conflicts and its blocked delete belong to."""
+    subjects = [f"{item.field} owned by {item.owner}" for item in line.conflicts if item.status == "open"]
+    causes = [RootCause(PlanningError.code, line.kind, subject) for subject in subjects]
+    if line.blocker:
+        causes.append(get_blocked_delete_cause(line.kind))
+    return [cause.key for cause in causes]
 
 
 def _list_targets(change: HeldChange) -> set[str]:

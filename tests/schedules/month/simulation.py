@@ -193,7 +193,8 @@ class Month:
         self.servers.publish(self.model, source)
         self.history.note_rows(source, self.servers.read_nodes())
         async with self._checking_writes(source):
-            report = self.reports[source] = await self._run_pass_through_outage(source)
+            report, had_fault = await self._run_pass_through_outage(source)
+            self.reports[source] = report
             status, held = report.status, await self.list_held(source)
             self._leaving[source] = find_leaving([*held, *report.proposed])
             self._unrepaired.discard(source)
@@ -206,7 +207,7 @@ class Month:
             nodes,
             status.state,
             status.error,
-            had_fault=self._count_fired_faults() > 0,
+            had_fault=had_fault,
             held_for_edits=find_held_for_edits(held),
             report=Explanations(source, report, held, self.history, nodes),
         )
@@ -214,15 +215,19 @@ class Month:
         self.history.note_outcome(outcome)
         return report
 
-    async def _run_pass_through_outage(self, source: str) -> PassReport:
-        """Run a pass. If every attempt at a write is lost, it must fail, and the next one is judged instead."""
+    async def _run_pass_through_outage(self, source: str) -> tuple[PassReport, bool]:
+        """Run a pass, and also return whether Infrahub has failed one of its writes.
+
+        If every attempt at a write is lost, the pass must fail, and the next one is judged instead.
+        """
+        faults_before = self._count_fired_faults()
         faults = self.servers.infrahub.faults.active()
         drops = [fault for fault in faults if fault.rule.answer is FaultAnswer.DROP and not fault.fired]
         report = await self.delivery.run_pass(self.model.sources[source])
         if report.status.state == "failing" and sum(fault.fired for fault in drops) >= _ATTEMPTS_AT_A_WRITE:
             self.counts["outage"] += 1
             return await self._run_pass_through_outage(source)
-        return report
+        return report, self._count_fired_faults() > faults_before
 
     def _note_pass(self, source: str, report: PassReport, held: Sequence[Held]) -> None:
         status = report.status
