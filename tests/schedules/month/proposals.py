@@ -183,6 +183,8 @@ class MonthWithProposals(Month):
         """Check that only people have rejected changes, and that those of a closed proposal are not proposed again."""
         for change in await self.person.list_rejected(source):
             if change.approval.run_id in self._closed_runs:
+                if not isinstance(change, HeldChange):  # A claim writes nothing that could be proposed.
+                    continue
                 is_repeated = any(other.change.fingerprint == change.change.fingerprint for other in proposed)
                 assert not is_repeated, f"{describe_change(change)} was rejected, but is proposed again."
             else:
