@@ -16,6 +16,8 @@
     The operator, who uses only the product's commands.
 ``delivery``
     How a source's rows reach Infrahub. This is the only module that knows about schedules.
+``database``
+    The outages of PostgreSQL.
 ``reports``
     What the product shows, in the terms of the invariants.
 ``simulation``

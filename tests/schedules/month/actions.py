@@ -7,7 +7,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from consumers.writer.settings import Failpoint
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
+from tests.schedules.month.database import Outage
 from tests.schedules.month.delivery import Delivery
 from tests.schedules.month.history import History
 from tests.schedules.month.model import (
@@ -30,6 +32,8 @@ from tests.schedules.month.nodes import HAND_MADE, Node, find_pinned
 from tests.schedules.month.servers import Servers
 
 _MIN_OBJECTS = 2
+_STATEMENTS_BEFORE_COMMIT = 60
+"""Roughly how many statements a pass sends to the database until it has committed its plan."""
 
 DENIED_DELETES = FaultRule(answer=FaultAnswer.PERMISSION_DENIED, action="Delete", contains="Lab", count=None)
 _REFUSED_VALUES = FaultRule(answer=FaultAnswer.INVALID_VALUE, contains='{"value": "forbidden', count=None)
@@ -474,6 +478,18 @@ def crash(scene: Scene) -> Event:
     return Event(f"the worker will crash {failpoint}")
 
 
+def lose_database(scene: Scene) -> Event | None:
+    """Take the database away before the next pass starts, while it plans, or while it writes. It may return at once."""
+    event = scene.rng.choice([add, describe, rename, retire, edit_by_hand])(scene)
+    if event is None:
+        return None
+    rng = scene.rng
+    starts: list[int | Failpoint] = [0, rng.randrange(_STATEMENTS_BEFORE_COMMIT), rng.choice(scene.delivery.failpoints)]
+    [start] = rng.choices(starts, [1, 3, 3])
+    scene.delivery.outage = Outage(start, length=rng.choice([1, 1, 3, None]), loses_answer=rng.random() < 0.3)
+    return Event(f"{event.description}, and the database will be away {scene.delivery.outage}")
+
+
 WEIGHTS: dict[Callable[[Scene], Event | None], int] = {
     describe: 3,
     add: 4,
@@ -504,6 +520,7 @@ WEIGHTS: dict[Callable[[Scene], Event | None], int] = {
     edit_by_hand: 4,
     delete_by_hand: 1,
     crash: 3,
+    lose_database: 5,
 }
 
 

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
-import asyncpg
 import pytest
 
 from consumers.writer import narrowing
@@ -20,16 +19,19 @@ from ledger.app.planning import plans
 from ledger.app.planning.inputs import ResolvedSource
 from ledger.app.planning.plans import plan_source
 from ledger.app.runs import local_writer
+from ledger.app.settings import SyncSettings
 from ledger.app.sync.schedules import get_sync
 from ledger.app.worker.scheduler import PassEnd, run_pass
+from ledger.database.errors import LedgerUnavailableError
 from ledger.events.commit import Policy
 from ledger.lifecycle.held_changes import HeldChange
+from ledger.lifecycle.run import Run
 from ledger.plan.coverage import CoverageLine
 from ledger.store.syncs import SyncStatus
 from producers import run_directory
 from producers.planner.result import Plan
+from tests.schedules.month.database import Database, Outage
 from tests.schedules.month.model import Model, Source
-from tests.support.ledgers.store import expire_lease
 from tests.support.plans.artifacts import read_coverage
 
 BINDING_ID = 1
@@ -80,15 +82,21 @@ class _Crash(BaseException):
 
 
 class Delivery:
-    """Runs scheduled passes and their writer in this process."""
+    """Runs scheduled passes and their writer in this process.
+
+    Attributes:
+        outage: What the next pass will meet, if anything.
+    """
 
     def __init__(self, context: Context, admin_dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
         self.failpoints: Sequence[Failpoint] = _FAILPOINTS
         if any(entry.deliver == "proposed_change" for entry in context.settings.sync):
             self.failpoints = _FAILPOINTS + _PROPOSAL_FAILPOINTS
+        self.outage: Outage | None = None
         self._context = context
         self._app = Application(context)
-        self._admin_dsn = admin_dsn
+        self._database = Database(admin_dsn)
+        self._policy = Policy(deliver=context.settings.sync[0].deliver)
         self._coverage: dict[str, list[CoverageLine]] = {}  # Of the last plan of each source, which a pass may repeat.
         self._failpoint: Failpoint | None = None
         self._is_dead = False
@@ -101,8 +109,7 @@ class Delivery:
 
     async def run_pass(self, source: Source) -> PassReport:
         """Run a complete pass, and repeat it if it crashes."""
-        [entry] = [entry for entry in self._context.settings.sync if entry.name == source.name]
-        entry = entry.model_copy(update={"prune": source.prune})
+        entry = self._build_entry(source)
         earlier_coverage = self._coverage.get(source.sync_name)
         is_complete = False
         while not is_complete:
@@ -113,12 +120,33 @@ class Delivery:
         coverage = self._coverage.get(source.sync_name, [])
         return PassReport(status, coverage, await self._list_proposed(status), coverage is earlier_coverage)
 
+    async def run_pass_into_outage(self, source: Source) -> bool:
+        """Run a pass that may end anywhere, and let the worker recover. Return whether it has met the ``outage``."""
+        outage, self.outage = self.outage, None
+        assert outage is not None
+        async with self._restarting_after_crash():
+            with suppress(LedgerUnavailableError), self._database.suffer(outage):
+                await run_pass(self._context, self._build_entry(source))
+        await self._restart()
+        return self._database.failures > 0
+
+    async def list_writing_runs(self) -> set[str]:
+        """Return the ids of the runs that may have written something."""
+        return {run.run_id for run in await self._app.list_runs() if run.applied or run.unknown}
+
+    async def revert(self, run_id: str) -> Run:
+        """Plan the revert of a run and apply it. Return the new run, which may wait for an approval."""
+        plan = await self._app.revert(run_id)
+        policy = self._policy.model_copy(update={"allow_deletes": True})
+        async with self._restarting_after_crash():
+            await self._app.apply(plan.run, expected_checksum=plan.plan_checksum, reason="A mistake.", policy=policy)
+        return await self._app.get_run(plan.run_id)
+
     async def force_conflicts(self, source: Source) -> None:
         """Sync by hand with ``--force-conflicts``."""
         options = PlanOptions(prune=source.prune, continue_on_error=True, force_conflicts=True)
-        policy = Policy(deliver=self._context.settings.sync[0].deliver)
         async with self._restarting_after_crash():
-            await self._app.sync(f"{source.name}.yml", options, policy=policy)
+            await self._app.sync(f"{source.name}.yml", options, policy=self._policy)
 
     async def apply_queued_runs(self) -> None:
         ledger = await self._context.get_ledger()
@@ -129,6 +157,10 @@ class Delivery:
     def crash_at(self, failpoint: Failpoint) -> None:
         """Make the writer die when it next reaches a failpoint."""
         self._failpoint = failpoint
+
+    def _build_entry(self, source: Source) -> SyncSettings:
+        [entry] = [entry for entry in self._context.settings.sync if entry.name == source.name]
+        return entry.model_copy(update={"prune": source.prune})
 
     async def _list_proposed(self, status: SyncStatus) -> list[HeldChange]:
         if status.proposal is None:
@@ -152,6 +184,7 @@ class Delivery:
         return writer
 
     def _reach(self, failpoint: Failpoint) -> None:
+        self._database.note_failpoint(failpoint)
         # Every append and the release of the lease have failpoints, so a dead writer cannot clean up.
         if self._is_dead or failpoint is self._failpoint:
             self._is_dead = True
@@ -163,8 +196,8 @@ class Delivery:
             yield
         except _Crash:
             self._is_dead, self._failpoint = False, None
-            admin = await asyncpg.connect(self._admin_dsn)
-            for binding in await (await self._context.get_ledger()).list_bindings():
-                await expire_lease(admin, binding.id)
-            await admin.close()
-            await self.apply_queued_runs()
+            await self._restart()
+
+    async def _restart(self) -> None:
+        await self._database.expire_leases()
+        await self.apply_queued_runs()

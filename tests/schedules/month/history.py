@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import product
 from typing import Any, NamedTuple, Protocol
 
@@ -72,10 +72,14 @@ class Writes:
     source: str
     before: Nodes
     after: Nodes
-    unapproved: Sequence[Undecided]
-    approved: Set[str]
+    unapproved: Sequence[Undecided] = ()
+    approved: Set[str] = frozenset()
     is_complete: bool = True
     had_fault: bool = False
+
+    @property
+    def created(self) -> list[Node]:
+        return [node for node in self.after.values() if node.id not in self.before]
 
     @property
     def deleted(self) -> list[Node]:
@@ -101,6 +105,20 @@ class Writes:
         """Return the nodes that have a new parent."""
         parents = {node.id: node.parent_id for node in self.before.values()}
         return [node for node in self.written if node.parent_id != parents.get(node.id)]
+
+
+@dataclass(frozen=True)
+class Reversal:
+    """What a run did, and what its revert did. ``is_immediate`` says that nothing has happened between the two."""
+
+    run: Writes
+    revert: Writes
+    is_immediate: bool
+
+    def list_recreated(self) -> list[tuple[Node | None, Node]]:
+        """Return each node that the revert has created, after the node of the same object that the run has deleted."""
+        deleted = {node.identity: node for node in self.run.deleted}
+        return [(deleted.get(node.identity), node) for node in self.revert.created]
 
 
 @dataclass(frozen=True)
@@ -141,6 +159,7 @@ class History:
         # By node id and field. An owner is listed only for as long as it is beyond doubt.
         self._owners: dict[tuple[str, str], str] = {}
         self._edits: dict[tuple[str, str], Edit] = {}
+        self._undone_edits: dict[tuple[str, str], Edit] = {}  # A revert can bring them back.
         self._edited_nodes: set[str] = set()
         self._approved_names: dict[str, str] = {}  # By node id, for the renames that could not be written at once.
 
@@ -194,7 +213,8 @@ class History:
         source = writes.source
         self._note_keys(source, writes.after)
         for node, field, value in writes.list_values():
-            self._edits.pop((node.id, field), None)
+            if edit := self._edits.pop((node.id, field), None):
+                self._undone_edits[node.id, field] = edit
             is_first = self._interested[node.id] == {source} and node.identity in self._exported[source]
             if is_first and value is not None and field not in TAGS:
                 self._owners[node.id, field] = source
@@ -213,6 +233,21 @@ class History:
                 self._synced[source, item.identity].add(node.id)
                 self._ever_synced[node.id].add(source)
                 self._had_node.add(item.identity)
+
+    def note_revert(self, reversal: Reversal) -> None:
+        """Note a revert. It brings back manual edits, and gives up what its run has claimed."""
+        self.note_writes(replace(reversal.revert, is_complete=False))
+        for node, field, _ in [*reversal.run.list_values(), *reversal.revert.list_values()]:
+            self._owners.pop((node.id, field), None)
+        for node, field, value in reversal.revert.list_values():
+            edit = self._undone_edits.get((node.id, field))
+            if edit is not None and edit.value == value:
+                self._edits[node.id, field] = edit
+        for old, new in reversal.list_recreated():
+            for field in new.values:
+                if old is not None and self.is_edited(old, field):
+                    self._edits[new.id, field] = self._edits[old.id, field]
+                    self._edited_nodes.add(new.id)
 
     def note_outcome(self, outcome: Outcome) -> None:
         """Note the nodes for which a pruning source has no row, no open decision and no explanation."""

@@ -13,8 +13,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import TypeVar
 
-from tests.schedules.month.history import History, Outcome, Writes
-from tests.schedules.month.model import SOURCES, TAGS
+from tests.schedules.month.history import History, Outcome, Reversal, Writes
+from tests.schedules.month.model import ATTRIBUTES, SOURCES, TAGS
 from tests.schedules.month.nodes import Nodes, find_pinned
 
 _Subject = TypeVar("_Subject")
@@ -123,6 +123,52 @@ ON_WRITES = (
     a_protected_edit_stays,
     a_field_stays_with_its_owner,
 )
+
+
+# After a revert
+
+
+def a_revert_undoes_only_its_run(history: History, reversal: Reversal) -> Violations:
+    """A revert writes only what was there before its run, and only where the run's own value still is."""
+    run = reversal.run
+    for old, new in reversal.revert.updated:
+        if old.id not in run.before or old.id not in run.after:
+            yield f"The revert has changed {old}, which the run has not updated."
+            continue
+        original, written = run.before[old.id], run.after[old.id]
+        for field, value in new.stored.items():
+            is_restored = value == original.stored[field] or new.values[field] == original.values[field]
+            if value != old.stored[field] and not (is_restored and old.stored[field] == written.stored[field]):
+                yield f"The revert has set the {field} of {old} to {value}, which does not undo its run."
+    for deleted, node in reversal.list_recreated():
+        if deleted is None or any(node.values[name] != deleted.values[name] for name in ATTRIBUTES):
+            yield f"The revert has created {node}, which the run has not deleted in this form."
+
+
+def a_revert_spares_the_work_of_others(history: History, reversal: Reversal) -> Violations:
+    """A revert deletes only what its run has created, and nothing that was edited or that another source has."""
+    created = {node.id for node in reversal.run.created}
+    for node in reversal.revert.deleted:
+        if node.id not in created or history.was_ever_edited(node.id):
+            yield f"The revert has deleted {node}, which is not the work of its run alone."
+        for source in set(history.list_sources_that_have(node)) - {reversal.run.source}:
+            yield f"The revert has deleted {node}, which {source} has too."
+
+
+def an_immediate_revert_is_complete(history: History, reversal: Reversal) -> Violations:
+    """If nothing has happened since a run, its revert leaves Infrahub as it was before, apart from node ids."""
+    if reversal.is_immediate:
+        wanted, found = _count_contents(reversal.run.before), _count_contents(reversal.revert.after)
+        yield from (f"Not restored: {text}" for text in wanted - found)
+        yield from (f"Not undone: {text}" for text in found - wanted)
+
+
+def _count_contents(nodes: Nodes) -> Counter[str]:
+    serials = {node.id: node.identity.serial for node in nodes.values()}
+    return Counter(f"{node.kind} {node.values} in {serials.get(node.parent_id or '')}" for node in nodes.values())
+
+
+AFTER_A_REVERT = (a_revert_undoes_only_its_run, a_revert_spares_the_work_of_others, an_immediate_revert_is_complete)
 
 
 # After every pass, whether it has planned or taken the shortcut

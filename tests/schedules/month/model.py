@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import random
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal, NamedTuple
 
@@ -199,6 +200,19 @@ class Model:
             for sensor in self.select(SENSOR):
                 if sensor.place is member:
                     sensor.place = None
+
+    def back_up(self) -> Callable[[], None]:
+        """Return a function that takes back the ordinary changes which the objects and their rows undergo meanwhile."""
+        items, watches = list(self.items), dict(self.watches)
+        free_names = {endpoint: list(names) for endpoint, names in self.free_names.items()}
+        states = [(thing, dict(vars(thing))) for thing in [*items, *watches.values()]]
+
+        def restore() -> None:
+            self.items, self.watches, self.free_names = items, watches, free_names
+            for thing, state in states:
+                vars(thing).update(state)
+
+        return restore
 
     def select(self, *kinds: str, source: str | None = None) -> list[Item]:
         return [item for item in self.items if item.kind in kinds and source in (None, item.source)]

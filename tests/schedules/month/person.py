@@ -10,7 +10,7 @@ from pydantic import SecretStr
 from ledger import Application
 from ledger.app.admin.transfer import transfer_ownership
 from ledger.app.context import Context
-from ledger.app.sync.schedules import trigger_sync
+from ledger.app.sync.schedules import get_sync, trigger_sync, unpause_sync
 from ledger.core.principal import Principal
 from ledger.lifecycle.held_changes import HeldChange, HeldClaim
 from ledger.ownership.rules import ObjectOwnership
@@ -87,6 +87,17 @@ class Person:
 
     async def trigger(self, source: str) -> None:
         await trigger_sync(self._context, source)
+
+    async def is_at_rest(self, source: str) -> bool:
+        """Return whether a sync has no open decision and no open proposal, and is not failing."""
+        return (await get_sync(self._context, source)).state in ("in_sync", "problems", "rejected")
+
+    async def approve_revert(self, run_id: str) -> None:
+        self._log.append("    she approves the revert")
+        await self._api.approve(run_id, reason="It was a mistake.", token=self._token)
+
+    async def unpause(self, source: str) -> None:
+        await unpause_sync(self._context, source)
 
     async def transfer(self, old_name: str, new_name: str) -> None:
         await transfer_ownership(self._context, old_name, new_name, reason="A better name.", branch="main")

@@ -100,6 +100,13 @@ class MonthWithProposals(Month):
         await super()._settle(source)
         await self._merge_open_proposal(source)
 
+    async def _apply_revert(self, source: str, run_id: str) -> None:
+        before = self.servers.read_nodes()
+        await super()._apply_revert(source, run_id)
+        assert self.servers.read_nodes() == before, "The default branch has changed without a merge."
+        for change in self._reviewer.list_open(source):
+            assert self._reviewer.merge(change), "Infrahub cannot merge the revert."
+
     async def _close(self) -> None:
         await super()._close()
         before = self._list_created()

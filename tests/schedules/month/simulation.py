@@ -9,14 +9,21 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 
+from ledger.events.run_state import RunState
 from ledger.lifecycle.held_changes import HeldChange
 from producers.planner.match.duplicates import OUTGOING_KEY
 from producers.planner.problems import get_blocked_delete_cause
 from scripts.servers.sandbox.faults import FaultAnswer
 from tests.schedules.month.actions import Event, Scene, act, allow_writes, avoid_mistakable_names, correct_source
 from tests.schedules.month.delivery import Delivery, PassReport
-from tests.schedules.month.history import History, Outcome, Writes
-from tests.schedules.month.invariants import AFTER_A_PASS, ON_WRITES, infrahub_equals_the_network, require
+from tests.schedules.month.history import History, Outcome, Reversal, Writes
+from tests.schedules.month.invariants import (
+    AFTER_A_PASS,
+    AFTER_A_REVERT,
+    ON_WRITES,
+    infrahub_equals_the_network,
+    require,
+)
 from tests.schedules.month.model import DEVICE_SOURCES, SOURCES, Model
 from tests.schedules.month.nodes import Nodes, find_pinned
 from tests.schedules.month.person import Held, Person, describe_change, group_by_request
@@ -193,7 +200,9 @@ class Month:
         self.servers.publish(self.model, source)
         self.history.note_rows(source, self.servers.read_nodes())
         async with self._checking_writes(source):
-            report, had_fault = await self._run_pass_through_outage(source)
+            if self.delivery.outage is not None:  # Its writes are judged, and so is the result of the next pass.
+                await self._run_pass_into_outage(source)
+            report, had_fault = await self._run_pass_through_faults(source)
             self.reports[source] = report
             status, held = report.status, await self.list_held(source)
             self._leaving[source] = find_leaving([*held, *report.proposed])
@@ -215,7 +224,12 @@ class Month:
         self.history.note_outcome(outcome)
         return report
 
-    async def _run_pass_through_outage(self, source: str) -> tuple[PassReport, bool]:
+    async def _run_pass_into_outage(self, source: str) -> None:
+        has_met_outage = await self.delivery.run_pass_into_outage(self.model.sources[source])
+        self.log.append(f"  pass of {source}, which {'meets' if has_met_outage else 'escapes'} the outage")
+        self.counts["pass_without_database"] += has_met_outage
+
+    async def _run_pass_through_faults(self, source: str) -> tuple[PassReport, bool]:
         """Run a pass, and also return whether Infrahub has failed one of its writes.
 
         If every attempt at a write is lost, the pass must fail, and the next one is judged instead.
@@ -226,7 +240,7 @@ class Month:
         report = await self.delivery.run_pass(self.model.sources[source])
         if report.status.state == "failing" and sum(fault.fired for fault in drops) >= _ATTEMPTS_AT_A_WRITE:
             self.counts["outage"] += 1
-            return await self._run_pass_through_outage(source)
+            return await self._run_pass_through_faults(source)
         return report, self._count_fired_faults() > faults_before
 
     def _note_pass(self, source: str, report: PassReport, held: Sequence[Held]) -> None:
@@ -264,6 +278,25 @@ class Month:
         for node_id, name in find_unwritten_renames(self.person.approved).items():
             self.history.note_approved_name(node_id, name)
         self._leaving[source] = find_leaving(await self.list_held(source))
+
+    async def revert(self, run_id: str, run: Writes, *, is_immediate: bool) -> None:
+        """Revert the run that has made some writes, and schedule its sync again."""
+        self.log.append(f"  she reverts the last run of {run.source}")
+        self.counts["revert"] += 1
+        before = self.servers.read_nodes()
+        await self._apply_revert(run.source, run_id)
+        reversal = Reversal(run, Writes(run.source, before, self.servers.read_nodes()), is_immediate)
+        self.log_changes(before, reversal.revert.after)
+        require(AFTER_A_REVERT, self.history, reversal)
+        self.history.note_revert(reversal)
+        await self.person.unpause(run.source)
+
+    async def _apply_revert(self, source: str, run_id: str) -> None:
+        run = await self.delivery.revert(run_id)
+        self.log.append(f"    the revert is {run.state} {run.message or ''}")
+        if run.state is RunState.WAITING:
+            await self.person.approve_revert(run.run_id)
+            await self.delivery.apply_queued_runs()
 
     @asynccontextmanager
     async def _checking_writes(self, source: str) -> AsyncIterator[None]:

@@ -13,12 +13,16 @@ from tests.schedules.month.actions import (
     add,
     add_twin,
     allow_writes,
+    change_peer_list,
     correct_source,
+    describe,
+    lose_database,
+    relocate,
     rename,
     retire,
     set_null,
 )
-from tests.schedules.month.history import MIN_MASS_LOSS
+from tests.schedules.month.history import MIN_MASS_LOSS, Writes
 from tests.schedules.month.model import (
     CABINET,
     DEVICE,
@@ -190,6 +194,67 @@ async def restore(month: Month) -> bool:
     return True
 
 
+async def database_restart(month: Month) -> bool:
+    """The database is away during a pass that needs it to recognise a rename and a manual edit."""
+    source = month.rng.choice([FACILITIES, *DEVICE_SOURCES])
+    scene = month.build_scene(source)
+    node = scene.pick_node()
+    event = lose_database(scene) if node else None
+    if node is None or event is None:
+        return False
+    month.note(event)
+    month.note(rename(scene))
+    month.note(scene.edit(node, "description", month.model.invent("manual")))
+    await month.run_pass(source)
+    return True
+
+
+async def reverted_mistake(month: Month) -> bool:
+    """A run brings mistakes. She reverts it, and the source is corrected."""
+    source = month.rng.choice([FACILITIES, *DEVICE_SOURCES])
+    correct = month.model.back_up()
+    mistake = await _deliver_mistakes(month, source)
+    if mistake is None:
+        return False
+    await month.revert(*mistake, is_immediate=True)
+    correct()
+    month.note(Event(f"{source} takes its mistakes back"))
+    await month.run_pass(source)
+    return True
+
+
+async def late_revert(month: Month) -> bool:
+    """She reverts a run after somebody has edited its work and another source has run. The source then repeats it."""
+    source = month.rng.choice([FACILITIES, *DEVICE_SOURCES])
+    mistake = await _deliver_mistakes(month, source)
+    if mistake is None:
+        return False
+    run_id, run = mistake
+    scene = month.build_scene(source)
+    if run.written:
+        month.note(scene.edit(month.rng.choice(run.written), "description", month.model.invent("manual")))
+    await month.deliver(month.rng.choice([name for name in SOURCES if name != source]))
+    await month.revert(run_id, run, is_immediate=False)
+    await month.run_pass(source)
+    return True
+
+
+async def _deliver_mistakes(month: Month, source: str) -> tuple[str, Writes] | None:
+    """Make a few changes in a source. Return the run that has written them with its writes, unless it took several."""
+    if not await month.person.is_at_rest(source):
+        return None
+    scene = month.build_scene(source)
+    month.note(allow_writes(scene))
+    for action in month.rng.sample([add, change_peer_list, describe, relocate, rename, retire, set_null], 3):
+        month.note(action(scene))
+    before, earlier_runs = month.servers.read_nodes(), await month.delivery.list_writing_runs()
+    await month.deliver(source)
+    runs = await month.delivery.list_writing_runs() - earlier_runs
+    if len(runs) != 1:
+        return None
+    return runs.pop(), Writes(source, before, month.servers.read_nodes())
+
+
 STORIES: tuple[Story, ...] = (
     twin_with_ports,
     failed_replacement,
@@ -200,4 +265,7 @@ STORIES: tuple[Story, ...] = (
     transfer,
     change_after_shortcut,
     restore,
+    database_restart,
+    reverted_mistake,
+    late_revert,
 )
