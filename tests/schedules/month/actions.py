@@ -160,6 +160,8 @@ def add(scene: Scene) -> Event | None:
         item = scene.model.add(SITE, FACILITIES, scene.pick_name(SITE))
     else:
         item = scene.model.add(RACK, FACILITIES, scene.pick_name(RACK), parent=scene.pick_site())
+    if scene.rng.random() < 0.3:
+        item.description = None
     return Event(f"{item} is added")
 
 
@@ -191,6 +193,12 @@ def set_null(scene: Scene) -> Event | None:
     field = scene.rng.choice(["description", "backup_site"]) if item.kind == DEVICE else "description"
     setattr(item, field, None)
     return Event(f"the {field} of {item} becomes null")
+
+
+def change_blank(scene: Scene) -> Event:
+    source = scene.model.sources[scene.source]
+    source.blank = scene.rng.choice([blank for blank in ("", " ", None) if blank != source.blank])
+    return Event(f"{scene.source} now sends {source.blank!r} for no text")
 
 
 def change_peer_list(scene: Scene) -> Event | None:
@@ -495,7 +503,8 @@ WEIGHTS: dict[Callable[[Scene], Event | None], int] = {
     add: 4,
     retire: 5,
     relocate: 3,
-    set_null: 3,
+    set_null: 4,
+    change_blank: 2,
     change_peer_list: 4,
     share_device: 3,
     unshare_device: 2,

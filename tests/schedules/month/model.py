@@ -94,8 +94,9 @@ class Item:
     def exported_values(self) -> dict[str, Any]:
         return self.values | self.typos
 
-    def build_row(self) -> dict[str, Any]:
+    def build_row(self, blank: str | None) -> dict[str, Any]:
         row = {"id": self.row_id, "kind": self.kind, **self.exported_values}
+        row["description"] = self.description or blank
         if self.parent is not None:
             row["parent"] = {"id": self.parent.row_id}
         if self.place is not None:
@@ -118,6 +119,7 @@ class Source:
     """A system of record, with the settings of its sync.
 
     Attributes:
+        blank: What it sends for a text that nobody has filled in.
         wrong_export: What it serves instead of its own rows, if anything.
         sync_name: The name by which the ledger knows it.
         former_on_drift: Its earlier setting, which binds other sources until the new one is recorded.
@@ -128,6 +130,7 @@ class Source:
     on_drift: OnDrift
     approve_deletes: bool
     prune: bool
+    blank: str | None = ""
     token: str = "token-0"
     wrong_export: list[Item] | None = None
     former_on_drift: OnDrift | None = None
@@ -167,7 +170,7 @@ class Model:
         for site in sites:  # East is large enough for a mass loss.
             self.watches[self.add_device(east, site)] = Watch(self.invent_row_id())
             self.add_device(east, site).tags = frozenset(TAGS[:2])
-            self.add_device(west, site)
+            self.add_device(west, site).description = None
 
     def invent(self, prefix: str) -> str:
         """Return a text that has not been used before."""

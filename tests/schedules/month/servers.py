@@ -52,7 +52,7 @@ class Servers:
         settings = model.sources[source]
         rows: dict[str, list[dict[str, Any]]] = {f"lab.{endpoint}": [] for endpoint in ENDPOINTS.values()}
         for item in sorted(model.export(source), key=lambda item: item.row_id):
-            rows[f"lab.{ENDPOINTS[item.kind]}"].append(item.build_row())
+            rows[f"lab.{ENDPOINTS[item.kind]}"].append(item.build_row(settings.blank))
         api = self.apis.get(source)
         if api is not None:
             api.token, api.rows = settings.token, rows
