@@ -1,8 +1,8 @@
-"""A simulated month of four sources and one person, for ``test_month.py``.
+"""A simulated month of five sources and one person, for ``test_month.py``.
 
 ``invariants``
     What must be true. Read this first.
-``history``, ``nodes``
+``history``, ``nodes``, ``sheet``
     The facts by which the invariants judge.
 ``model``
     The network as it really is, and what each source says about it. It knows nothing of the product.

@@ -13,6 +13,8 @@ from tests.schedules.month.database import Outage
 from tests.schedules.month.delivery import Delivery
 from tests.schedules.month.history import History
 from tests.schedules.month.model import (
+    ASSET_TAG,
+    ASSETS,
     CABINET,
     DEVICE,
     DEVICE_SOURCES,
@@ -22,11 +24,15 @@ from tests.schedules.month.model import (
     PORT,
     RACK,
     SENSOR,
+    SHEET_FIELDS,
     SITE,
     TAGS,
     Item,
     Model,
+    SheetRow,
+    Target,
     Watch,
+    spell,
 )
 from tests.schedules.month.nodes import HAND_MADE, Node, find_pinned
 from tests.schedules.month.servers import Servers
@@ -119,6 +125,9 @@ class Scene:
     def pick_from(self, items: Sequence[Item]) -> Item | None:
         return self.rng.choice(items) if items else None
 
+    def pick_row(self) -> SheetRow:
+        return self.rng.choice(self.model.sheet)
+
     def pick_site(self) -> Item:
         return self.rng.choice(self.model.select(SITE))
 
@@ -138,6 +147,9 @@ class Scene:
     def release_name(self, item: Item) -> None:
         if item.kind != PORT:  # The names of ports are unique only within a device.
             self.model.free_names[ENDPOINTS[item.kind]].append(item.name)
+
+
+Action = Callable[[Scene], Event | None]
 
 
 # Ordinary changes
@@ -335,6 +347,82 @@ def avoid_mistakable_names(scene: Scene) -> Event | None:
     return Event(f"a mistakable name is avoided for {', '.join(renamed)}") if renamed else None
 
 
+# The asset sheet. Its rows stay as they are while objects are renamed and retired, until somebody updates them.
+
+
+def add_row(scene: Scene) -> Event | None:
+    listed = {row.target for row in scene.model.sheet}
+    item = scene.pick_from([item for item in scene.model.select(DEVICE, PORT) if Target.of(item) not in listed])
+    if item is None:
+        return None
+    return Event(f"{scene.model.add_sheet_row(scene.rng, item)} is added to the sheet")
+
+
+def add_duplicate_row(scene: Scene) -> Event | None:
+    item = scene.pick_from([row.item for row in scene.model.sheet if row.target == Target.of(row.item)])
+    if item is None:
+        return None
+    return Event(f"{scene.model.add_sheet_row(scene.rng, item)} is added to the sheet a second time")
+
+
+def remove_row(scene: Scene) -> Event | None:
+    if len(scene.model.sheet) <= _MIN_OBJECTS:
+        return None
+    row = scene.pick_row()
+    scene.model.sheet.remove(row)
+    return Event(f"{row} leaves the sheet")
+
+
+def fill_in(scene: Scene) -> Event:
+    """Give a row a new value. A description may be the one that the object's own source has."""
+    row, field = scene.pick_row(), scene.rng.choice(SHEET_FIELDS)
+    value = scene.model.invent("asset" if field == ASSET_TAG else "note")
+    description = row.item.description
+    if field != ASSET_TAG and description and not description.startswith("forbidden") and scene.rng.random() < 0.5:
+        value = description
+    row.values = {**row.values, field: value}
+    return Event(f"{row} gets the {field} {value}")
+
+
+def blank_out(scene: Scene) -> Event | None:
+    row, field = scene.pick_row(), scene.rng.choice(SHEET_FIELDS)
+    if row.values[field] is None:
+        return None
+    row.values = {**row.values, field: None}
+    return Event(f"the {field} of {row} becomes blank")
+
+
+def update_names(scene: Scene) -> Event:
+    """Give a row the present names of its object in any spelling. Prefer a row that lags."""
+    lagging = [row for row in scene.model.sheet if row.target != Target.of(row.item)]
+    row = scene.rng.choice(lagging or scene.model.sheet)
+    description = f"{row} becomes"
+    row.target = Target.of(row.item)
+    row.spelling = spell(scene.rng, row.target)
+    return Event(f"{description} {row.spelling}")
+
+
+def edit_enriched_field(scene: Scene) -> Event | None:
+    nodes = list(scene.history.sheet.match(scene.servers.read_nodes()).certain.values())
+    if not nodes:
+        return None
+    return scene.edit(scene.rng.choice(nodes), scene.rng.choice(SHEET_FIELDS), scene.model.invent("manual"))
+
+
+def _correct_sheet(model: Model) -> list[str]:
+    """Remove duplicate rows, and descriptions that are not those of an object without one. Rows that lag stay."""
+    undescribed = {Target.of(item) for item in model.select(DEVICE, PORT) if item.description is None}
+    corrections = []
+    for row in list(model.sheet):
+        if any(other.target == row.target for other in model.sheet if other is not row):
+            model.sheet.remove(row)
+            corrections.append(f"the duplicate {row.spelling}")
+        elif row.values["description"] and row.target not in undescribed:
+            row.values = {**row.values, "description": None}
+            corrections.append(f"the description of {row.spelling}")
+    return corrections
+
+
 # Mistakes
 
 
@@ -411,6 +499,8 @@ def correct_source(scene: Scene) -> Event | None:
         if scene.source == MONITORING and watch.deviations:
             watch.deviations = {}
             corrections.append(str(device))
+    if scene.source == ASSETS:
+        corrections += _correct_sheet(scene.model)
     return Event(f"{scene.source} corrects {', '.join(corrections)}") if corrections else None
 
 
@@ -422,8 +512,14 @@ def deny_deletes(scene: Scene) -> Event | None:
     return Event(f"{event.description}, but Infrahub denies deletes")
 
 
+def _change_something(scene: Scene) -> Event | None:
+    if scene.source == ASSETS:
+        return fill_in(scene)
+    return scene.rng.choice([add, describe, rename, retire])(scene)
+
+
 def lose_response(scene: Scene) -> Event | None:
-    event = scene.rng.choice([add, describe, rename, retire])(scene)
+    event = _change_something(scene)
     if event is None:
         return None
     is_written = scene.rng.random() < 0.7
@@ -488,7 +584,7 @@ def crash(scene: Scene) -> Event:
 
 def lose_database(scene: Scene) -> Event | None:
     """Take the database away before the next pass starts, while it plans, or while it writes. It may return at once."""
-    event = scene.rng.choice([add, describe, rename, retire, edit_by_hand])(scene)
+    event = _change_something(scene)
     if event is None:
         return None
     rng = scene.rng
@@ -498,7 +594,7 @@ def lose_database(scene: Scene) -> Event | None:
     return Event(f"{event.description}, and the database will be away {scene.delivery.outage}")
 
 
-WEIGHTS: dict[Callable[[Scene], Event | None], int] = {
+WEIGHTS: dict[Action, int] = {
     describe: 3,
     add: 4,
     retire: 5,
@@ -531,11 +627,28 @@ WEIGHTS: dict[Callable[[Scene], Event | None], int] = {
     crash: 3,
     lose_database: 5,
 }
+SHEET_WEIGHTS: dict[Action, int] = {
+    add_row: 4,
+    add_duplicate_row: 3,
+    remove_row: 2,
+    fill_in: 8,
+    blank_out: 6,
+    update_names: 3,
+    edit_enriched_field: 4,
+    change_blank: 1,
+    export_wrong_data: 1,
+    correct_source: 4,
+    lose_response: 1,
+    allow_writes: 1,
+    crash: 1,
+    lose_database: 1,
+}
 
 
 def act(scene: Scene) -> tuple[str, Event]:
     """Take a random action that is possible, and return its name too."""
+    weights = SHEET_WEIGHTS if scene.source == ASSETS else WEIGHTS
     while True:
-        [action] = scene.rng.choices(list(WEIGHTS), list(WEIGHTS.values()))
+        [action] = scene.rng.choices(list(weights), list(weights.values()))
         if event := action(scene):
             return action.__name__, event

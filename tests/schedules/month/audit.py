@@ -20,7 +20,7 @@ from ledger.plan.model import NODE_ID
 from scripts.servers.sandbox.graphql.execution import Engine, MutationField, PreparedRequest
 from scripts.servers.sandbox.model.records import Node
 from scripts.servers.sandbox.store.store import SandboxStore
-from tests.schedules.month.model import ATTRIBUTES
+from tests.schedules.month.model import ALL_ATTRIBUTES
 
 _LINKS = ("site", "backup_site", "place", "device", "tags")
 
@@ -119,7 +119,7 @@ async def _read_csv(context: Context, **origin: Any) -> list[str]:
 def _read_values(nodes: Mapping[str, Node]) -> Values:
     values = {}
     for node in nodes.values():
-        values[node.id] = {name: node.read(name) for name in ATTRIBUTES}
+        values[node.id] = {name: node.read(name) for name in ALL_ATTRIBUTES}
         for name, end in node.kind.ends.items():
             values[node.id][name] = tuple(sorted(nodes[peer].read("name") for peer in node.peer_ids(end.slot))) or None
     return values

@@ -11,8 +11,9 @@ from dataclasses import dataclass, replace
 from itertools import product
 from typing import Any, NamedTuple, Protocol
 
-from tests.schedules.month.model import PARENT_FIELDS, SOURCES, TAGS, Identity, Item, Model
+from tests.schedules.month.model import ASSETS, PARENT_FIELDS, SOURCES, TAGS, Identity, Item, Model
 from tests.schedules.month.nodes import Node, Nodes
+from tests.schedules.month.sheet import SheetHistory
 
 MIN_MASS_LOSS = 5
 
@@ -53,6 +54,9 @@ class Report(Protocol):
 
     def explains(self, difference: Difference) -> bool:
         """Return whether it shows a difference as held, rejected, proposed or a problem."""
+
+    def explains_value(self, node: Node, field: str, value: Any) -> bool:
+        """Return the same for a value of the sheet that its node lacks."""
 
     def quote(self, difference: Difference) -> str:
         """Return what it says about a difference."""
@@ -130,6 +134,8 @@ class Outcome:
     state: str
     error: str | None
     had_fault: bool
+    has_problems: bool
+    unmatched_rows: int
     held_for_edits: Set[str]
     report: Report
 
@@ -139,6 +145,7 @@ class History:
 
     def __init__(self, model: Model) -> None:
         self.model = model
+        self.sheet = SheetHistory(model)
         # By source, object and field: all values that its rows have had.
         self._said: dict[tuple[str, Identity, str], set[Any]] = defaultdict(set)
         # By node id: the sources that have had a row for it, those that ever synced it, and its names and objects.
@@ -185,7 +192,8 @@ class History:
     def note_repair(self, source: str) -> None:
         """Note the approval of a repair. It gives up the edits to its source's fields, even in rows that it skips."""
         for (node_id, field), edit in self._edits.items():
-            if source in edit.sources and self._owners.get((node_id, field), source) == source:
+            owner = self._owners.get((node_id, field))
+            if owner == source or (owner is None and source in edit.sources):
                 self._edits[node_id, field] = edit._replace(is_given_up=True)
 
     def note_approved_name(self, node_id: str, name: str) -> None:
@@ -194,6 +202,11 @@ class History:
 
     def note_rows(self, source: str, nodes: Nodes) -> None:
         """Note what a source serves to a pass."""
+        if source == ASSETS:
+            self.sheet.note_rows(nodes)
+            described = {node.id for node in self.sheet.matches.certain.values()}
+            self._forget_sheet_owner([key for key in self._owners if key[0] not in described])
+            return
         rows = {item.identity: item for item in self.model.export(source)}
         for identity, item in rows.items():
             for field, value in item.exported_values.items():
@@ -216,6 +229,9 @@ class History:
             if edit := self._edits.pop((node.id, field), None):
                 self._undone_edits[node.id, field] = edit
             is_first = self._interested[node.id] == {source} and node.identity in self._exported[source]
+            self._forget_sheet_owner([(node.id, field)])
+            if source == ASSETS:
+                is_first = any(node.id == other.id for other in self.sheet.matches.certain.values())
             if is_first and value is not None and field not in TAGS:
                 self._owners[node.id, field] = source
         for node in writes.written:
@@ -243,20 +259,38 @@ class History:
             edit = self._undone_edits.get((node.id, field))
             if edit is not None and edit.value == value:
                 self._edits[node.id, field] = edit
+        if reversal.run.source == ASSETS:
+            self.sheet.note_revert()
         for old, new in reversal.list_recreated():
+            assert old is not None
+            self.sheet.note_recreation(old, new)
             for field in new.values:
-                if old is not None and self.is_edited(old, field):
+                if self.is_edited(old, field):
                     self._edits[new.id, field] = self._edits[old.id, field]
                     self._edited_nodes.add(new.id)
 
     def note_outcome(self, outcome: Outcome) -> None:
         """Note the nodes for which a pruning source has no row, no open decision and no explanation."""
+        if outcome.source == ASSETS:
+            self._note_sheet_outcome(outcome)
+            return
         left = self._left[outcome.source] = set()
         if self.model.sources[outcome.source].prune and outcome.state in ("in_sync", "problems"):
             for node in outcome.nodes.values():
                 has_row = not self._list_objects(node).isdisjoint(self._exported[outcome.source])
                 if not has_row and not outcome.report.explains(Difference(None, node)):
                     left.add(node.id)
+
+    def _note_sheet_outcome(self, outcome: Outcome) -> None:
+        for row, node in self.sheet.matches.certain.items():
+            self._forget_sheet_owner([(node.id, field) for field, value in row.values.items() if value is None])
+        if outcome.state in ("in_sync", "problems"):
+            self.sheet.note_arrival(outcome.nodes)
+
+    def _forget_sheet_owner(self, keys: Sequence[tuple[str, str]]) -> None:
+        for key in keys:
+            if self._owners.get(key) == ASSETS:
+                del self._owners[key]
 
     def _note_keys(self, source: str, nodes: Nodes) -> None:
         items = self.model.export(source)
@@ -331,8 +365,14 @@ class History:
 
     def has_said(self, source: str, node: Node, field: str, value: Any) -> bool:
         """Return whether a source has ever given a value to a node's object. A peer counts under all its names."""
+        if source == ASSETS:
+            return value is not None and self.sheet.has_said(node, field, value)
         values = self._names[node.peer_ids[field]] | {value} if field in node.peer_ids else {value}
         return any(values & self._said[source, identity, field] for identity in self._list_objects(node))
+
+    def _list_suppliers(self, node: Node, field: str) -> set[str]:
+        """Return the sources that may have had a value for a field."""
+        return self._interested[node.id] | ({ASSETS} if self.sheet.has_filled_in(node, field) else set())
 
     def has_said_parent(self, source: str, node: Node, parent: Node) -> bool:
         return any(self.has_said(source, node, "parent", identity) for identity in self._list_objects(parent))
@@ -353,7 +393,7 @@ class History:
         """Return the ``on_drift`` that governs an edited field or, if its owner is in doubt, all that may."""
         owner = self.get_owner(node, field)
         policies: set[str] = set()
-        for source in [owner] if owner else self._interested[node.id]:
+        for source in [owner] if owner else self._list_suppliers(node, field):
             policies |= self.model.sources[source].policies
         edit = self._edits[node.id, field]
         is_adoption = owner is None and writer not in edit.sources
@@ -361,6 +401,11 @@ class History:
         if is_adoption or edit.is_given_up or (was_agreed and field != "description"):
             policies.add("overwrite")
         return policies
+
+    def may_keep_edit(self, source: str, node: Node, field: str) -> bool:
+        """Return whether a field has a manual edit that a source's setting, or that of its owner, leaves alone."""
+        own_policy = self.model.sources[source].on_drift
+        return self.is_edited(node, field) and "keep" in {own_policy, *self.list_policies(node, field, source)}
 
     # Differences
 
@@ -398,10 +443,9 @@ class History:
             return not self.model.sources[source].prune
         if node is None or field is None or field not in node.values:
             return False
-        own_policy = self.model.sources[source].on_drift
-        if self.is_edited(node, field) and "keep" in {own_policy, *self.list_policies(node, field, source)}:
+        if self.may_keep_edit(source, node, field):
             return True
-        others = self._interested[node.id] - {source}
+        others = self._list_suppliers(node, field) - {source}
         is_null = item.exported_values[field] is None and field != "name"
         if is_null and self.is_edited(node, field):
             return bool(others) and self.get_owner(node, field) != source

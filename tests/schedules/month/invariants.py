@@ -11,11 +11,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from typing import TypeVar
+from typing import Any, TypeVar
 
-from tests.schedules.month.history import History, Outcome, Reversal, Writes
-from tests.schedules.month.model import ATTRIBUTES, SOURCES, TAGS
-from tests.schedules.month.nodes import Nodes, find_pinned
+from tests.schedules.month.history import Difference, History, Outcome, Reversal, Writes
+from tests.schedules.month.model import ALL_ATTRIBUTES, ASSET_TAG, ASSETS, SHEET_FIELDS, SOURCES, TAGS
+from tests.schedules.month.nodes import Node, Nodes, find_pinned
 
 _Subject = TypeVar("_Subject")
 Violations = Iterator[str]
@@ -40,6 +40,7 @@ def a_node_gets_only_the_data_of_its_object(history: History, writes: Writes) ->
 
     That is the writer's row, except for a peer that it puts back into a list which it shares with another source. A
     swap of names that Infrahub interrupts leaves the temporary name, which is the object's new one with its node id.
+    For the sheet, ``sheet`` says which rows describe a node. No source writes a blank, which is never a row's value.
     """
     for node, field, value in writes.list_values():
         if field == "name" and writes.had_fault:
@@ -112,6 +113,39 @@ def a_field_stays_with_its_owner(history: History, writes: Writes) -> Violations
             yield f"{writes.source} set the {field} of {node} to {value}, although {owner} owns it."
 
 
+def the_sheet_only_updates(history: History, writes: Writes) -> Violations:
+    """The sheet creates, renames, moves and deletes nothing."""
+    if writes.source != ASSETS:
+        return
+    for node in [*writes.created, *writes.deleted, *writes.list_placed()]:
+        yield f"The sheet has created, moved or deleted {node}."
+    for node, field, value in writes.list_values():
+        if field not in SHEET_FIELDS:
+            yield f"The sheet has set the {field} of {node} to {value}."
+
+
+def a_blank_of_the_sheet_clears_only_its_own_value(history: History, writes: Writes) -> Violations:
+    """The sheet clears a field only for a blank in the node's row, and only if it has supplied that field."""
+    for node, field, value in writes.list_values() if writes.source == ASSETS else ():
+        if value is not None or node.id not in writes.before:
+            continue
+        old = writes.before[node.id]
+        is_edit_of_own_field = history.is_edited(old, field) and history.sheet.has_filled_in(old, field)
+        is_own = is_edit_of_own_field or history.has_said(ASSETS, old, field, old.values[field])
+        if not is_own or history.get_owner(old, field) not in (None, ASSETS):
+            yield f"The sheet has cleared the {field} of {old}, although {old.values[field]} is not its own value."
+        if not history.sheet.has_said(old, field, None):
+            yield f"The sheet has cleared the {field} of {old}, although its row has never had a blank there."
+
+
+def duplicate_rows_write_nothing(history: History, writes: Writes) -> Violations:
+    """While two rows of the sheet mean one node, it gets only what was approved or proposed before."""
+    if writes.source == ASSETS and writes.is_complete:
+        for node in writes.written:
+            if node.id in history.sheet.matches.disputed and node.id not in writes.approved:
+                yield f"The sheet has written {node}, although two of its rows mean that."
+
+
 ON_WRITES = (
     a_node_stays_with_its_object,
     a_node_gets_only_the_data_of_its_object,
@@ -122,6 +156,9 @@ ON_WRITES = (
     what_people_make_stays,
     a_protected_edit_stays,
     a_field_stays_with_its_owner,
+    the_sheet_only_updates,
+    a_blank_of_the_sheet_clears_only_its_own_value,
+    duplicate_rows_write_nothing,
 )
 
 
@@ -141,7 +178,7 @@ def a_revert_undoes_only_its_run(history: History, reversal: Reversal) -> Violat
             if value != old.stored[field] and not (is_restored and old.stored[field] == written.stored[field]):
                 yield f"The revert has set the {field} of {old} to {value}, which does not undo its run."
     for deleted, node in reversal.list_recreated():
-        if deleted is None or any(node.values[name] != deleted.values[name] for name in ATTRIBUTES):
+        if deleted is None or any(node.values[name] != deleted.values[name] for name in ALL_ATTRIBUTES):
             yield f"The revert has created {node}, which the run has not deleted in this form."
 
 
@@ -201,14 +238,55 @@ def only_people_make_manual_edits(history: History, outcome: Outcome) -> Violati
             yield f"The update of {outcome.nodes.get(node_id)} is held for a manual edit that nobody has made."
 
 
-AFTER_A_PASS = (a_pass_completes, no_difference_is_silent, in_sync_is_true, only_people_make_manual_edits)
+def no_value_of_the_sheet_is_lost(history: History, outcome: Outcome) -> Violations:
+    """A row's value is on its node, and its blank has cleared its own tag. Otherwise the sync says why not."""
+    for row, matched in history.sheet.matches.certain.items() if outcome.source == ASSETS else ():
+        node = outcome.nodes[matched.id]
+        for field, value in row.values.items():
+            is_due = value is not None or (field == ASSET_TAG and history.get_owner(node, field) == ASSETS)
+            if not is_due or node.values[field] == value or history.may_keep_edit(ASSETS, node, field):
+                continue
+            if outcome.state == "in_sync" or not outcome.report.explains_value(node, field, value):
+                quote = outcome.report.quote(Difference(None, node))
+                yield f"{node} lacks the {field} {value} of {row}, but the sheet does not say why. {quote}"
 
 
-# At the end, when the sources are correct and everything is decided. Nobody has repaired anything in Infrahub.
+def duplicate_rows_are_a_problem(history: History, outcome: Outcome) -> Violations:
+    """The sheet has a listed problem while two of its rows mean one node."""
+    if outcome.source == ASSETS and history.sheet.matches.disputed and not outcome.has_problems:
+        yield "Two rows of the sheet mean one node, but it lists no problem."
+
+
+def rows_without_an_object_are_counted(history: History, outcome: Outcome) -> Violations:
+    """The status counts each row that describes no node, and none that describes one."""
+    if outcome.source != ASSETS or outcome.error is not None:
+        return
+    matches = history.sheet.matches
+    most = len(matches.possible) - len(matches.certain)
+    least = 0 if matches.has_duplicates else sum(not node_ids for node_ids in matches.possible.values())
+    if not least <= outcome.unmatched_rows <= most:
+        yield f"The sheet counts {outcome.unmatched_rows} rows without an object, instead of {least} to {most}."
+
+
+AFTER_A_PASS = (
+    a_pass_completes,
+    no_difference_is_silent,
+    in_sync_is_true,
+    only_people_make_manual_edits,
+    no_value_of_the_sheet_is_lost,
+    duplicate_rows_are_a_problem,
+    rows_without_an_object_are_counted,
+)
+
+
+# At the end, when the sources are correct and everything is decided. ``Month._close`` says what that takes.
 
 
 def infrahub_equals_the_network(history: History, nodes: Nodes) -> Violations:
-    """Each object has one node, with its values. Any other node was made by hand, or is needed by one that was."""
+    """Each object has one node, with its values. Any other node was made by hand, or is needed by one that was.
+
+    So the sheet keeps nothing alive, although it still has the rows of retired objects.
+    """
     model, pinned = history.model, find_pinned(nodes)
     wanted: Counter[str] = Counter()
     for item in model.items:
@@ -217,9 +295,25 @@ def infrahub_equals_the_network(history: History, nodes: Nodes) -> Violations:
     for node in nodes.values():
         if node.id not in pinned or model.find(node.identity):
             parent = nodes[node.parent_id].identity.serial if node.parent_id else None
-            found[f"{node.kind} {node.values} in {parent}"] += 1
+            found[f"{node.kind} {_omit_asset_tag(node)} in {parent}"] += 1
     yield from (f"Missing: {text}" for text in wanted - found)
     yield from (f"Surplus: {text}" for text in found - wanted)
+
+
+def _omit_asset_tag(node: Node) -> dict[str, Any]:
+    """Return the values that the network determines. A tag stays when its row leaves the sheet."""
+    return {name: value for name, value in node.values.items() if name != ASSET_TAG}
+
+
+def every_matched_row_has_arrived(history: History, nodes: Nodes) -> Violations:
+    """Each value in the sheet is on the node that its row describes, also if the row lags behind a rename."""
+    for row, node in history.sheet.match(nodes).certain.items():
+        for field, value in row.values.items():
+            if value is not None and node.values[field] != value:
+                yield f"{node} lacks the {field} {value} of {row}."
+
+
+AT_THE_END = (infrahub_equals_the_network, every_matched_row_has_arrived)
 
 
 def require(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal, NamedTuple
 
@@ -17,21 +17,28 @@ DEVICE_SOURCES = ("east", "west")
 """The sources of devices and ports. They refer to sites by name."""
 MONITORING = "monitoring"
 """A second source for some of the devices."""
-SOURCES = (FACILITIES, *DEVICE_SOURCES, MONITORING)
+ASSETS = "assets"
+"""A sheet that only updates devices and ports. It has no objects of its own, and knows others only by name."""
+SOURCES = (FACILITIES, *DEVICE_SOURCES, MONITORING, ASSETS)
 
 ENDPOINTS = {SITE: "sites", RACK: "places", CABINET: "places", SENSOR: "sensors", DEVICE: "devices", PORT: "ports"}
 ATTRIBUTES = ("name", "serial", "description", "status")
+"""The attributes that all sources but the sheet map."""
+ASSET_TAG = "asset_tag"
+SHEET_FIELDS = (ASSET_TAG, "description")
+"""The attributes that the sheet maps: one of its own, and one that it shares."""
+ALL_ATTRIBUTES = (*ATTRIBUTES, ASSET_TAG)
 PARENT_FIELDS = {RACK: "site", CABINET: "site", PORT: "device"}
 TAGS = ("red", "green", "blue", "personal")
 """The peers in a device's list. Each counts as a field of its own, which is True or None. No source uses the last."""
 
 OnDrift = Literal["overwrite", "keep", "hold"]
 _POLICIES: list[tuple[OnDrift, ...]] = [
-    ("overwrite", "overwrite", "keep", "hold"),
-    ("keep", "keep", "hold", "overwrite"),
-    ("hold", "hold", "overwrite", "overwrite"),
-    ("keep", "keep", "overwrite", "keep"),
-    ("keep", "hold", "keep", "overwrite"),
+    ("overwrite", "overwrite", "keep", "hold", "overwrite"),
+    ("keep", "keep", "hold", "overwrite", "overwrite"),
+    ("hold", "hold", "overwrite", "overwrite", "keep"),
+    ("keep", "keep", "overwrite", "keep", "hold"),
+    ("keep", "hold", "keep", "overwrite", "keep"),
 ]
 """The ``on_drift`` of each source. The seeds take turns."""
 
@@ -114,6 +121,53 @@ class Watch:
     deviations: dict[str, Any] = field(default_factory=dict)
 
 
+class Target(NamedTuple):
+    """The name of a device, with that of one of its ports if a port is meant."""
+
+    device: str
+    port: str | None = None
+
+    def __str__(self) -> str:
+        return repr(self.device) if self.port is None else f"{self.device!r} / {self.port!r}"
+
+    @classmethod
+    def of(cls, item: Item) -> Target:
+        return cls(item.name) if item.parent is None else cls(item.parent.name, item.name)
+
+
+@dataclass(eq=False)
+class SheetRow:
+    """A row of the asset sheet.
+
+    Attributes:
+        item: The object that its author had in mind. That may have another name by now, or be gone.
+        target: The names that it means.
+        spelling: How it writes them.
+        values: Its ``SHEET_FIELDS``, with None for a blank.
+    """
+
+    item: Item
+    target: Target
+    spelling: Target
+    values: Mapping[str, str | None]
+
+    def __str__(self) -> str:
+        return f"the row {self.spelling}"
+
+    def build_row(self, blank: str | None) -> dict[str, Any]:
+        names = {"host": self.spelling.device, "port": self.spelling.port}
+        return names | {name: value or blank for name, value in self.values.items()}
+
+
+def spell(rng: random.Random, target: Target) -> Target:
+    """Return one of the ways in which people and tools write some names."""
+    host, port = target
+    hosts = [host, host.upper(), f"{host}.corp.example", f"{host.title()}.CORP.example", f" {host} "]
+    if port is None:
+        return Target(rng.choice(hosts))
+    return Target(rng.choice(hosts), rng.choice([port, port.upper(), port.replace("eth", "Et"), f"{port} "]))
+
+
 @dataclass
 class Source:
     """A system of record, with the settings of its sync.
@@ -147,6 +201,7 @@ class Model:
         items: The objects that exist, parents first.
         free_names: The names that objects have given up, by endpoint.
         watches: The devices that monitoring has too.
+        sheet: The rows of the asset sheet.
         twins: The devices that were given the name of another by mistake, each with that other one.
         with_reused_id: The devices that were given the row id of a retired one.
     """
@@ -156,10 +211,11 @@ class Model:
         self.items: list[Item] = []
         self.free_names: dict[str, list[str]] = {endpoint: [] for endpoint in ENDPOINTS.values()}
         self.watches: dict[Item, Watch] = {}
+        self.sheet: list[SheetRow] = []
         self.twins: dict[Item, Item] = {}
         self.with_reused_id: set[Item] = set()
         self.sources: dict[str, Source] = {}
-        with_rule, without_prune = rng.sample(SOURCES, 2)
+        with_rule, without_prune = rng.sample([name for name in SOURCES if name != ASSETS], 2)
         for name, on_drift in zip(SOURCES, _POLICIES[seed % len(_POLICIES)], strict=True):
             self.sources[name] = Source(name, name, on_drift, name == with_rule, name != without_prune)
 
@@ -171,6 +227,10 @@ class Model:
             self.watches[self.add_device(east, site)] = Watch(self.invent_row_id())
             self.add_device(east, site).tags = frozenset(TAGS[:2])
             self.add_device(west, site).description = None
+        devices = self.select(DEVICE)
+        ports = [port for port in self.select(PORT) if port.parent in devices[2:6]]
+        for item in [*devices[:6], *ports, self.build(DEVICE, ASSETS)]:  # The last one does not exist.
+            self.add_sheet_row(rng, item)
 
     def invent(self, prefix: str) -> str:
         """Return a text that has not been used before."""
@@ -195,6 +255,13 @@ class Model:
         self.add(PORT, source, "eth0", parent=device)
         return device
 
+    def add_sheet_row(self, rng: random.Random, item: Item) -> SheetRow:
+        """Give an object a row in the sheet, which fills in the description if the object has none."""
+        values = {ASSET_TAG: self.invent("asset"), "description": None if item.description else self.invent("note")}
+        row = SheetRow(item, Target.of(item), spell(rng, Target.of(item)), values)
+        self.sheet.append(row)
+        return row
+
     def remove(self, item: Item) -> None:
         """Remove an object with its children."""
         for member in self.list_family(item):
@@ -206,12 +273,12 @@ class Model:
 
     def back_up(self) -> Callable[[], None]:
         """Return a function that takes back the ordinary changes which the objects and their rows undergo meanwhile."""
-        items, watches = list(self.items), dict(self.watches)
+        items, watches, sheet = list(self.items), dict(self.watches), list(self.sheet)
         free_names = {endpoint: list(names) for endpoint, names in self.free_names.items()}
-        states = [(thing, dict(vars(thing))) for thing in [*items, *watches.values()]]
+        states = [(thing, dict(vars(thing))) for thing in [*items, *watches.values(), *sheet]]
 
         def restore() -> None:
-            self.items, self.watches, self.free_names = items, watches, free_names
+            self.items, self.watches, self.sheet, self.free_names = items, watches, sheet, free_names
             for thing, state in states:
                 vars(thing).update(state)
 
@@ -235,9 +302,17 @@ class Model:
         return [item.source, MONITORING] if item in self.watches else [item.source]
 
     def merge_values(self, item: Item) -> dict[str, Any]:
-        """Return the values of an object, with the tags of all its sources."""
+        """Return the values of an object, with the tags of all its sources. The sheet may fill in its description."""
         tags = self.watches[item].tags if item in self.watches else ()
-        return item.values | dict.fromkeys(tags, True)
+        values = item.values | dict.fromkeys(tags, True)
+        for row in self.sheet:
+            if item.kind in (DEVICE, PORT) and row.target == Target.of(item):
+                values["description"] = item.description or row.values["description"]
+        return values
+
+    def export_sheet(self) -> list[SheetRow]:
+        """Return the rows that the sheet serves."""
+        return self.sheet if self.sources[ASSETS].wrong_export is None else []
 
     def export(self, source: str) -> list[Item]:
         """Return the objects whose rows a source serves."""

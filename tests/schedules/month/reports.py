@@ -14,7 +14,18 @@ from producers.errors import PlanningError
 from producers.planner.problems import RootCause, get_blocked_delete_cause
 from tests.schedules.month.delivery import PassReport
 from tests.schedules.month.history import Difference, History, Writes
-from tests.schedules.month.model import ATTRIBUTES, CABINET, PARENT_FIELDS, RACK, SENSOR, SITE, TAGS, Identity, Item
+from tests.schedules.month.model import (
+    ALL_ATTRIBUTES,
+    ATTRIBUTES,
+    CABINET,
+    PARENT_FIELDS,
+    RACK,
+    SENSOR,
+    SITE,
+    TAGS,
+    Identity,
+    Item,
+)
 from tests.schedules.month.nodes import Node, Nodes
 from tests.schedules.month.person import Held, describe_change
 
@@ -100,6 +111,13 @@ class Explanations:
             return self._may_have_bad_row(node) or self._waits_with_parent(node)
         is_about_parent = difference.field == PARENT_FIELDS.get(item.kind)
         return is_about_parent and self._has_contested_parent(item, node)
+
+    def explains_value(self, node: Node, field: str, value: Any) -> bool:
+        for change in [*self._held, *self._proposed]:
+            is_write = isinstance(change, HeldChange) and change.target == node.id and field in change.change.observed
+            if is_write and change.change.merge_operations().field_values.get(field) == value:
+                return True
+        return any(map(self._is_skipped_for_listed_reason, self._find_lines(Difference(None, node))))
 
     def _has_contested_parent(self, item: Item, node: Node) -> bool:
         """Return whether a node is under the node that its parent's row describes, in a listed conflict."""
@@ -187,7 +205,7 @@ def _has_run(change: HeldChange, writes: Writes, history: History) -> bool:
         return old is not None and new is None
     if old is None or new is None:
         return False
-    fields = set(ATTRIBUTES).intersection(change.change.observed)
+    fields = set(ALL_ATTRIBUTES).intersection(change.change.observed)
     if change.is_doubted_rename and change.approval.rejection is not None:
         fields &= {"name", "serial"}  # The node's own row is matched by key now, and may have the same other values.
         if history.has_approved_name(new):

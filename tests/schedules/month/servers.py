@@ -14,6 +14,9 @@ import httpx
 
 from scripts.servers.sandbox.model.records import Node as StoredNode
 from tests.schedules.month.model import (
+    ALL_ATTRIBUTES,
+    ASSET_TAG,
+    ASSETS,
     ATTRIBUTES,
     CABINET,
     DEVICE,
@@ -25,6 +28,7 @@ from tests.schedules.month.model import (
     PORT,
     RACK,
     SENSOR,
+    SHEET_FIELDS,
     SITE,
     TAG,
     TAGS,
@@ -53,6 +57,8 @@ class Servers:
         rows: dict[str, list[dict[str, Any]]] = {f"lab.{endpoint}": [] for endpoint in ENDPOINTS.values()}
         for item in sorted(model.export(source), key=lambda item: item.row_id):
             rows[f"lab.{ENDPOINTS[item.kind]}"].append(item.build_row(settings.blank))
+        for row in model.export_sheet() if source == ASSETS else ():
+            rows["lab.ports" if row.target.port else "lab.devices"].append(row.build_row(settings.blank))
         api = self.apis.get(source)
         if api is not None:
             api.token, api.rows = settings.token, rows
@@ -61,7 +67,9 @@ class Servers:
             for endpoint, lines in rows.items():
                 text = "".join(f"{json.dumps(line)}\n" for line in lines)
                 (self.folder / source / f"{endpoint}.jsonl").write_text(text)
-        configuration = _build_configuration(settings, api)
+        configuration = (
+            _build_sheet_configuration(settings) if source == ASSETS else _build_configuration(settings, api)
+        )
         (self.folder / f"{source}.yml").write_text(json.dumps(configuration))
 
     def read_nodes(self, branch: str = "main") -> Nodes:
@@ -108,7 +116,7 @@ def _read_node(node: StoredNode, stored: Mapping[str, StoredNode]) -> Node:
     def find_peer(name: str) -> str | None:
         return next(iter(node.peer_ids(node.kind.ends[name].slot)), None)
 
-    values = {name: node.read(name) for name in ATTRIBUTES}
+    values = {name: node.read(name) for name in ALL_ATTRIBUTES}
     peer_ids = {}
     for name, label in (("site", "name"), ("backup_site", "name"), ("place", "serial")):
         if name in node.kind.ends and name != PARENT_FIELDS.get(node.kind.name):
@@ -146,6 +154,29 @@ def _build_configuration(source: Source, api: RestServer | None) -> dict[str, An
     }
 
 
+def _build_sheet_configuration(source: Source) -> dict[str, Any]:
+    """Return the configuration of the sheet. A port's host is compared as the entry of the devices says."""
+    identifiers: dict[str, list[dict[str, str]]] = {
+        DEVICE: [{"name": "name", "mapping": "host", "match": "hostname"}],
+        PORT: [
+            {"name": "device", "mapping": "host", "reference": DEVICE},
+            {"name": "name", "mapping": "port", "match": "interface"},
+        ],
+    }
+    entries = []
+    for name, fields in identifiers.items():
+        entry = {"name": name, "mapping": f"lab.{ENDPOINTS[name]}", "update_only": True}
+        values = [{"name": column, "mapping": column} for column in SHEET_FIELDS]
+        entries.append(entry | {"identifiers": [field["name"] for field in fields], "fields": fields + values})
+    return {
+        "name": source.sync_name,
+        "source": {"name": "jsonl", "settings": {"directory": source.name}},
+        "destination": {"name": "infrahub"},
+        "on_drift": source.on_drift,
+        "schema_mapping": entries,
+    }
+
+
 def _build_entry(name: str, **references: str) -> dict[str, Any]:
     """Return the mapping entry of a kind. ``references`` has the kind of the peers in each column."""
     fields = [{"name": column, "mapping": column} for column in ATTRIBUTES]
@@ -169,6 +200,7 @@ def _build_schema() -> dict[str, Any]:
             attribute("name", optional=False, unique=parent is None),
             attribute("serial"),
             attribute("description"),
+            attribute(ASSET_TAG),
             attribute("status", "Dropdown", choices=STATUS),
         ]
         if parent is None:

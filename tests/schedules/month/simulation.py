@@ -20,11 +20,11 @@ from tests.schedules.month.history import History, Outcome, Reversal, Writes
 from tests.schedules.month.invariants import (
     AFTER_A_PASS,
     AFTER_A_REVERT,
+    AT_THE_END,
     ON_WRITES,
-    infrahub_equals_the_network,
     require,
 )
-from tests.schedules.month.model import DEVICE_SOURCES, SOURCES, Model
+from tests.schedules.month.model import ASSETS, DEVICE_SOURCES, SOURCES, Model
 from tests.schedules.month.nodes import Nodes, find_pinned
 from tests.schedules.month.person import Held, Person, describe_change, group_by_request
 from tests.schedules.month.reports import (
@@ -41,7 +41,7 @@ MAX_CLOSING_ROUNDS = 6
 """One source can wait for another, which waits for a rejection to be lifted and then for an approval."""
 _PATIENT_ROUNDS = 2
 _ATTEMPTS_AT_A_WRITE = 3
-_SOURCE_WEIGHTS = (3, 3, 3, 1)
+_SOURCE_WEIGHTS = (3, 3, 3, 1, 3)
 
 Story = Callable[["Month"], Awaitable[bool]]
 """A day with several steps. It returns False if it is not possible now."""
@@ -142,10 +142,10 @@ class Month:
                     self._free_taken_keys(source)
                     await self.person.lift_mixed_rejections(source, self.servers.read_nodes())
                 await self._settle(source)
-                is_equal = not any(infrahub_equals_the_network(self.history, self.servers.read_nodes()))
+                is_equal = not any(any(rule(self.history, self.servers.read_nodes())) for rule in AT_THE_END)
                 if is_equal and len(self.reports) == len(SOURCES) and all(map(self._is_settled, SOURCES)):
                     return
-        require([infrahub_equals_the_network], self.history, self.servers.read_nodes())
+        require(AT_THE_END, self.history, self.servers.read_nodes())
         raise AssertionError(f"These syncs do not settle: {[name for name in SOURCES if not self._is_settled(name)]}")
 
     async def _settle(self, source: str) -> None:
@@ -217,6 +217,8 @@ class Month:
             status.state,
             status.error,
             had_fault=had_fault,
+            has_problems=bool(status.problems),
+            unmatched_rows=status.unmatched_rows,
             held_for_edits=find_held_for_edits(held),
             report=Explanations(source, report, held, self.history, nodes),
         )
@@ -255,6 +257,9 @@ class Month:
         self.counts["pass_without_prune"] += not self.model.sources[source].prune
         self.counts["pass_with_conflict"] += any(line.conflicts for line in report.coverage)
         self.counts["pass_with_blocked_delete"] += any(line.blocker for line in report.coverage)
+        if source == ASSETS:
+            self.counts["pass_with_duplicate_rows"] += bool(self.history.sheet.matches.disputed)
+            self.counts["pass_with_lagging_row"] += bool(self.history.sheet.matches.lagging)
         self.counts.update({f"pass_with_{change.hold.cause}" for change in held if change.hold})
 
     async def review(self, source: str, *, is_hesitant: bool = False) -> None:

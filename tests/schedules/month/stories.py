@@ -7,23 +7,32 @@ A story only makes things happen, amid whatever else is going on. The invariants
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from tests.schedules.month.actions import (
     DENIED_DELETES,
+    Action,
     Event,
     add,
+    add_row,
     add_twin,
     allow_writes,
+    blank_out,
     change_peer_list,
     correct_source,
     describe,
+    fill_in,
     lose_database,
     relocate,
     rename,
     retire,
     set_null,
+    update_names,
 )
 from tests.schedules.month.history import MIN_MASS_LOSS, Writes
 from tests.schedules.month.model import (
+    ASSET_TAG,
+    ASSETS,
     CABINET,
     DEVICE,
     DEVICE_SOURCES,
@@ -36,6 +45,9 @@ from tests.schedules.month.model import (
 )
 from tests.schedules.month.nodes import Node
 from tests.schedules.month.simulation import Month, Story
+
+_MISTAKES: Sequence[Action] = (add, change_peer_list, describe, relocate, rename, retire, set_null)
+_SHEET_MISTAKES: Sequence[Action] = (add_row, blank_out, fill_in, update_names)
 
 
 async def twin_with_ports(month: Month) -> bool:
@@ -149,7 +161,8 @@ async def transfer(month: Month) -> bool:
     """A sync without open decisions gets a new name, and the person transfers its ownership."""
     source = month.model.sources[month.rng.choice(SOURCES)]
     status = month.reports[source.name].status
-    if status.state not in ("in_sync", "problems") or not month.model.export(source.name):
+    has_rows = month.model.export_sheet() if source.name == ASSETS else month.model.export(source.name)
+    if status.state not in ("in_sync", "problems") or not has_rows:
         return False
     old_name, source.sync_name = source.sync_name, month.model.invent(source.name)
     month.note(Event(f"she transfers {old_name} to {source.sync_name}"))
@@ -160,7 +173,7 @@ async def transfer(month: Month) -> bool:
 
 async def change_after_shortcut(month: Month) -> bool:
     """A source of files is idle until it takes the shortcut, and then something happens."""
-    source = month.rng.choice([FACILITIES, FACILITIES, MONITORING])
+    source = month.rng.choice([FACILITIES, FACILITIES, MONITORING, ASSETS])
     for _ in range(3):
         if (await month.run_pass(source)).took_shortcut:
             break
@@ -211,7 +224,7 @@ async def database_restart(month: Month) -> bool:
 
 async def reverted_mistake(month: Month) -> bool:
     """A run brings mistakes. She reverts it, and the source is corrected."""
-    source = month.rng.choice([FACILITIES, *DEVICE_SOURCES])
+    source = month.rng.choice([FACILITIES, *DEVICE_SOURCES, ASSETS])
     correct = month.model.back_up()
     mistake = await _deliver_mistakes(month, source)
     if mistake is None:
@@ -225,7 +238,7 @@ async def reverted_mistake(month: Month) -> bool:
 
 async def late_revert(month: Month) -> bool:
     """She reverts a run after somebody has edited its work and another source has run. The source then repeats it."""
-    source = month.rng.choice([FACILITIES, *DEVICE_SOURCES])
+    source = month.rng.choice([FACILITIES, *DEVICE_SOURCES, ASSETS])
     mistake = await _deliver_mistakes(month, source)
     if mistake is None:
         return False
@@ -245,7 +258,7 @@ async def _deliver_mistakes(month: Month, source: str) -> tuple[str, Writes] | N
         return None
     scene = month.build_scene(source)
     month.note(allow_writes(scene))
-    for action in month.rng.sample([add, change_peer_list, describe, relocate, rename, retire, set_null], 3):
+    for action in month.rng.sample(_SHEET_MISTAKES if source == ASSETS else _MISTAKES, 3):
         month.note(action(scene))
     before, earlier_runs = month.servers.read_nodes(), await month.delivery.list_writing_runs()
     await month.deliver(source)
@@ -253,6 +266,28 @@ async def _deliver_mistakes(month: Month, source: str) -> tuple[str, Writes] | N
     if len(runs) != 1:
         return None
     return runs.pop(), Writes(source, before, month.servers.read_nodes())
+
+
+async def lagging_sheet(month: Month) -> bool:
+    """Of two devices in the sheet, one is renamed and one is retired. The sheet gives both rows new tags."""
+    source = month.rng.choice(DEVICE_SOURCES)
+    scene, model = month.build_scene(source), month.model
+    listed = {row.item for row in month.history.sheet.matches.certain} - {*model.twins, *model.twins.values()}
+    devices = [item for item in model.select(DEVICE, source=source) if item in listed and scene.find_synced_node(item)]
+    if len(devices) < 2:
+        return False
+    renamed, retired = month.rng.sample(devices, 2)
+    month.note(Event(f"{renamed} is renamed, and {retired} is retired"))
+    scene.release_name(renamed)
+    renamed.name = model.invent("device")
+    model.remove(retired)
+    await month.deliver(source)
+    for row in model.sheet:
+        if {row.item, row.item.parent} & {renamed, retired}:
+            row.values = {**row.values, ASSET_TAG: model.invent("asset")}
+            month.note(Event(f"{row} gets the {ASSET_TAG} {row.values[ASSET_TAG]}"))
+    await month.deliver(ASSETS)
+    return True
 
 
 STORIES: tuple[Story, ...] = (
@@ -268,4 +303,5 @@ STORIES: tuple[Story, ...] = (
     database_restart,
     reverted_mistake,
     late_revert,
+    lagging_sheet,
 )
