@@ -177,6 +177,9 @@ def a_revert_undoes_only_its_run(history: History, reversal: Reversal) -> Violat
             is_restored = value == original.stored[field] or new.values[field] == original.values[field]
             if value != old.stored[field] and not (is_restored and old.stored[field] == written.stored[field]):
                 yield f"The revert has set the {field} of {old} to {value}, which does not undo its run."
+        is_moved_back = (new.parent_id, old.parent_id) == (original.parent_id, written.parent_id)
+        if new.parent_id != old.parent_id and not is_moved_back and original.parent_id in reversal.revert.after:
+            yield f"The revert has moved {old}, which does not undo its run."
     for deleted, node in reversal.list_recreated():
         if deleted is None or any(node.values[name] != deleted.values[name] for name in ALL_ATTRIBUTES):
             yield f"The revert has created {node}, which the run has not deleted in this form."
