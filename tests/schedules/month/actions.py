@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from consumers.writer.settings import Failpoint
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
-from tests.schedules.month.database import Outage
+from tests.schedules.month.database import STATEMENTS_OF_A_PASS, Outage
 from tests.schedules.month.delivery import Delivery
 from tests.schedules.month.history import History
 from tests.schedules.month.model import (
@@ -38,8 +38,6 @@ from tests.schedules.month.nodes import HAND_MADE, Node, find_pinned
 from tests.schedules.month.servers import Servers
 
 _MIN_OBJECTS = 2
-_STATEMENTS_BEFORE_COMMIT = 60
-"""Roughly how many statements a pass sends to the database until it has committed its plan."""
 
 DENIED_DELETES = FaultRule(answer=FaultAnswer.PERMISSION_DENIED, action="Delete", contains="Lab", count=None)
 _REFUSED_VALUES = FaultRule(answer=FaultAnswer.INVALID_VALUE, contains='{"value": "forbidden', count=None)
@@ -588,7 +586,7 @@ def lose_database(scene: Scene) -> Event | None:
     if event is None:
         return None
     rng = scene.rng
-    starts: list[int | Failpoint] = [0, rng.randrange(_STATEMENTS_BEFORE_COMMIT), rng.choice(scene.delivery.failpoints)]
+    starts: list[int | Failpoint] = [0, rng.randrange(STATEMENTS_OF_A_PASS), rng.choice(scene.delivery.failpoints)]
     [start] = rng.choices(starts, [1, 3, 3])
     scene.delivery.outage = Outage(start, length=rng.choice([1, 1, 3, None]), loses_answer=rng.random() < 0.3)
     return Event(f"{event.description}, and the database will be away {scene.delivery.outage}")

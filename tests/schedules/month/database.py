@@ -11,10 +11,15 @@ from unittest import mock
 import asyncpg
 
 from consumers.writer.settings import Failpoint
+from ledger.core.text import format_count
 from ledger.database import connections
 from ledger.database.connections import retry_transient
 from ledger.store import writer
 from tests.support.ledgers.store import expire_lease
+
+STATEMENTS_OF_A_PLAN = 45
+STATEMENTS_OF_A_PASS = 150
+"""Roughly how many statements a pass has sent when it has made its plan, and when it has applied a small one."""
 
 
 @dataclass(frozen=True)
@@ -33,7 +38,7 @@ class Outage:
 
     def __str__(self) -> str:
         start = f"after {self.start} statements" if isinstance(self.start, int) else self.start
-        length = f"{self.length} statements" if self.length else "the rest of the pass"
+        length = format_count(self.length, "statement") if self.length else "the rest of the pass"
         return f"{start}, for {length}{', and an answer is lost' if self.loses_answer else ''}"
 
 

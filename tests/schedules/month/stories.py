@@ -22,13 +22,13 @@ from tests.schedules.month.actions import (
     correct_source,
     describe,
     fill_in,
-    lose_database,
     relocate,
     rename,
     retire,
     set_null,
     update_names,
 )
+from tests.schedules.month.database import STATEMENTS_OF_A_PLAN, Outage
 from tests.schedules.month.history import MIN_MASS_LOSS, Writes
 from tests.schedules.month.model import (
     ASSET_TAG,
@@ -208,16 +208,17 @@ async def restore(month: Month) -> bool:
 
 
 async def database_restart(month: Month) -> bool:
-    """The database is away during a pass that needs it to recognise a rename and a manual edit."""
+    """The database is briefly away while a pass plans, which needs it to recognise a rename and a manual edit."""
     source = month.rng.choice([FACILITIES, *DEVICE_SOURCES])
     scene = month.build_scene(source)
     node = scene.pick_node()
-    event = lose_database(scene) if node else None
+    event = rename(scene) if node else None
     if node is None or event is None:
         return False
     month.note(event)
-    month.note(rename(scene))
     month.note(scene.edit(node, "description", month.model.invent("manual")))
+    month.delivery.outage = Outage(month.rng.randrange(STATEMENTS_OF_A_PLAN), length=1)
+    month.note(Event(f"the database will be away {month.delivery.outage}"))
     await month.run_pass(source)
     return True
 
