@@ -126,6 +126,11 @@ class Scene:
     def pick_row(self) -> SheetRow:
         return self.rng.choice(self.model.sheet)
 
+    def pick_unlisted(self) -> Item | None:
+        """Return a device or a port whose name is not in the sheet."""
+        listed = {row.target for row in self.model.sheet}
+        return self.pick_from([item for item in self.model.select(DEVICE, PORT) if Target.of(item) not in listed])
+
     def pick_site(self) -> Item:
         return self.rng.choice(self.model.select(SITE))
 
@@ -349,8 +354,7 @@ def avoid_mistakable_names(scene: Scene) -> Event | None:
 
 
 def add_row(scene: Scene) -> Event | None:
-    listed = {row.target for row in scene.model.sheet}
-    item = scene.pick_from([item for item in scene.model.select(DEVICE, PORT) if Target.of(item) not in listed])
+    item = scene.pick_unlisted()
     if item is None:
         return None
     return Event(f"{scene.model.add_sheet_row(scene.rng, item)} is added to the sheet")
@@ -405,6 +409,18 @@ def edit_enriched_field(scene: Scene) -> Event | None:
     if not nodes:
         return None
     return scene.edit(scene.rng.choice(nodes), scene.rng.choice(SHEET_FIELDS), scene.model.invent("manual"))
+
+
+def add_blank_row(scene: Scene) -> Event | None:
+    """Give a blank row to an object whose tag somebody has typed into Infrahub, so that no source owns it."""
+    item = scene.pick_unlisted()
+    node = scene.find_synced_node(item) if item else None
+    if item is None or node is None:
+        return None
+    edit = scene.edit(node, ASSET_TAG, scene.model.invent("manual"))
+    row = scene.model.add_sheet_row(scene.rng, item)
+    row.values = dict.fromkeys(SHEET_FIELDS)
+    return Event(f"{edit.description}, and {row} is added to the sheet with blanks")
 
 
 def _correct_sheet(model: Model) -> list[str]:
@@ -626,7 +642,8 @@ WEIGHTS: dict[Action, int] = {
     lose_database: 5,
 }
 SHEET_WEIGHTS: dict[Action, int] = {
-    add_row: 4,
+    add_row: 3,
+    add_blank_row: 5,
     add_duplicate_row: 3,
     remove_row: 2,
     fill_in: 8,
