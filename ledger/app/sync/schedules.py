@@ -31,9 +31,20 @@ async def list_syncs(context: Context) -> Sequence[SyncStatus]:
     statuses = await ledger.list_syncs()  # A source that feeds several destinations has a status for each.
     known_names = {status.name for status in statuses}
     for entry in context.settings.sync:
-        if entry.name not in known_names:
+        if not entry.name:
+            error = describe_missing_name(entry)
+            statuses.append(SyncStatus(name=entry.label, source=entry.label, state="failing", error=error))
+        elif entry.name not in known_names:
             statuses.append(SyncStatus(name=entry.name, source=entry.name, schedule=entry.schedule))
     return sorted(statuses, key=lambda status: status.name)
+
+
+def describe_missing_name(entry: SyncSettings) -> str:
+    """Return why an entry without a name is not scheduled, and what to do about it."""
+    return (
+        f"It is not scheduled, because its name cannot be read from {entry.config_file}. "
+        "Correct what `apply-ledger doctor` reports, and restart any worker."
+    )
 
 
 async def get_sync(context: Context, name: str) -> SyncStatus:
@@ -130,6 +141,7 @@ async def record_commit(context: Context, target: SyncTarget, plan: Plan) -> Non
     """Record that a pass has committed a plan, whose run now determines the state of the sync."""
     summary = PassSummary(
         **dict(plan.omissions),
+        plan=plan.run,
         # This stays if the pass is killed, before it has recorded its problems or requested a decision.
         needs_next_pass=bool(plan.findings or plan.held_part or plan.needs_second_pass),
         has_failed_write=True if plan.skips_failed_write else None,
@@ -139,7 +151,7 @@ async def record_commit(context: Context, target: SyncTarget, plan: Plan) -> Non
 
 async def record_declined(context: Context, target: SyncTarget, plan: Plan) -> None:
     """Record that a sync is no longer in sync, because its plan was declined. Any other state says more, and stays."""
-    summary = PassSummary(**dict(plan.omissions), needs_next_pass=True)
+    summary = PassSummary(**dict(plan.omissions), plan=plan.run, needs_next_pass=True)
     await _record(context, target, PassRecord(warnings=plan.warnings, summary=summary, only_if_in_sync=True))
 
 
