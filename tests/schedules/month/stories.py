@@ -14,6 +14,8 @@ from tests.schedules.month.actions import (
     Action,
     Event,
     add,
+    add_blank_row,
+    add_duplicate_row,
     add_row,
     add_twin,
     allow_writes,
@@ -270,7 +272,7 @@ async def _deliver_mistakes(month: Month, source: str) -> tuple[str, Writes] | N
 
 
 async def lagging_sheet(month: Month) -> bool:
-    """Of two devices in the sheet, one is renamed and one is retired. The sheet gives both rows new tags."""
+    """Of two devices in the sheet, one is renamed and one is retired. Its next version has new tags and some flaws."""
     source = month.rng.choice(DEVICE_SOURCES)
     scene, model = month.build_scene(source), month.model
     listed = {row.item for row in month.history.sheet.matches.certain} - {*model.twins, *model.twins.values()}
@@ -287,6 +289,8 @@ async def lagging_sheet(month: Month) -> bool:
         if {row.item, row.item.parent} & {renamed, retired}:
             row.values = {**row.values, ASSET_TAG: model.invent("asset")}
             month.note(Event(f"{row} gets the {ASSET_TAG} {row.values[ASSET_TAG]}"))
+    for action in (add_blank_row, add_duplicate_row, blank_out):
+        month.note(action(month.build_scene(ASSETS)))
     await month.deliver(ASSETS)
     return True
 
