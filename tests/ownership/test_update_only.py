@@ -283,6 +283,20 @@ async def test_row_with_the_new_name_comes_before_the_one_with_the_old(team: Tea
     assert (team.read("note")["core1"], run.omissions.unmatched_rows) == ("new", 1)
 
 
+@pytest.mark.parametrize("listed_host", ["sw1", "core1"])
+async def test_port_under_the_new_name_comes_first_whichever_name_its_host_row_has(
+    team: Team, listed_host: str
+) -> None:
+    named_host = mapped("host", reference="LabHost")
+    mapping = [HOSTS, enrich("LabPort", ["host", "name"], named_host, PORT_NAME, mapped("note"), endpoint="ports")]
+    old = {"host": "sw1", "name": "Gi0/1", "note": "old"}
+    await team.sync("sheet", {"hosts": [{"name": "sw1", "note": "host"}], "ports": [old]}, mapping)
+    await team.sync_netbox("core1", "sw2", "sw3")
+    ports = [old, old | {"host": "core1", "note": "new"}]
+    run = await team.sync("sheet", {"hosts": [{"name": listed_host, "note": "host"}], "ports": ports}, mapping)
+    assert (team.read("note", "LabPort")["core1"], run.omissions.unmatched_rows) == ("new", 1)
+
+
 async def test_plan_from_before_a_rename_does_not_undo_it(team: Team) -> None:
     run = await team.plan("sheet", [{"name": "sw1", "note": "late"}], [HOSTS])
     await team.sync_netbox("core1", "sw2", "sw3")

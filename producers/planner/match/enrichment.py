@@ -111,6 +111,7 @@ class NodeFinder:
         self._problems = problems
         self._candidates: dict[SourceRecord, Candidates] = {}
         self._rows_by_node: dict[NodeRecord, list[SourceRecord]] = defaultdict(list)
+        self._lagging: set[SourceRecord] = set()  # The rows that only remember their node, and their children.
         self._get_nodes_by_key = cache(partial(_index_nodes_by_key, context))
         self._get_nodes_by_name = cache(partial(_index_nodes_by_name, context))
         self._get_rows_by_name = cache(partial(_index_rows_by_name, context, index.records))
@@ -121,9 +122,7 @@ class NodeFinder:
         records = [record for record in self._index.records if record.entry.update_only]
         pending = self._add_ancestors(records)
         while pending:
-            # Rows that are each other's parents are settled without them, and so find no object.
-            ready = [record for record in pending if self._has_settled_parents(record)] or pending
-            self._settle(ready)
+            self._settle(self._select_next_round(pending))
             pending = [record for record in pending if record not in self._candidates]
 
         skipped = [record for record in records if self._candidates[record].doubt is not None]
@@ -164,23 +163,26 @@ class NodeFinder:
                 parents += self._find_peer_rows(record.entry.get_field(name), reference)
         return parents
 
+    def _select_next_round(self, pending: Sequence[SourceRecord]) -> Sequence[SourceRecord]:
+        ready = [record for record in pending if self._has_settled_parents(record)]
+        # The rows of a kind compete for its nodes, so they are settled together unless the kind is its own parent.
+        waiting_kinds = {record.kind for record in set(pending).difference(ready)}
+        of_ready_kinds = [record for record in ready if record.kind not in waiting_kinds]
+        # Rows that are each other's parents are settled without them, and so find no object.
+        return of_ready_kinds or ready or pending
+
     def _has_settled_parents(self, record: SourceRecord) -> bool:
         return all(parent in self._candidates for parent in self._list_parent_rows(record))
+
+    def _has_lagging_parent(self, record: SourceRecord) -> bool:
+        return not self._lagging.isdisjoint(self._list_parent_rows(record))
 
     # One round
 
     def _settle(self, records: Sequence[SourceRecord]) -> None:
         for record in records:
             record.row_keys = (self._build_row_key(record),)
-        results = {record: self._find_by_key(record) for record in records}
-        # A row that fits a node comes before one that only remembers it, such as the row with the name before a rename.
-        taken = {node for result in results.values() for node in result.nodes}.union(self._rows_by_node)
-        for record, result in results.items():
-            if not record.entry.update_only:
-                result = self._doubt_renamed_parent(record, result)
-            elif not result.nodes and result.doubt is None:
-                result = Candidates([node for node in self._find_remembered(record) if node not in taken])
-            self._candidates[record] = result
+        self._find_candidates(records)
 
         enriching = [record for record in records if record.entry.update_only]
         self._skip_rows_with_several_nodes(enriching)
@@ -192,6 +194,25 @@ class NodeFinder:
                 self._problems.skip(record, reason, because=doubt)
             elif doubt is not None and doubt is not record:
                 self._problems.skip(record, f"it is part of {doubt.label}, which is skipped", because=doubt)
+
+    def _find_candidates(self, records: Sequence[SourceRecord]) -> None:
+        results = {record: self._find_by_key(record) for record in records}
+        # A row that fits a node comes before one that only remembers it, such as the row with the name before a rename.
+        # Its children give way in the same manner.
+        if self._lagging:
+            self._lagging.update([record for record in records if self._has_lagging_parent(record)])
+        taken = {node for result in results.values() for node in result.nodes}.union(self._rows_by_node)
+        fitted = {node for record, result in results.items() if record not in self._lagging for node in result.nodes}
+        for record, result in results.items():
+            if not record.entry.update_only:
+                result = self._doubt_renamed_parent(record, result)
+            elif not result.nodes and result.doubt is None:
+                result = Candidates([node for node in self._find_remembered(record) if node not in taken])
+                if result.nodes:
+                    self._lagging.add(record)
+            elif record in self._lagging and result.doubt is None:
+                result = Candidates([node for node in result.nodes if node not in fitted])
+            self._candidates[record] = result
 
     def _find_by_key(self, record: SourceRecord) -> Candidates:
         entry = record.entry
