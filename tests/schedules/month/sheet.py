@@ -71,6 +71,10 @@ class SheetHistory:
             is_in_doubt = uses[row.target] > 1 or uses[Target(row.target.device)] > 1
             if node is not None and node.id in matches.possible[row] and not is_in_doubt:
                 matches.certain[row] = node
+        for row, node in list(matches.certain.items()):  # Through its former device, another row may find this port.
+            rivals = [other for other in rows if other is not row and node.id in matches.possible[other]]
+            if row.target not in by_name and any(other.target.port == node.name for other in rivals):
+                del matches.certain[row]
         matches.lagging = [row for row in matches.certain if row.target not in by_name]
         return matches
 
