@@ -87,9 +87,21 @@ class _Unapproved:
 
 
 class Explanations:
-    """What the product says after a pass: its held and proposed changes, its problems and its skipped objects."""
+    """What the product says after a pass: its held and proposed changes, its problems and its skipped objects.
 
-    def __init__(self, source: str, report: PassReport, held: Sequence[Held], history: History, nodes: Nodes) -> None:
+    ``open_runs`` are the runs of all sources whose Proposed Changes are open in Infrahub.
+    """
+
+    def __init__(
+        self,
+        source: str,
+        report: PassReport,
+        held: Sequence[Held],
+        history: History,
+        nodes: Nodes,
+        open_runs: Sequence[str],
+    ) -> None:
+        self._open_runs = open_runs
         self._source = source
         self._history = history
         self._nodes = nodes
@@ -157,6 +169,8 @@ class Explanations:
         if line.problem is not None:
             return any(problem.key == line.problem for problem in self._problems)
         if self._proposed and any(words in line.reason for words in _WAITING_REASONS):
+            return True
+        if any(f"claims it in the open proposal of run {run_id}" in line.reason for run_id in self._open_runs):
             return True
         name = format_object(line.kind, line.identity)
         if any(name in problem.examples or _counts_without_naming(problem, line) for problem in self._problems):

@@ -12,6 +12,7 @@ from unittest import mock
 
 import httpx
 
+from ledger.lifecycle.proposals import BRANCH_PREFIX
 from scripts.servers.sandbox.model.records import Node as StoredNode
 from tests.schedules.month.model import (
     ALL_ATTRIBUTES,
@@ -77,6 +78,11 @@ class Servers:
         with self.infrahub.store.lock:
             stored = self.infrahub.store.branches[branch].nodes
             return {node_id: _read_node(node, stored) for node_id, node in stored.items() if node.kind.name != TAG}
+
+    def list_open_runs(self) -> list[str]:
+        """Return the ids of the runs whose Proposed Changes are open."""
+        changes = self.infrahub.store.proposed_changes.list_open()
+        return [change.source_branch.removeprefix(BRANCH_PREFIX) for change in changes]
 
     def edit(self, node: Node, field: str, value: Any, branch: str = "main") -> None:
         """Change a field as a person would."""

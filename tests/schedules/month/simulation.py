@@ -220,7 +220,7 @@ class Month:
             has_problems=bool(status.problems),
             unmatched_rows=status.unmatched_rows,
             held_for_edits=find_held_for_edits(held),
-            report=Explanations(source, report, held, self.history, nodes),
+            report=Explanations(source, report, held, self.history, nodes, self.servers.list_open_runs()),
         )
         require(AFTER_A_PASS, self.history, outcome)
         self.history.note_outcome(outcome)
