@@ -7,10 +7,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from consumers.writer.settings import Failpoint
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
+from tests.schedules.month.database import STATEMENTS_OF_A_PASS, Outage
 from tests.schedules.month.delivery import Delivery
 from tests.schedules.month.history import History
 from tests.schedules.month.model import (
+    ASSET_TAG,
+    ASSETS,
     CABINET,
     DEVICE,
     DEVICE_SOURCES,
@@ -20,11 +24,15 @@ from tests.schedules.month.model import (
     PORT,
     RACK,
     SENSOR,
+    SHEET_FIELDS,
     SITE,
     TAGS,
     Item,
     Model,
+    SheetRow,
+    Target,
     Watch,
+    spell,
 )
 from tests.schedules.month.nodes import HAND_MADE, Node, find_pinned
 from tests.schedules.month.servers import Servers
@@ -115,6 +123,14 @@ class Scene:
     def pick_from(self, items: Sequence[Item]) -> Item | None:
         return self.rng.choice(items) if items else None
 
+    def pick_row(self) -> SheetRow:
+        return self.rng.choice(self.model.sheet)
+
+    def pick_unlisted(self) -> Item | None:
+        """Return a device or a port whose name is not in the sheet."""
+        listed = {row.target for row in self.model.sheet}
+        return self.pick_from([item for item in self.model.select(DEVICE, PORT) if Target.of(item) not in listed])
+
     def pick_site(self) -> Item:
         return self.rng.choice(self.model.select(SITE))
 
@@ -134,6 +150,9 @@ class Scene:
     def release_name(self, item: Item) -> None:
         if item.kind != PORT:  # The names of ports are unique only within a device.
             self.model.free_names[ENDPOINTS[item.kind]].append(item.name)
+
+
+Action = Callable[[Scene], Event | None]
 
 
 # Ordinary changes
@@ -156,6 +175,8 @@ def add(scene: Scene) -> Event | None:
         item = scene.model.add(SITE, FACILITIES, scene.pick_name(SITE))
     else:
         item = scene.model.add(RACK, FACILITIES, scene.pick_name(RACK), parent=scene.pick_site())
+    if scene.rng.random() < 0.3:
+        item.description = None
     return Event(f"{item} is added")
 
 
@@ -187,6 +208,12 @@ def set_null(scene: Scene) -> Event | None:
     field = scene.rng.choice(["description", "backup_site"]) if item.kind == DEVICE else "description"
     setattr(item, field, None)
     return Event(f"the {field} of {item} becomes null")
+
+
+def change_blank(scene: Scene) -> Event:
+    source = scene.model.sources[scene.source]
+    source.blank = scene.rng.choice([blank for blank in ("", " ", None) if blank != source.blank])
+    return Event(f"{scene.source} now sends {source.blank!r} for no text")
 
 
 def change_peer_list(scene: Scene) -> Event | None:
@@ -323,6 +350,93 @@ def avoid_mistakable_names(scene: Scene) -> Event | None:
     return Event(f"a mistakable name is avoided for {', '.join(renamed)}") if renamed else None
 
 
+# The asset sheet. Its rows stay as they are while objects are renamed and retired, until somebody updates them.
+
+
+def add_row(scene: Scene) -> Event | None:
+    item = scene.pick_unlisted()
+    if item is None:
+        return None
+    return Event(f"{scene.model.add_sheet_row(scene.rng, item)} is added to the sheet")
+
+
+def add_duplicate_row(scene: Scene) -> Event | None:
+    item = scene.pick_from([row.item for row in scene.model.sheet if row.target == Target.of(row.item)])
+    if item is None:
+        return None
+    return Event(f"{scene.model.add_sheet_row(scene.rng, item)} is added to the sheet a second time")
+
+
+def remove_row(scene: Scene) -> Event | None:
+    if len(scene.model.sheet) <= _MIN_OBJECTS:
+        return None
+    row = scene.pick_row()
+    scene.model.sheet.remove(row)
+    return Event(f"{row} leaves the sheet")
+
+
+def fill_in(scene: Scene) -> Event:
+    """Give a row a new value. A description may be the one that the object's own source has."""
+    row, field = scene.pick_row(), scene.rng.choice(SHEET_FIELDS)
+    value = scene.model.invent("asset" if field == ASSET_TAG else "note")
+    description = row.item.description
+    if field != ASSET_TAG and description and not description.startswith("forbidden") and scene.rng.random() < 0.5:
+        value = description
+    row.values = {**row.values, field: value}
+    return Event(f"{row} gets the {field} {value}")
+
+
+def blank_out(scene: Scene) -> Event | None:
+    row, field = scene.pick_row(), scene.rng.choice(SHEET_FIELDS)
+    if row.values[field] is None:
+        return None
+    row.values = {**row.values, field: None}
+    return Event(f"the {field} of {row} becomes blank")
+
+
+def update_names(scene: Scene) -> Event:
+    """Give a row the present names of its object in any spelling. Prefer a row that lags."""
+    lagging = [row for row in scene.model.sheet if row.target != Target.of(row.item)]
+    row = scene.rng.choice(lagging or scene.model.sheet)
+    description = f"{row} becomes"
+    row.target = Target.of(row.item)
+    row.spelling = spell(scene.rng, row.target)
+    return Event(f"{description} {row.spelling}")
+
+
+def edit_enriched_field(scene: Scene) -> Event | None:
+    nodes = list(scene.history.sheet.match(scene.servers.read_nodes()).certain.values())
+    if not nodes:
+        return None
+    return scene.edit(scene.rng.choice(nodes), scene.rng.choice(SHEET_FIELDS), scene.model.invent("manual"))
+
+
+def add_blank_row(scene: Scene) -> Event | None:
+    """Give a blank row to an object whose tag somebody has typed into Infrahub, so that no source owns it."""
+    item = scene.pick_unlisted()
+    node = scene.find_synced_node(item) if item else None
+    if item is None or node is None:
+        return None
+    edit = scene.edit(node, ASSET_TAG, scene.model.invent("manual"))
+    row = scene.model.add_sheet_row(scene.rng, item)
+    row.values = dict.fromkeys(SHEET_FIELDS)
+    return Event(f"{edit.description}, and {row} is added to the sheet with blanks")
+
+
+def _correct_sheet(model: Model) -> list[str]:
+    """Remove duplicate rows, and descriptions that are not those of an object without one. Rows that lag stay."""
+    undescribed = {Target.of(item) for item in model.select(DEVICE, PORT) if item.description is None}
+    corrections = []
+    for row in list(model.sheet):
+        if any(other.target == row.target for other in model.sheet if other is not row):
+            model.sheet.remove(row)
+            corrections.append(f"the duplicate {row.spelling}")
+        elif row.values["description"] and row.target not in undescribed:
+            row.values = {**row.values, "description": None}
+            corrections.append(f"the description of {row.spelling}")
+    return corrections
+
+
 # Mistakes
 
 
@@ -399,6 +513,8 @@ def correct_source(scene: Scene) -> Event | None:
         if scene.source == MONITORING and watch.deviations:
             watch.deviations = {}
             corrections.append(str(device))
+    if scene.source == ASSETS:
+        corrections += _correct_sheet(scene.model)
     return Event(f"{scene.source} corrects {', '.join(corrections)}") if corrections else None
 
 
@@ -410,8 +526,14 @@ def deny_deletes(scene: Scene) -> Event | None:
     return Event(f"{event.description}, but Infrahub denies deletes")
 
 
+def _change_something(scene: Scene) -> Event | None:
+    if scene.source == ASSETS:
+        return fill_in(scene)
+    return scene.rng.choice([add, describe, rename, retire])(scene)
+
+
 def lose_response(scene: Scene) -> Event | None:
-    event = scene.rng.choice([add, describe, rename, retire])(scene)
+    event = _change_something(scene)
     if event is None:
         return None
     is_written = scene.rng.random() < 0.7
@@ -474,12 +596,25 @@ def crash(scene: Scene) -> Event:
     return Event(f"the worker will crash {failpoint}")
 
 
-WEIGHTS: dict[Callable[[Scene], Event | None], int] = {
+def lose_database(scene: Scene) -> Event | None:
+    """Take the database away before the next pass starts, while it plans, or while it writes. It may return at once."""
+    event = _change_something(scene)
+    if event is None:
+        return None
+    rng = scene.rng
+    starts: list[int | Failpoint] = [0, rng.randrange(STATEMENTS_OF_A_PASS), rng.choice(scene.delivery.failpoints)]
+    [start] = rng.choices(starts, [1, 3, 3])
+    scene.delivery.outage = Outage(start, length=rng.choice([1, 1, 3, None]), loses_answer=rng.random() < 0.3)
+    return Event(f"{event.description}, and the database will be away {scene.delivery.outage}")
+
+
+WEIGHTS: dict[Action, int] = {
     describe: 3,
     add: 4,
     retire: 5,
     relocate: 3,
-    set_null: 3,
+    set_null: 4,
+    change_blank: 2,
     change_peer_list: 4,
     share_device: 3,
     unshare_device: 2,
@@ -504,12 +639,31 @@ WEIGHTS: dict[Callable[[Scene], Event | None], int] = {
     edit_by_hand: 4,
     delete_by_hand: 1,
     crash: 3,
+    lose_database: 5,
+}
+SHEET_WEIGHTS: dict[Action, int] = {
+    add_row: 3,
+    add_blank_row: 5,
+    add_duplicate_row: 3,
+    remove_row: 2,
+    fill_in: 8,
+    blank_out: 6,
+    update_names: 3,
+    edit_enriched_field: 4,
+    change_blank: 1,
+    export_wrong_data: 1,
+    correct_source: 4,
+    lose_response: 1,
+    allow_writes: 1,
+    crash: 1,
+    lose_database: 1,
 }
 
 
 def act(scene: Scene) -> tuple[str, Event]:
     """Take a random action that is possible, and return its name too."""
+    weights = SHEET_WEIGHTS if scene.source == ASSETS else WEIGHTS
     while True:
-        [action] = scene.rng.choices(list(WEIGHTS), list(WEIGHTS.values()))
+        [action] = scene.rng.choices(list(weights), list(weights.values()))
         if event := action(scene):
             return action.__name__, event

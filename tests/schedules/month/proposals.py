@@ -100,6 +100,13 @@ class MonthWithProposals(Month):
         await super()._settle(source)
         await self._merge_open_proposal(source)
 
+    async def _apply_revert(self, source: str, run_id: str) -> None:
+        before = self.servers.read_nodes()
+        await super()._apply_revert(source, run_id)
+        assert self.servers.read_nodes() == before, "The default branch has changed without a merge."
+        for change in self._reviewer.list_open(source):
+            assert self._reviewer.merge(change), "Infrahub cannot merge the revert."
+
     async def _close(self) -> None:
         await super()._close()
         before = self._list_created()
@@ -183,6 +190,8 @@ class MonthWithProposals(Month):
         """Check that only people have rejected changes, and that those of a closed proposal are not proposed again."""
         for change in await self.person.list_rejected(source):
             if change.approval.run_id in self._closed_runs:
+                if not isinstance(change, HeldChange):  # A claim writes nothing that could be proposed.
+                    continue
                 is_repeated = any(other.change.fingerprint == change.change.fingerprint for other in proposed)
                 assert not is_repeated, f"{describe_change(change)} was rejected, but is proposed again."
             else:

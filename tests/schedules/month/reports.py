@@ -9,14 +9,30 @@ from typing import Any
 from ledger.lifecycle.held_changes import HeldChange, HeldClaim
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
+from ledger.plan.report import Problem
+from producers.errors import PlanningError
+from producers.planner.problems import RootCause, get_blocked_delete_cause
 from tests.schedules.month.delivery import PassReport
 from tests.schedules.month.history import Difference, History, Writes
-from tests.schedules.month.model import ATTRIBUTES, PARENT_FIELDS, TAGS, Identity, Item
+from tests.schedules.month.model import (
+    ALL_ATTRIBUTES,
+    ATTRIBUTES,
+    CABINET,
+    PARENT_FIELDS,
+    RACK,
+    SENSOR,
+    SITE,
+    TAGS,
+    Identity,
+    Item,
+)
 from tests.schedules.month.nodes import Node, Nodes
 from tests.schedules.month.person import Held, describe_change
 
 _WAITING_REASONS = ("the next proposal", "the open proposal", "must be merged first", "is approved in run")
 """How a plan says that a change waits for a proposal. That counts only while one is open."""
+_LINKED_KINDS = {SENSOR: (RACK, CABINET, SITE)}
+"""The kinds of the same source whose skipped rows can cost an object an optional link."""
 
 
 def build_writes(source: str, before: Nodes, after: Nodes, held: Sequence[Held], approved: Sequence[Held]) -> Writes:
@@ -71,9 +87,21 @@ class _Unapproved:
 
 
 class Explanations:
-    """What the product says after a pass: its held and proposed changes, its problems and its skipped objects."""
+    """What the product says after a pass: its held and proposed changes, its problems and its skipped objects.
 
-    def __init__(self, source: str, report: PassReport, held: Sequence[Held], history: History, nodes: Nodes) -> None:
+    ``open_runs`` are the runs of all sources whose Proposed Changes are open in Infrahub.
+    """
+
+    def __init__(
+        self,
+        source: str,
+        report: PassReport,
+        held: Sequence[Held],
+        history: History,
+        nodes: Nodes,
+        open_runs: Sequence[str],
+    ) -> None:
+        self._open_runs = open_runs
         self._source = source
         self._history = history
         self._nodes = nodes
@@ -95,6 +123,13 @@ class Explanations:
             return self._may_have_bad_row(node) or self._waits_with_parent(node)
         is_about_parent = difference.field == PARENT_FIELDS.get(item.kind)
         return is_about_parent and self._has_contested_parent(item, node)
+
+    def explains_value(self, node: Node, field: str, value: Any) -> bool:
+        for change in [*self._held, *self._proposed]:
+            is_write = isinstance(change, HeldChange) and change.target == node.id and field in change.change.observed
+            if is_write and change.change.merge_operations().field_values.get(field) == value:
+                return True
+        return any(map(self._is_skipped_for_listed_reason, self._find_lines(Difference(None, node))))
 
     def _has_contested_parent(self, item: Item, node: Node) -> bool:
         """Return whether a node is under the node that its parent's row describes, in a listed conflict."""
@@ -135,13 +170,34 @@ class Explanations:
             return any(problem.key == line.problem for problem in self._problems)
         if self._proposed and any(words in line.reason for words in _WAITING_REASONS):
             return True
+        if any(f"claims it in the open proposal of run {run_id}" in line.reason for run_id in self._open_runs):
+            return True
         name = format_object(line.kind, line.identity)
-        for problem in self._problems:
-            has_unnamed_objects = problem.count > len(problem.examples) or problem.held_back or problem.unlinked
-            if name in problem.examples or has_unnamed_objects:
-                return True
+        if any(name in problem.examples or _counts_without_naming(problem, line) for problem in self._problems):
+            return True
         rejections = [change.approval.run_id for change in self._held if change.approval.rejection is not None]
         return any(run_id in line.reason for run_id in rejections)
+
+
+def _counts_without_naming(problem: Problem, line: CoverageLine) -> bool:
+    """Return whether a problem has unnamed objects, and is about the very reason for which a line is skipped."""
+    reason = line.reason or ""
+    if problem.count > len(problem.examples) and problem.key in _list_own_causes(line):
+        return True
+    if problem.held_back and any(f"it needs the change to {name}:" in reason for name in problem.examples):
+        return True
+    if problem.unlinked and "a link is skipped" in reason:
+        return any(f":{kind}:" in problem.key for kind in (line.kind, *_LINKED_KINDS.get(line.kind, ())))
+    return False
+
+
+def _list_own_causes(line: CoverageLine) -> list[str]:
+    """Return the keys of the problems that a line's open conflicts and its blocked delete belong to."""
+    subjects = [f"{item.field} owned by {item.owner}" for item in line.conflicts if item.status == "open"]
+    causes = [RootCause(PlanningError.code, line.kind, subject) for subject in subjects]
+    if line.blocker:
+        causes.append(get_blocked_delete_cause(line.kind))
+    return [cause.key for cause in causes]
 
 
 def _list_targets(change: HeldChange) -> set[str]:
@@ -163,7 +219,7 @@ def _has_run(change: HeldChange, writes: Writes, history: History) -> bool:
         return old is not None and new is None
     if old is None or new is None:
         return False
-    fields = set(ATTRIBUTES).intersection(change.change.observed)
+    fields = set(ALL_ATTRIBUTES).intersection(change.change.observed)
     if change.is_doubted_rename and change.approval.rejection is not None:
         fields &= {"name", "serial"}  # The node's own row is matched by key now, and may have the same other values.
         if history.has_approved_name(new):

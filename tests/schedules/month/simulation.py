@@ -9,15 +9,22 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 
+from ledger.events.run_state import RunState
 from ledger.lifecycle.held_changes import HeldChange
 from producers.planner.match.duplicates import OUTGOING_KEY
 from producers.planner.problems import get_blocked_delete_cause
 from scripts.servers.sandbox.faults import FaultAnswer
 from tests.schedules.month.actions import Event, Scene, act, allow_writes, avoid_mistakable_names, correct_source
 from tests.schedules.month.delivery import Delivery, PassReport
-from tests.schedules.month.history import History, Outcome, Writes
-from tests.schedules.month.invariants import AFTER_A_PASS, ON_WRITES, infrahub_equals_the_network, require
-from tests.schedules.month.model import DEVICE_SOURCES, SOURCES, Model
+from tests.schedules.month.history import History, Outcome, Reversal, Writes
+from tests.schedules.month.invariants import (
+    AFTER_A_PASS,
+    AFTER_A_REVERT,
+    AT_THE_END,
+    ON_WRITES,
+    require,
+)
+from tests.schedules.month.model import ASSETS, DEVICE_SOURCES, SOURCES, Model
 from tests.schedules.month.nodes import Nodes, find_pinned
 from tests.schedules.month.person import Held, Person, describe_change, group_by_request
 from tests.schedules.month.reports import (
@@ -34,7 +41,7 @@ MAX_CLOSING_ROUNDS = 6
 """One source can wait for another, which waits for a rejection to be lifted and then for an approval."""
 _PATIENT_ROUNDS = 2
 _ATTEMPTS_AT_A_WRITE = 3
-_SOURCE_WEIGHTS = (3, 3, 3, 1)
+_SOURCE_WEIGHTS = (3, 3, 3, 1, 3)
 
 Story = Callable[["Month"], Awaitable[bool]]
 """A day with several steps. It returns False if it is not possible now."""
@@ -135,10 +142,10 @@ class Month:
                     self._free_taken_keys(source)
                     await self.person.lift_mixed_rejections(source, self.servers.read_nodes())
                 await self._settle(source)
-                is_equal = not any(infrahub_equals_the_network(self.history, self.servers.read_nodes()))
+                is_equal = not any(any(rule(self.history, self.servers.read_nodes())) for rule in AT_THE_END)
                 if is_equal and len(self.reports) == len(SOURCES) and all(map(self._is_settled, SOURCES)):
                     return
-        require([infrahub_equals_the_network], self.history, self.servers.read_nodes())
+        require(AT_THE_END, self.history, self.servers.read_nodes())
         raise AssertionError(f"These syncs do not settle: {[name for name in SOURCES if not self._is_settled(name)]}")
 
     async def _settle(self, source: str) -> None:
@@ -193,7 +200,10 @@ class Month:
         self.servers.publish(self.model, source)
         self.history.note_rows(source, self.servers.read_nodes())
         async with self._checking_writes(source):
-            report = self.reports[source] = await self._run_pass_through_outage(source)
+            if self.delivery.outage is not None:  # Its writes are judged, and so is the result of the next pass.
+                await self._run_pass_into_outage(source)
+            report, had_fault = await self._run_pass_through_faults(source)
+            self.reports[source] = report
             status, held = report.status, await self.list_held(source)
             self._leaving[source] = find_leaving([*held, *report.proposed])
             self._unrepaired.discard(source)
@@ -206,23 +216,34 @@ class Month:
             nodes,
             status.state,
             status.error,
-            had_fault=self._count_fired_faults() > 0,
+            had_fault=had_fault,
+            has_problems=bool(status.problems),
+            unmatched_rows=status.unmatched_rows,
             held_for_edits=find_held_for_edits(held),
-            report=Explanations(source, report, held, self.history, nodes),
+            report=Explanations(source, report, held, self.history, nodes, self.servers.list_open_runs()),
         )
         require(AFTER_A_PASS, self.history, outcome)
         self.history.note_outcome(outcome)
         return report
 
-    async def _run_pass_through_outage(self, source: str) -> PassReport:
-        """Run a pass. If every attempt at a write is lost, it must fail, and the next one is judged instead."""
+    async def _run_pass_into_outage(self, source: str) -> None:
+        has_met_outage = await self.delivery.run_pass_into_outage(self.model.sources[source])
+        self.log.append(f"  pass of {source}, which {'meets' if has_met_outage else 'escapes'} the outage")
+        self.counts["pass_without_database"] += has_met_outage
+
+    async def _run_pass_through_faults(self, source: str) -> tuple[PassReport, bool]:
+        """Run a pass, and also return whether Infrahub has failed one of its writes.
+
+        If every attempt at a write is lost, the pass must fail, and the next one is judged instead.
+        """
+        faults_before = self._count_fired_faults()
         faults = self.servers.infrahub.faults.active()
         drops = [fault for fault in faults if fault.rule.answer is FaultAnswer.DROP and not fault.fired]
         report = await self.delivery.run_pass(self.model.sources[source])
         if report.status.state == "failing" and sum(fault.fired for fault in drops) >= _ATTEMPTS_AT_A_WRITE:
             self.counts["outage"] += 1
-            return await self._run_pass_through_outage(source)
-        return report
+            return await self._run_pass_through_faults(source)
+        return report, self._count_fired_faults() > faults_before
 
     def _note_pass(self, source: str, report: PassReport, held: Sequence[Held]) -> None:
         status = report.status
@@ -236,6 +257,9 @@ class Month:
         self.counts["pass_without_prune"] += not self.model.sources[source].prune
         self.counts["pass_with_conflict"] += any(line.conflicts for line in report.coverage)
         self.counts["pass_with_blocked_delete"] += any(line.blocker for line in report.coverage)
+        if source == ASSETS:
+            self.counts["pass_with_duplicate_rows"] += bool(self.history.sheet.matches.disputed)
+            self.counts["pass_with_lagging_row"] += bool(self.history.sheet.matches.lagging)
         self.counts.update({f"pass_with_{change.hold.cause}" for change in held if change.hold})
 
     async def review(self, source: str, *, is_hesitant: bool = False) -> None:
@@ -259,6 +283,25 @@ class Month:
         for node_id, name in find_unwritten_renames(self.person.approved).items():
             self.history.note_approved_name(node_id, name)
         self._leaving[source] = find_leaving(await self.list_held(source))
+
+    async def revert(self, run_id: str, run: Writes, *, is_immediate: bool) -> None:
+        """Revert the run that has made some writes, and schedule its sync again."""
+        self.log.append(f"  she reverts the last run of {run.source}")
+        self.counts["revert"] += 1
+        before = self.servers.read_nodes()
+        await self._apply_revert(run.source, run_id)
+        reversal = Reversal(run, Writes(run.source, before, self.servers.read_nodes()), is_immediate)
+        self.log_changes(before, reversal.revert.after)
+        require(AFTER_A_REVERT, self.history, reversal)
+        self.history.note_revert(reversal)
+        await self.person.unpause(run.source)
+
+    async def _apply_revert(self, source: str, run_id: str) -> None:
+        run = await self.delivery.revert(run_id)
+        self.log.append(f"    the revert is {run.state} {run.message or ''}")
+        if run.state is RunState.WAITING:
+            await self.person.approve_revert(run.run_id)
+            await self.delivery.apply_queued_runs()
 
     @asynccontextmanager
     async def _checking_writes(self, source: str) -> AsyncIterator[None]:

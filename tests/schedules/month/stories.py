@@ -7,19 +7,34 @@ A story only makes things happen, amid whatever else is going on. The invariants
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from tests.schedules.month.actions import (
     DENIED_DELETES,
+    Action,
     Event,
     add,
+    add_blank_row,
+    add_duplicate_row,
+    add_row,
     add_twin,
     allow_writes,
+    blank_out,
+    change_peer_list,
     correct_source,
+    describe,
+    fill_in,
+    relocate,
     rename,
     retire,
     set_null,
+    update_names,
 )
-from tests.schedules.month.history import MIN_MASS_LOSS
+from tests.schedules.month.database import STATEMENTS_OF_A_PLAN, Outage
+from tests.schedules.month.history import MIN_MASS_LOSS, Writes
 from tests.schedules.month.model import (
+    ASSET_TAG,
+    ASSETS,
     CABINET,
     DEVICE,
     DEVICE_SOURCES,
@@ -32,6 +47,9 @@ from tests.schedules.month.model import (
 )
 from tests.schedules.month.nodes import Node
 from tests.schedules.month.simulation import Month, Story
+
+_MISTAKES: Sequence[Action] = (add, change_peer_list, describe, relocate, rename, retire, set_null)
+_SHEET_MISTAKES: Sequence[Action] = (add_row, blank_out, fill_in, update_names)
 
 
 async def twin_with_ports(month: Month) -> bool:
@@ -145,7 +163,8 @@ async def transfer(month: Month) -> bool:
     """A sync without open decisions gets a new name, and the person transfers its ownership."""
     source = month.model.sources[month.rng.choice(SOURCES)]
     status = month.reports[source.name].status
-    if status.state not in ("in_sync", "problems") or not month.model.export(source.name):
+    has_rows = month.model.export_sheet() if source.name == ASSETS else month.model.export(source.name)
+    if status.state not in ("in_sync", "problems") or not has_rows:
         return False
     old_name, source.sync_name = source.sync_name, month.model.invent(source.name)
     month.note(Event(f"she transfers {old_name} to {source.sync_name}"))
@@ -156,7 +175,7 @@ async def transfer(month: Month) -> bool:
 
 async def change_after_shortcut(month: Month) -> bool:
     """A source of files is idle until it takes the shortcut, and then something happens."""
-    source = month.rng.choice([FACILITIES, FACILITIES, MONITORING])
+    source = month.rng.choice([FACILITIES, FACILITIES, MONITORING, ASSETS])
     for _ in range(3):
         if (await month.run_pass(source)).took_shortcut:
             break
@@ -190,6 +209,92 @@ async def restore(month: Month) -> bool:
     return True
 
 
+async def database_restart(month: Month) -> bool:
+    """The database is briefly away while a pass plans, which needs it to recognise a rename and a manual edit."""
+    source = month.rng.choice([FACILITIES, *DEVICE_SOURCES])
+    scene = month.build_scene(source)
+    node = scene.pick_node()
+    event = rename(scene) if node else None
+    if node is None or event is None:
+        return False
+    month.note(event)
+    month.note(scene.edit(node, "description", month.model.invent("manual")))
+    month.delivery.outage = Outage(month.rng.randrange(STATEMENTS_OF_A_PLAN), length=1)
+    month.note(Event(f"the database will be away {month.delivery.outage}"))
+    await month.run_pass(source)
+    return True
+
+
+async def reverted_mistake(month: Month) -> bool:
+    """A run brings mistakes. She reverts it, and the source is corrected."""
+    source = month.rng.choice([FACILITIES, *DEVICE_SOURCES, ASSETS])
+    correct = month.model.back_up()
+    mistake = await _deliver_mistakes(month, source)
+    if mistake is None:
+        return False
+    await month.revert(*mistake, is_immediate=True)
+    correct()
+    month.note(Event(f"{source} takes its mistakes back"))
+    await month.run_pass(source)
+    return True
+
+
+async def late_revert(month: Month) -> bool:
+    """She reverts a run after somebody has edited its work and another source has run. The source then repeats it."""
+    source = month.rng.choice([FACILITIES, *DEVICE_SOURCES, ASSETS])
+    mistake = await _deliver_mistakes(month, source)
+    if mistake is None:
+        return False
+    run_id, run = mistake
+    scene = month.build_scene(source)
+    if run.written:
+        month.note(scene.edit(month.rng.choice(run.written), "description", month.model.invent("manual")))
+    await month.deliver(month.rng.choice([name for name in SOURCES if name != source]))
+    await month.revert(run_id, run, is_immediate=False)
+    await month.run_pass(source)
+    return True
+
+
+async def _deliver_mistakes(month: Month, source: str) -> tuple[str, Writes] | None:
+    """Make a few changes in a source. Return the run that has written them with its writes, unless it took several."""
+    if not await month.person.is_at_rest(source):
+        return None
+    scene = month.build_scene(source)
+    month.note(allow_writes(scene))
+    for action in month.rng.sample(_SHEET_MISTAKES if source == ASSETS else _MISTAKES, 3):
+        month.note(action(scene))
+    before, earlier_runs = month.servers.read_nodes(), await month.delivery.list_writing_runs()
+    await month.deliver(source)
+    runs = await month.delivery.list_writing_runs() - earlier_runs
+    if len(runs) != 1:
+        return None
+    return runs.pop(), Writes(source, before, month.servers.read_nodes())
+
+
+async def lagging_sheet(month: Month) -> bool:
+    """Of two devices in the sheet, one is renamed and one is retired. Its next version has new tags and some flaws."""
+    source = month.rng.choice(DEVICE_SOURCES)
+    scene, model = month.build_scene(source), month.model
+    listed = {row.item for row in month.history.sheet.matches.certain} - {*model.twins, *model.twins.values()}
+    devices = [item for item in model.select(DEVICE, source=source) if item in listed and scene.find_synced_node(item)]
+    if len(devices) < 2:
+        return False
+    renamed, retired = month.rng.sample(devices, 2)
+    month.note(Event(f"{renamed} is renamed, and {retired} is retired"))
+    scene.release_name(renamed)
+    renamed.name = model.invent("device")
+    model.remove(retired)
+    await month.deliver(source)
+    for row in model.sheet:
+        if {row.item, row.item.parent} & {renamed, retired}:
+            row.values = {**row.values, ASSET_TAG: model.invent("asset")}
+            month.note(Event(f"{row} gets the {ASSET_TAG} {row.values[ASSET_TAG]}"))
+    for action in (add_blank_row, add_duplicate_row, blank_out):
+        month.note(action(month.build_scene(ASSETS)))
+    await month.deliver(ASSETS)
+    return True
+
+
 STORIES: tuple[Story, ...] = (
     twin_with_ports,
     failed_replacement,
@@ -200,4 +305,8 @@ STORIES: tuple[Story, ...] = (
     transfer,
     change_after_shortcut,
     restore,
+    database_restart,
+    reverted_mistake,
+    late_revert,
+    lagging_sheet,
 )
