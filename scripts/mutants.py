@@ -339,7 +339,7 @@ MUTANTS = (
     Mutant(
         "two rows for one object write nothing",
         "producers/planner/match/enrichment.py",
-        "if len(rows) == 1 or self._can_be_merged(rows):",
+        "if can_merge_records(rows):",
         "if True:",
         "tests/ownership/test_update_only.py::test_two_rows_for_one_object_write_and_release_nothing",
     ),

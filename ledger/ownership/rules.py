@@ -326,6 +326,23 @@ class ObjectOwnership(BaseModel):
         if is_new:
             self.created_by, self.former_ids = earlier.created_by, earlier.former_ids
 
+    def restore_enrichments(self, deleted: ObjectOwnership) -> None:
+        """Give an object that a revert has created again the ``update_only`` claims that went with its delete.
+
+        A revert restores only the claim of its own source. The other values would have no owner, and that source's
+        next blank would erase them.
+        """
+        baseline = self.get_baseline()
+        restored = {source: claim for source, claim in deleted.claims.items() if claim.update_only}
+        self.claims = restored | self.claims
+        for field, owner in deleted.owners.items():
+            if owner in restored and self.claims[owner].get(field) is not None:
+                self.owners[field] = owner
+        for source in sorted(restored):  # The owner of such a field was an ordinary claim that has not come back.
+            for field in self.claims[source].fields:
+                self.owners.setdefault(field, source)
+        self.set_baseline(baseline)
+
     def release_blanks(self, precedence: Precedence) -> None:
         """Drop every claim on blank text. A field that it owned passes to a source that has a value, if one does."""
         baseline, former = self.get_baseline(), self.claims

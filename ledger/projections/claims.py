@@ -172,16 +172,35 @@ class _RunEnd:
                     names[node_id] = Name.build(change.kind, change.claim.identity)
 
             batch = await self._load(due, names.values())
+            recreated = self._list_recreated_nodes(batch, due)
             if self._merge is not None:
                 await self._merge_claims(self._merge, batch, due)
             else:
                 await asyncio.to_thread(self._apply_claims, batch, due)
+            await self._restore_enrichments(batch, recreated)
             for node_id, name in names.items():
                 if batch.index.find_last_holder(name) != node_id:
                     batch.index.add_lookup_name(node_id, name, self._position)
             await batch.save()
             claimed.update(due)
         return claimed
+
+    def _list_recreated_nodes(self, batch: OwnershipBatch, due: Mapping[str, ClaimChange]) -> dict[str, str]:
+        """Return the former id of each node that a revert has created again, and that has no ownership yet."""
+        former_ids = {}
+        for node_id, change in due.items():
+            is_new = node_id in self._run.created_node_ids and node_id not in batch.objects
+            if is_new and change.restore is not None and change.restore.former_ids:
+                former_ids[node_id] = change.restore.former_ids[-1]
+        return former_ids
+
+    async def _restore_enrichments(self, batch: OwnershipBatch, former_ids: Mapping[str, str]) -> None:
+        if not former_ids:
+            return
+        deleted = await read_last_ownership(self._tx.session, self._tx.binding_id, set(former_ids.values()))
+        for node_id, former_id in former_ids.items():
+            if node_id in batch.objects and former_id in deleted:
+                batch.objects[node_id].restore_enrichments(deleted[former_id])
 
     def _apply_claims(self, batch: OwnershipBatch, due: Mapping[str, ClaimChange]) -> None:
         for node_id, change in due.items():

@@ -25,7 +25,9 @@ _KEY_CONFLICT_ADVICE = (
     f"if both mean the same object, {_CONFLICT_ADVICE}. If they mean two objects that once had the same key, "
     "delete this one in Infrahub, and each source creates its own"
 )
-_BLOCKED_DELETE_ADVICE = "remove what blocks the delete in Infrahub, or put the row back into the source"
+_BLOCKED_DELETE_ADVICE = (
+    "remove what blocks the delete in Infrahub and in any source that has it, or put the row back into the source"
+)
 _DISPLACED_ADVICE = (
     f"{_BLOCKED_DELETE_ADVICE}. If another source links to it by the key that a renamed row takes, "
     "rename this object in Infrahub"

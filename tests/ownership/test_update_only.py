@@ -237,6 +237,23 @@ async def test_flat_rows_name_their_host_and_keep_their_port_after_its_rename(te
     assert team.read("note", "LabPort") == {"core1": "new", "sw2": None, "sw3": None}
 
 
+async def test_host_of_a_port_is_compared_with_the_objects_and_not_with_similar_rows(team: Team) -> None:
+    await team.sync_netbox("sw1", "sw2", "sw3", "db.ams.example", "fw.ams.example", "fw.lon.example")
+    by_serial = enrich("LabHost", ["serial"], mapped("serial"), mapped("mtu"), endpoint="serials")
+    ports = enrich(
+        "LabPort", ["host", "name"], mapped("host", reference="LabHost"), PORT_NAME, mapped("note"), endpoint="ports"
+    )
+    rows: dict[str, Rows] = {
+        "serials": [],
+        "hosts": [{"name": "db"}, {"name": "fw.ams.example"}],
+        "ports": [{"host": name, "name": "Gi0/1", "note": "n"} for name in ("db.lon.example", "fw", "SW1")],
+    }
+    run = await team.sync("sheet", rows, [by_serial, HOSTS, ports], continue_on_error=True)
+    assert [name for name, note in team.read("note", "LabPort").items() if note] == ["sw1"]
+    assert run.omissions.unmatched_rows == 1
+    assert "fits 2 objects" in run.findings[0].message
+
+
 async def test_ordinary_entry_creates_children_of_enriched_objects(team: Team) -> None:
     ports = entry("LabPort", "hosts", ["host", "name"], NESTED_HOST, mapped("name"), for_each="ports")
     run = await team.sync_sheet(host("SW1.corp.example", ""), host("printer", ""), mapping=[HOSTS, ports])
@@ -297,6 +314,25 @@ async def test_port_under_the_new_name_comes_first_whichever_name_its_host_row_h
     assert (team.read("note", "LabPort")["core1"], run.omissions.unmatched_rows) == ("new", 1)
 
 
+async def test_row_keeps_its_renamed_node_although_another_table_finds_that_too(team: Team) -> None:
+    team.lab.edit("sw1", serial="A1")
+    mapping = [HOSTS, enrich("LabHost", ["serial"], mapped("serial"), mapped("mtu"), endpoint="serials")]
+    serials = [{"serial": "A1", "mtu": 9000}]
+    await team.sync("sheet", {"hosts": [{"name": "sw1", "note": "old"}], "serials": serials}, mapping)
+    team.lab.edit("sw1", name="core1")
+    await team.sync("sheet", {"hosts": [{"name": "sw1", "note": "new"}], "serials": serials}, mapping)
+    assert team.read("note")["core1"] == "new"
+
+
+async def test_row_does_not_follow_its_node_to_another_serial_number(team: Team) -> None:
+    mapping = [enrich("LabHost", ["serial"], mapped("serial"), mapped("note"))]
+    team.lab.edit("sw1", serial="A1")
+    await team.sync_sheet({"serial": "A1", "note": "in use"}, mapping=mapping)
+    team.lab.edit("sw1", serial="B2")
+    run = await team.sync_sheet({"serial": "A1", "note": "scrapped"}, mapping=mapping)
+    assert (team.read("note")["sw1"], run.omissions.unmatched_rows) == ("in use", 1)
+
+
 async def test_plan_from_before_a_rename_does_not_undo_it(team: Team) -> None:
     run = await team.plan("sheet", [{"name": "sw1", "note": "late"}], [HOSTS])
     await team.sync_netbox("core1", "sw2", "sw3")
@@ -339,8 +375,9 @@ async def test_repeated_rows_and_rows_of_several_tables_are_merged(team: Team) -
     await team.sync("sheet", rows, [HOSTS, serials])
     assert (await team.get_state("sw1")).claims["sheet"].values == {"mtu": 9000, "serial": "A1", "note": "n"}
     rows["hosts"] = [{"name": "sw1", "serial": "other"}]
-    with pytest.raises(PlanRefusedError):
+    with pytest.raises(PlanRefusedError) as caught:
         await team.plan("sheet", rows, [HOSTS, serials])
+    assert "They differ in serial." in caught.value.findings[0].message
 
 
 @pytest.mark.parametrize("invalid", [{"name": "sw1", "mtu": "many"}, {"name": 1.5}], ids=["value", "identifier"])

@@ -64,6 +64,18 @@ async def test_later_run_keeps_its_values_and_claims(lab: RevertLab) -> None:
 
 
 @pytest.mark.slow
+async def test_recreated_object_gets_back_the_claims_of_sources_that_enriched_it(lab: RevertLab) -> None:
+    sheet: dict[str, Any] = {"entries": {"Host": {"update_only": True}}}
+    await lab.load("a", host(note=None))
+    await lab.load("sheet", host(note="from the sheet"), **sheet)
+    run = await lab.load("a", {"Host": {}}, prune=True, allow_rowcount_drop=True)
+    await lab.revert(run)
+    assert lab.find("h").read("note") == "from the sheet"
+    assert is_settled(await lab.plan("a", host(note=None)))
+    assert is_settled(await lab.plan("sheet", host(note="from the sheet"), **sheet))
+
+
+@pytest.mark.slow
 async def test_what_another_source_has_claimed_since_stays(lab: RevertLab) -> None:
     await lab.load("a", host())
     shared = host(note="x", place="north", tags=["red"]) | {"Port": {"e0": {"host": "h"}}}

@@ -1,21 +1,27 @@
 """Find the existing object that each row of an ``update_only`` entry enriches (ADR 0060).
 
-Infrahub has the devices sw1, sw2 and sw3. A sheet identifies its rows by host name:
+Infrahub has the devices sw1, sw2 and sw3, each with the port GigabitEthernet0/1. A discovery tool lists hosts:
 
-===================  =========  ===============================================================
-Row                  Node       Result
-===================  =========  ===============================================================
-``SW1.corp.example`` sw1        It is planned as an update of sw1, without its host name.
-``printer``          none       It has no object, which is counted and is no problem.
-``sw2.lab.example``  sw2        Both rows have an error. Nothing is written to sw2, and what the
-``sw2.corp.example`` sw2        sheet has claimed about it stays.
-``old-name``         sw3        No node fits, but the row found sw3 before that was renamed.
-===================  =========  ===============================================================
+===================  ====  ====================================================================================
+Host row             Node  Result
+===================  ====  ====================================================================================
+``SW1.corp.example`` sw1   It is planned as an update of sw1, without its host name.
+``printer``          none  It has no object, which is counted and is no problem.
+``sw2.lab.example``  sw2   Both rows have an error. Nothing is written to sw2, and what the source has claimed
+``sw2.corp.example`` sw2   about it stays.
+``old-name``         sw3   No node matches, but the source's claim on sw3 *remembers* this row from before a
+                           rename. If the list also had a row ``sw3``, that one would get the node instead.
+===================  ====  ====================================================================================
+
+Each host has the port row ``Gi0/1``, which is looked for within the node of its host, and shares that host's fate. Rows
+are therefore matched in rounds, parents first. Each round has three steps:
+
+1. Find the candidates of each row, by its identifiers or else by memory.
+2. Leave each node to those rows of a table that have the strongest evidence for it.
+3. Skip the rows that still have several nodes, or that share one and differ.
 
 A row's identifiers only find the node. They are its *row key*, which its claim records, and are neither written nor
 owned. The plan names the object as Infrahub does, so the later stages see a row that renames nothing.
-
-A port is looked for within the node of its device, so rows are settled in rounds, parents first.
 """
 
 from __future__ import annotations
@@ -23,8 +29,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
+from enum import IntEnum, auto
 from functools import cache, partial
-from itertools import chain, combinations, product
+from itertools import islice, product
 from typing import Any, NamedTuple
 
 from ledger.infrahub.nodes import PeerPointer
@@ -32,25 +39,45 @@ from ledger.plan.canonical import canonical_json_text
 from ledger.plan.keys import is_usable
 from producers.config.spellings import MatchRule, SpellingIndex, read_spelling
 from producers.errors import InvalidRowError
-from producers.planner.extract.mapping import NAMESPACE_FIELD, EntryMapping, FieldMapping
+from producers.planner.extract.mapping import NAMESPACE_FIELD, FieldMapping
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
 from producers.planner.extract.references import Reference, RowId
 from producers.planner.match.duplicates import MAX_LISTED_ROWS
+from producers.planner.match.enriching_records import can_merge_records, list_disputed_fields, merge_records
 from producers.planner.match.peers import PeerIndex, format_unique_id
 from producers.planner.model import Matches, PlanningContext, Row, encode_peer_ids
 from producers.planner.problems import Problems
 
 
-class Candidates(NamedTuple):
+class Evidence(IntEnum):
+    """Why a row may mean a node, from the weakest reason to the strongest."""
+
+    MEMORY = auto()
+    KEY_IN_REMEMBERED_PARENT = auto()
+    KEY = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Candidates:
     """The nodes that a row or a reference can mean.
 
     Attributes:
-        nodes: One if it has an object, and none if it has not. If it is in doubt, any number.
-        doubt: The skipped row because of which none of those nodes may be written.
+        skipped_for: The row because of which none of them may be written: this one, or one of its ancestors.
     """
 
     nodes: Sequence[NodeRecord] = ()
-    doubt: SourceRecord | None = None
+    evidence: Evidence = Evidence.KEY
+    skipped_for: SourceRecord | None = None
+
+    @property
+    def is_unmatched(self) -> bool:
+        """Whether there is no object, and no problem either."""
+        return not self.nodes and self.skipped_for is None
+
+    @property
+    def is_matched(self) -> bool:
+        """Whether there is an object, and nothing has spoken against it so far."""
+        return bool(self.nodes) and self.skipped_for is None
 
 
 class EnrichedPeer(NamedTuple):
@@ -109,27 +136,29 @@ class NodeFinder:
         self._context = context
         self._index = index
         self._problems = problems
+        self._enriched_kinds = {kind for kind, mapped in context.mapping.kinds.items() if mapped.update_only}
+        # The results of the rounds so far.
         self._candidates: dict[SourceRecord, Candidates] = {}
+        self._best_evidence: dict[tuple[str, NodeRecord], Evidence] = {}  # By table and node.
         self._rows_by_node: dict[NodeRecord, list[SourceRecord]] = defaultdict(list)
-        self._lagging: set[SourceRecord] = set()  # The rows that only remember their node, and their children.
+        # Indexes, which are built when they are first needed.
         self._get_nodes_by_key = cache(partial(_index_nodes_by_key, context))
         self._get_nodes_by_name = cache(partial(_index_nodes_by_name, context))
-        self._get_rows_by_name = cache(partial(_index_rows_by_name, context, index.records))
-        self._enriched_kinds = {kind for kind, mapped in context.mapping.kinds.items() if mapped.update_only}
+        self._get_rows_by_name = cache(partial(_index_rows_by_name, index.records))
 
     def find_all(self) -> Enrichment:
-        """Return the node of every ``update_only`` row, and add the errors of the ambiguous ones to ``problems``."""
+        """Return the node of every ``update_only`` row. This sets their ``row_keys``, and records their problems."""
         records = [record for record in self._index.records if record.entry.update_only]
         pending = self._add_ancestors(records)
         while pending:
-            self._settle(self._select_next_round(pending))
+            self._match_round(self._select_next_round(pending))
             pending = [record for record in pending if record not in self._candidates]
 
-        skipped = [record for record in records if self._candidates[record].doubt is not None]
         nodes = {}
         for node, rows in self._rows_by_node.items():
-            for record in self._merge_rows([row for row in rows if self._candidates[row].doubt is None]):
-                nodes[record] = node
+            matched = [row for row in rows if self._candidates[row].is_matched]
+            nodes.update(dict.fromkeys(merge_records(matched), node))
+        skipped = [record for record in records if self._candidates[record].skipped_for is not None]
         return Enrichment(nodes, skipped, self._find_protected_nodes(skipped), self._name_unmatched_rows(records))
 
     def find_peer(self, mapped: FieldMapping, reference: Reference) -> EnrichedPeer | None:
@@ -139,13 +168,13 @@ class NodeFinder:
         rows = self._find_peer_rows(mapped, reference)
         if not rows or not all(row.entry.update_only for row in rows):
             return None
-        nodes, doubt = _combine(self._candidates[row] for row in rows)
-        ref = nodes[0].ref if len(nodes) == 1 and doubt is None else None
-        if ref is not None and self._context.destination.find(ref) == nodes:
+        found = _combine(self._candidates[row] for row in rows)
+        ref = found.nodes[0].ref if found.is_matched else None
+        if ref is not None and self._context.destination.find(ref) == found.nodes:
             return EnrichedPeer(rows[0], ref)
-        return EnrichedPeer(doubt or rows[0], None)
+        return EnrichedPeer(found.skipped_for or rows[0], None)
 
-    # The order of rows
+    # Rounds
 
     def _add_ancestors(self, records: Sequence[SourceRecord]) -> list[SourceRecord]:
         found = dict.fromkeys(records)
@@ -156,120 +185,118 @@ class NodeFinder:
             pending += parents
         return list(found)
 
-    def _list_parent_rows(self, record: SourceRecord) -> list[SourceRecord]:
-        parents = []
-        for name in record.entry.identifiers:
-            for reference in record.references.get(name, ()):
-                parents += self._find_peer_rows(record.entry.get_field(name), reference)
-        return parents
-
     def _select_next_round(self, pending: Sequence[SourceRecord]) -> Sequence[SourceRecord]:
-        ready = [record for record in pending if self._has_settled_parents(record)]
-        # The rows of a kind compete for its nodes, so they are settled together unless the kind is its own parent.
-        waiting_kinds = {record.kind for record in set(pending).difference(ready)}
-        of_ready_kinds = [record for record in ready if record.kind not in waiting_kinds]
-        # Rows that are each other's parents are settled without them, and so find no object.
-        return of_ready_kinds or ready or pending
+        ready, waiting_kinds = [], set()
+        for record in pending:
+            if all(parent in self._candidates for parent in self._list_parent_rows(record)):
+                ready.append(record)
+            else:
+                waiting_kinds.add(record.kind)
+        if not ready:  # Rows that are each other's parents are matched without them, and so find no object.
+            return pending
+        # The rows of a kind compete for its nodes, so they share a round, unless the kind is its own parent.
+        return [record for record in ready if record.kind not in waiting_kinds] or ready
 
-    def _has_settled_parents(self, record: SourceRecord) -> bool:
-        return all(parent in self._candidates for parent in self._list_parent_rows(record))
-
-    def _has_lagging_parent(self, record: SourceRecord) -> bool:
-        return not self._lagging.isdisjoint(self._list_parent_rows(record))
-
-    # One round
-
-    def _settle(self, records: Sequence[SourceRecord]) -> None:
+    def _match_round(self, records: Sequence[SourceRecord]) -> None:
         for record in records:
             record.row_keys = (self._build_row_key(record),)
-        self._find_candidates(records)
+        self._candidates |= {record: self._find_candidates(record) for record in records}
 
         enriching = [record for record in records if record.entry.update_only]
+        self._prefer_strongest_evidence(enriching)
         self._skip_rows_with_several_nodes(enriching)
         self._skip_rows_that_share_a_node(enriching)
         for record in enriching:
-            doubt = self._candidates[record].doubt
-            if doubt is not None and not doubt.entry.update_only:
-                reason = f"it waits until {doubt.label} is applied"
-                self._problems.skip(record, reason, because=doubt)
-            elif doubt is not None and doubt is not record:
-                self._problems.skip(record, f"it is part of {doubt.label}, which is skipped", because=doubt)
+            self._report_unusable_key(record)
 
-    def _find_candidates(self, records: Sequence[SourceRecord]) -> None:
-        results = {record: self._find_by_key(record) for record in records}
-        # A row that fits a node comes before one that only remembers it, such as the row with the name before a rename.
-        # Its children give way in the same manner.
-        if self._lagging:
-            self._lagging.update([record for record in records if self._has_lagging_parent(record)])
-        taken = {node for result in results.values() for node in result.nodes}.union(self._rows_by_node)
-        fitted = {node for record, result in results.items() if record not in self._lagging for node in result.nodes}
-        for record, result in results.items():
-            if not record.entry.update_only:
-                result = self._doubt_renamed_parent(record, result)
-            elif not result.nodes and result.doubt is None:
-                result = Candidates([node for node in self._find_remembered(record) if node not in taken])
-                if result.nodes:
-                    self._lagging.add(record)
-            elif record in self._lagging and result.doubt is None:
-                result = Candidates([node for node in result.nodes if node not in fitted])
-            self._candidates[record] = result
+    # Step 1: the candidates of one row
+
+    def _find_candidates(self, record: SourceRecord) -> Candidates:
+        if _has_unreadable_key(record):
+            return Candidates(skipped_for=record)
+        by_key = self._find_by_key(record)
+        if not record.entry.update_only:
+            return self._check_rename(record, by_key)
+        if by_key.is_unmatched:
+            remembered = [node for node in self._list_claimed_nodes(record) if self._is_only_renamed(record, node)]
+            return Candidates(remembered, Evidence.MEMORY)
+        return by_key
 
     def _find_by_key(self, record: SourceRecord) -> Candidates:
         entry = record.entry
-        if _has_unreadable_key(record):
-            for error in record.errors if entry.update_only else ():
-                self._problems.add_error(record, error)
-            return Candidates(doubt=record)
-
         choices: list[Sequence[Hashable]] = []  # For each identifier, the values that it can have.
-        doubt = None
+        parents: list[Candidates] = []
         for name in entry.identifiers:
-            mapped = entry.get_field(name)
-            if mapped.attribute is not None:
+            if entry.get_field(name).attribute is not None:
                 value = record.values.get(name)
                 choices.append([_encode_value(value)] if is_usable(value) else [])
-                continue
-            parents = [self._find_parent(mapped, reference) for reference in record.references.get(name, ())]
-            doubt = doubt or _combine(parents).doubt
-            id_lists = product(*([node.id for node in parent.nodes] for parent in parents))
-            choices.append([encode_peer_ids(ids) for ids in id_lists])
+            else:
+                peers = self._find_parents(record, name)
+                choices.append(_list_peer_choices(peers))
+                parents += peers
 
         rules = tuple(_get_rule(entry.get_field(name)) for name in entry.identifiers)
         nodes_by_key = self._get_nodes_by_key(record.kind, entry.identifiers, rules)
         nodes = [node for key in product(*choices) for node in nodes_by_key.find(key)]
-        return Candidates(nodes, doubt)
-
-    def _find_remembered(self, record: SourceRecord) -> list[NodeRecord]:
-        """Return the nodes that a row has found before, unless its parent is another object by now."""
-        nodes = self._list_claimed_nodes(record)
-        for name in record.entry.identifiers:
-            for reference in record.references.get(name, ()):
-                parent_ids = {node.id for node in self._find_parent(record.entry.get_field(name), reference).nodes}
-                if parent_ids:
-                    nodes = [node for node in nodes if any(peer.id in parent_ids for peer in node.get_pointers(name))]
-        return nodes
+        ancestry = _combine(parents)
+        evidence = Evidence.KEY if ancestry.evidence is Evidence.KEY else Evidence.KEY_IN_REMEMBERED_PARENT
+        return Candidates(nodes, evidence, ancestry.skipped_for)
 
     def _list_claimed_nodes(self, record: SourceRecord) -> list[NodeRecord]:
         node_ids = self._context.claims.find_by_row_key(record.row_keys[0])
         return [self._context.destination.nodes[node_id] for node_id in node_ids]
 
-    def _doubt_renamed_parent(self, record: SourceRecord, by_key: Candidates) -> Candidates:
+    def _is_only_renamed(self, record: SourceRecord, node: NodeRecord) -> bool:
+        """Return whether nothing but a name keeps a row from matching a node.
+
+        A device with another serial number is other hardware, and a port does not follow its row to another device.
+        """
+        naming_fields = self._context.mapping.kinds[record.kind].identifiers
+        for name in record.entry.identifiers:
+            mapped = record.entry.get_field(name)
+            if mapped.attribute is None:
+                parent_ids = {parent.id for parent in _combine(self._find_parents(record, name)).nodes}
+                if parent_ids and parent_ids.isdisjoint(peer.id for peer in node.get_pointers(name)):
+                    return False
+            elif name not in naming_fields and mapped.match != "hostname":
+                wanted = read_spelling(mapped.match, _encode_value(record.values.get(name)))
+                if not wanted.fits(read_spelling(mapped.match, _encode_node_part(node, name))):
+                    return False
+        return True
+
+    def _check_rename(self, parent: SourceRecord, by_key: Candidates) -> Candidates:
         """Let the children of an ordinary row wait if its id leads to another node than its key.
 
         The plan then renames a node, and a person may yet reject that.
         """
-        tracked = [self._context.destination.nodes[node_id] for node_id in self._context.get_tracked_nodes(record)]
+        tracked = [self._context.destination.nodes[node_id] for node_id in self._context.get_tracked_nodes(parent)]
         if tracked and tracked != by_key.nodes:
-            return Candidates([*tracked, *by_key.nodes], doubt=record)
+            return Candidates([*tracked, *by_key.nodes], skipped_for=parent)
         return by_key
 
-    # Ambiguous rows
+    # Step 2
+
+    def _prefer_strongest_evidence(self, records: Sequence[SourceRecord]) -> None:
+        """Take a node away from the row with its old name, if the same table has a row with its new one."""
+        best = self._best_evidence
+        for record in records:
+            found = self._candidates[record]
+            for node in found.nodes:
+                key = (record.entry.row_set, node)
+                best[key] = max(found.evidence, best.get(key, found.evidence))
+        for record in records:
+            found = self._candidates[record]
+            if found.is_matched and found.evidence is not Evidence.KEY:
+                nodes = [node for node in found.nodes if best[record.entry.row_set, node] is found.evidence]
+                self._candidates[record] = replace(found, nodes=nodes)
+
+    # Step 3: skipping rows
 
     def _skip_rows_with_several_nodes(self, records: Sequence[SourceRecord]) -> None:
         # Entries that read the same columns are alternatives, like those for physical and for virtual ports.
         alternatives: dict[Hashable, list[SourceRecord]] = defaultdict(list)
         for record in records:
-            if self._candidates[record].nodes and self._candidates[record].doubt is None:
+            if self._candidates[record].is_matched:
                 alternatives[record.position, record.entry.identifier_paths].append(record)
         for rows in alternatives.values():
             nodes = _combine(self._candidates[row] for row in rows).nodes
@@ -281,57 +308,67 @@ class NodeFinder:
             )
             self._problems.add_error(rows[0], error, "several matches")
             for row in rows:
-                self._candidates[row] = self._candidates[row]._replace(doubt=rows[0])
+                self._candidates[row] = replace(self._candidates[row], skipped_for=rows[0])
 
     def _skip_rows_that_share_a_node(self, records: Sequence[SourceRecord]) -> None:
-        found = {}
-        for record in records:
-            nodes, doubt = self._candidates[record]
-            if nodes and doubt is None:
-                found[nodes[0]] = self._rows_by_node[nodes[0]]
-                found[nodes[0]].append(record)
-        for node, rows in found.items():
-            if len(rows) == 1 or self._can_be_merged(rows):
+        matched = {
+            record: self._candidates[record].nodes[0] for record in records if self._candidates[record].is_matched
+        }
+        for record, node in matched.items():
+            self._rows_by_node[node].append(record)
+        for node in dict.fromkeys(matched.values()):
+            rows = self._rows_by_node[node]
+            if can_merge_records(rows):
                 continue
+            disputed = list_disputed_fields(rows)
+            difference = f" They differ in {', '.join(disputed)}." if disputed else ""
             for row in rows:
                 others = _list_some(other.label for other in rows if other is not row)
                 error = InvalidRowError(
-                    f"{row.label} fits {node.label}, and so does {others}.",
+                    f"{row.label} fits {node.label}, and so does {others}.{difference}",
                     next_action="remove or correct one of these rows, or filter it out",
                 )
                 self._problems.add_error(row, error, "several rows")
-                self._candidates[row] = Candidates([node], doubt=row)
+                self._candidates[row] = Candidates([node], skipped_for=row)
 
-    def _can_be_merged(self, rows: Sequence[SourceRecord]) -> bool:
-        """Return whether the rows of one node are repeats, or come from tables that do not contradict each other."""
-        if all(row.entry.merges_duplicates for row in rows):
-            return True
-        # Wrong identifiers can lead thousands of rows to one node, so only the distinct ones are compared in pairs.
-        distinct = {(row.entry.index, row.row_keys, _encode_fields(row)): row for row in rows}
-        return all(self._agree(first, second) for first, second in combinations(distinct.values(), 2))
-
-    def _agree(self, first: SourceRecord, second: SourceRecord) -> bool:
-        if first.entry is second.entry:
-            return _encode_fields(first) == _encode_fields(second) and _are_spelt_alike(first, second)
-        is_same_table = first.entry.row_set == second.entry.row_set
-        if is_same_table and first.position != second.position:
-            return False
-        values, other_values = dict(_encode_fields(first)), dict(_encode_fields(second))
-        return all(other_values.get(name, value) == value for name, value in values.items())
+    def _report_unusable_key(self, record: SourceRecord) -> None:
+        """Record why a row is skipped, if one of its identifiers is invalid or leads to a skipped row."""
+        cause = self._candidates[record].skipped_for
+        if _has_unreadable_key(record):
+            for error in record.errors:
+                self._problems.add_error(record, error)
+        elif cause is not None and not cause.entry.update_only:
+            self._problems.skip(record, f"it waits until {cause.label} is applied", because=cause)
+        elif cause is not None and cause is not record:
+            self._problems.skip(record, f"it is part of {cause.label}, which is skipped", because=cause)
 
     # Parents
 
-    def _find_parent(self, mapped: FieldMapping, reference: Reference) -> Candidates:
-        if rows := self._find_peer_rows(mapped, reference):
-            return _combine(self._candidates.get(row, Candidates()) for row in rows)
-        if isinstance(reference, RowId):
-            return Candidates()
-        return Candidates(self._get_nodes_by_name(self._list_peer_kinds(mapped), mapped.match).find([reference.text]))
+    def _find_parents(self, record: SourceRecord, name: str) -> list[Candidates]:
+        """Return what each reference in an identifier leads to: the result of a row, or else the nodes of that name."""
+        mapped = record.entry.get_field(name)
+        parents = []
+        for reference in record.references.get(name, ()):
+            rows = self._find_peer_rows(mapped, reference)
+            if rows or isinstance(reference, RowId):
+                parents.append(_combine(self._candidates.get(row, Candidates()) for row in rows))
+            else:
+                nodes_by_name = self._get_nodes_by_name(self._list_peer_kinds(mapped), mapped.match)
+                parents.append(Candidates(nodes_by_name.find([reference.text])))
+        return parents
+
+    def _list_parent_rows(self, record: SourceRecord) -> list[SourceRecord]:
+        parents = []
+        for name in record.entry.identifiers:
+            for reference in record.references.get(name, ()):
+                parents += self._find_peer_rows(record.entry.get_field(name), reference)
+        return parents
 
     def _find_peer_rows(self, mapped: FieldMapping, reference: Reference) -> list[SourceRecord]:
         if isinstance(reference, RowId):
             return self._index.find_by_row_id(mapped, reference)
-        return self._get_rows_by_name(self._list_peer_kinds(mapped), mapped.match).find([reference.text])
+        # Only the very same spelling will do. Otherwise db.lon.example would reach db.ams.example through a row "db".
+        return self._get_rows_by_name(self._list_peer_kinds(mapped)).get(reference.text.strip(), [])
 
     def _list_peer_kinds(self, mapped: FieldMapping) -> tuple[str, ...]:
         return self._index.list_concrete_kinds(mapped.reference or "")
@@ -357,69 +394,60 @@ class NodeFinder:
             return parents[0].row_keys[0].to_json()
         return {"identity": {"name": reference.text.strip()}, "peer_kind": mapped.reference}
 
-    # The result
-
-    def _merge_rows(self, rows: Sequence[SourceRecord]) -> list[SourceRecord]:
-        """Return one record for the rows of a node. Those of ``merge_duplicates`` are left to that stage."""
-        records = [_drop_identifiers(row) for row in rows]
-        if not records:
-            return []
-        if not all(row.entry.merges_duplicates for row in rows):
-            merged, *others = records
-            for other in others:
-                merged = _add_fields(merged, other)
-            records = [merged]
-        row_keys = tuple(sorted({row.row_keys[0] for row in rows}))
-        return [replace(record, row_keys=row_keys) for record in records]
+    # The rows that are not planned
 
     def _find_protected_nodes(self, skipped: Sequence[SourceRecord]) -> set[str]:
-        node_ids: set[str] = set()
+        nodes: set[NodeRecord] = set()
         unreadable_kinds = set()
         for record in skipped:
-            nodes, doubt = self._candidates[record]
-            node_ids.update(node.id for node in (*nodes, *self._list_claimed_nodes(record)))
-            if doubt is not None and _has_unreadable_key(doubt):
+            found = self._candidates[record]
+            nodes.update(found.nodes, self._list_claimed_nodes(record))
+            if found.skipped_for is not None and _has_unreadable_key(found.skipped_for):
                 unreadable_kinds.add(record.kind)
-        # A row whose key cannot be read may be that of any node which no other row has found.
-        for node in chain.from_iterable(map(self._context.destination.get_nodes, unreadable_kinds)):
-            if node not in self._rows_by_node:
-                node_ids.add(node.id)
-        return node_ids
+        for kind in unreadable_kinds:  # Such a row may be that of any node which no other row has found.
+            nodes.update(node for node in self._context.destination.get_nodes(kind) if node not in self._rows_by_node)
+        return {node.id for node in nodes}
 
     def _name_unmatched_rows(self, records: Sequence[SourceRecord]) -> dict[str, str]:
-        """Return the names of the rows without an object, in the order of the source.
+        """Return the names of the rows without an object, by position.
 
-        A row has one if another entry finds it, either by the same columns or among the same kind.
+        A row has one if another entry finds it, either among the same kind or by the same columns.
         """
-        unmatched = []
-        found: set[tuple[str, Hashable]] = set()
+        found = [record for record in records if not self._candidates[record].is_unmatched]
+        found_kinds = {(record.position, record.kind) for record in found}
+        found_columns = {(record.position, record.entry.identifier_paths) for record in found}
+        names: dict[str, str] = {}
         for record in records:
-            nodes, doubt = self._candidates[record]
-            if nodes or doubt is not None:
-                found.update([(record.position, record.kind), (record.position, record.entry.identifier_paths)])
-            else:
-                unmatched.append(record)
-        labels: dict[str, str] = {}  # By position.
-        for record in unmatched:
-            if found.isdisjoint([(record.position, record.kind), (record.position, record.entry.identifier_paths)]):
-                labels.setdefault(record.position, record.label)
-        return labels
+            is_found_in_kind = (record.position, record.kind) in found_kinds
+            is_found_by_columns = (record.position, record.entry.identifier_paths) in found_columns
+            if not is_found_in_kind and not is_found_by_columns:
+                names.setdefault(record.position, record.label)
+        return names
 
 
 def _combine(results: Iterable[Candidates]) -> Candidates:
+    """Return all nodes of some results, with the weakest evidence for any of them, and the first reason to skip."""
     nodes: dict[NodeRecord, None] = {}
-    doubt = None
+    evidence, skipped_for = Evidence.KEY, None
     for result in results:
         nodes.update(dict.fromkeys(result.nodes))
-        doubt = doubt or result.doubt
-    return Candidates(list(nodes), doubt)
+        if result.nodes:
+            evidence = min(evidence, result.evidence)
+        skipped_for = skipped_for or result.skipped_for
+    return Candidates(list(nodes), evidence, skipped_for)
+
+
+def _list_peer_choices(peers: Sequence[Candidates]) -> list[str]:
+    """Return each way in which a relationship can be filled, given the candidates for each of its peers."""
+    ids_by_peer = [[node.id for node in peer.nodes] for peer in peers]
+    return [encode_peer_ids(ids) for ids in product(*ids_by_peer)]
 
 
 def _list_some(labels: Iterable[str]) -> str:
-    remaining = iter(labels)
-    listed = [label for _, label in zip(range(MAX_LISTED_ROWS), remaining, strict=False)]
-    has_more = next(remaining, None) is not None
-    return " and ".join([*listed, "others"] if has_more else listed)
+    listed = list(islice(labels, MAX_LISTED_ROWS + 1))
+    if len(listed) > MAX_LISTED_ROWS:
+        listed[-1] = "others"
+    return " and ".join(listed)
 
 
 # Indexes
@@ -437,36 +465,45 @@ def _index_nodes_by_key(
 def _index_nodes_by_name(
     context: PlanningContext, kinds: tuple[str, ...], rule: MatchRule | None
 ) -> SpellingIndex[NodeRecord]:
-    """Return the nodes by the text that refers to them: their one identifier in the file, or else their unique id."""
-    mapping = context.mapping
+    """Return the nodes of some kinds by their unique ids, which is how a reference spells them."""
     index: SpellingIndex[NodeRecord] = SpellingIndex([rule or _find_name_rule(context, kinds)])
     for kind in kinds:
-        name_field = _get_name_field(mapping.kinds[kind].entries[0]) if kind in mapping.kinds else None
         for node in context.destination.get_nodes(kind):
-            if name_field is not None and is_usable(node.values[name_field.name]):
-                index.add([str(node.values[name_field.name])], node)
-            elif name_field is None and node.identity is not None:
-                index.add([format_unique_id(mapping, kind, node.identity)], node)
-    return index
-
-
-def _index_rows_by_name(
-    context: PlanningContext, records: Sequence[SourceRecord], kinds: tuple[str, ...], rule: MatchRule | None
-) -> SpellingIndex[SourceRecord]:
-    index: SpellingIndex[SourceRecord] = SpellingIndex([rule or _find_name_rule(context, kinds)])
-    for record in records:
-        if record.kind in kinds and (name := _format_row_name(record)):
-            index.add([name], record)
+            if node.identity is not None:
+                index.add([format_unique_id(context.mapping, kind, node.identity)], node)
     return index
 
 
 def _find_name_rule(context: PlanningContext, kinds: Sequence[str]) -> MatchRule | None:
     """Return how the entries of some kinds compare their names. A reference to them is compared in the same way."""
     for entry in context.mapping.entries:
-        name_field = _get_name_field(entry) if entry.kind in kinds else None
-        if name_field is not None and name_field.match is not None:
-            return name_field.match
+        for mapped in entry.fields if entry.kind in kinds else ():
+            is_name = context.mapping.get_name_parts(entry.kind) == (mapped.name,)
+            if is_name and mapped.match is not None:
+                return mapped.match
     return None
+
+
+def _index_rows_by_name(records: Sequence[SourceRecord], kinds: tuple[str, ...]) -> dict[str, list[SourceRecord]]:
+    index = defaultdict(list)
+    for record in records:
+        if record.kind in kinds and (name := _format_row_name(record)):
+            index[name].append(record)
+    return index
+
+
+def _format_row_name(record: SourceRecord) -> str | None:
+    """Return the text by which other rows refer to a row, such as ``sw1__eth0``, or None if it lacks a part of that."""
+    parts = []
+    for name in record.entry.identifiers:
+        references = record.references.get(name, ())
+        if is_usable(record.values.get(name)):
+            parts.append(str(record.values[name]).strip())
+        elif len(references) != 1 or isinstance(references[0], RowId):
+            return None
+        elif not (name == NAMESPACE_FIELD and record.entry.get_field(name).is_static):
+            parts.append(references[0].text)
+    return "__".join(parts)
 
 
 # Comparing keys
@@ -481,26 +518,6 @@ def _get_rule(mapped: FieldMapping) -> MatchRule | None:
     return mapped.match if mapped.attribute is not None else None
 
 
-def _get_name_field(entry: EntryMapping) -> FieldMapping | None:
-    """Return the identifier of an entry if it has only one, and that is an attribute."""
-    fields = [entry.get_field(name) for name in entry.identifiers]
-    return fields[0] if len(fields) == 1 and fields[0].attribute is not None else None
-
-
-def _format_row_name(record: SourceRecord) -> str | None:
-    """Return the text by which other rows refer to a row, such as ``sw1__eth0``, or None if it lacks a part of that."""
-    parts = []
-    for name in record.entry.identifiers:
-        references = record.references.get(name, ())
-        if is_usable(record.values.get(name)):
-            parts.append(str(record.values[name]))
-        elif len(references) != 1 or isinstance(references[0], RowId):
-            return None
-        elif not (name == NAMESPACE_FIELD and record.entry.get_field(name).is_static):
-            parts.append(references[0].text)
-    return "__".join(parts)
-
-
 def _encode_value(value: Any) -> Hashable:
     return value if isinstance(value, str) else (canonical_json_text(value),)  # The tuple tells 1 from "1".
 
@@ -509,66 +526,3 @@ def _encode_node_part(node: NodeRecord, name: str) -> Hashable:
     if name in node.values:
         return _encode_value(node.values[name])
     return encode_peer_ids(pointer.id for pointer in node.get_pointers(name))
-
-
-def _are_spelt_alike(first: SourceRecord, second: SourceRecord) -> bool:
-    """Return False if two rows of an entry name different things, as sw1.lab.example and sw1.corp.example do."""
-    for name in first.entry.identifiers:
-        rule = first.entry.get_field(name).match
-        for one, other in zip(_list_texts(first, name), _list_texts(second, name), strict=False):
-            if not read_spelling(rule, one).fits(read_spelling(rule, other)):
-                return False
-    return True
-
-
-def _list_texts(record: SourceRecord, name: str) -> list[Hashable]:
-    if name in record.values:
-        return [_encode_value(record.values[name])]
-    if record.entry.get_field(name).match is None:  # Both have led to the same parent.
-        return []
-    return [reference.text for reference in record.references.get(name, ())]
-
-
-# Merging rows
-
-
-def _encode_fields(record: SourceRecord) -> frozenset[tuple[str, Hashable]]:
-    """Return the fields for which a row has a value, apart from those that it never writes."""
-    fields: dict[str, Hashable] = {name: references for name, references in record.references.items() if references}
-    for name, value in record.values.items():
-        if is_usable(value) and name not in record.defaulted:
-            fields[name] = canonical_json_text(value)
-    return frozenset(item for item in fields.items() if item[0] not in record.entry.unwritten_fields)
-
-
-def _drop_identifiers(record: SourceRecord) -> SourceRecord:
-    dropped = record.entry.unwritten_fields
-    return replace(
-        record,
-        values={name: value for name, value in record.values.items() if name not in dropped},
-        defaulted=tuple(name for name in record.defaulted if name not in dropped),
-        references={name: value for name, value in record.references.items() if name not in dropped},
-        null_references=record.null_references - dropped,
-        errors=tuple(error for error in record.errors if error.field not in dropped),
-        invalid_fields=record.invalid_fields - dropped,
-    )
-
-
-def _add_fields(record: SourceRecord, other: SourceRecord) -> SourceRecord:
-    """Return a record with the fields that only another one has, or in which only that one has a value."""
-    kept = dict(_encode_fields(record)).keys()
-    own = record.values.keys() | record.references.keys() | record.null_references
-    added = (other.values.keys() | other.references.keys() | other.null_references) - own
-    added |= dict(_encode_fields(other)).keys() - kept
-    fields = [mapped for mapped in record.entry.fields if mapped.name not in added]
-    fields += [mapped for mapped in other.entry.fields if mapped.name in added]
-    return replace(
-        record,
-        entry=replace(record.entry, fields=tuple(fields)) if added else record.entry,
-        values=record.values | {name: value for name, value in other.values.items() if name in added},
-        defaulted=(*(set(record.defaulted) - added), *added.intersection(other.defaulted)),
-        references=record.references | {name: value for name, value in other.references.items() if name in added},
-        null_references=(record.null_references - added) | (other.null_references & added),
-        errors=record.errors + other.errors,
-        invalid_fields=record.invalid_fields | other.invalid_fields,
-    )

@@ -246,16 +246,16 @@ class _PlannedClaims:
         """Return what the rows claim about an object, or None if they claim nothing."""
         item = self._objects.get(object_id)
         links: dict[str, str] = {name: self.get_target(peer) for name, peer in self._links.get(object_id, {}).items()}
-        update_only = object_id not in self._linked_by_ordinary_rows
+        has_ordinary_link = object_id in self._linked_by_ordinary_rows  # Such a link keeps the object.
         if item is None:  # The object has no planned row, but another row may set a link from the other end.
-            return Claim(links=links, update_only=update_only) if links else None
+            return Claim(links=links, update_only=not has_ordinary_link) if links else None
         values = omit_blanks(item.values)
         peers: dict[str, list[str]] = {}
         for name, ids in self._peers.get(object_id, {}).items():
             peers[name] = sorted(set(map(self.get_target, ids)))
         if item.record.entry.update_only:
             row_keys = [key.text for key in item.record.row_keys]
-            return Claim(row_keys=row_keys, update_only=update_only, values=values, links=links, peers=peers)
+            return Claim(row_keys=row_keys, update_only=not has_ordinary_link, values=values, links=links, peers=peers)
         rows = {}
         if self._context.sync.track_renames and item.record.row_id is not None:
             rows[item.record.entry.row_set] = item.record.row_id
