@@ -30,7 +30,7 @@ from rich.text import Text
 
 from ledger.app.context import ProgressCallback
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, Finding, format_sentence
-from ledger.core.text import escape_json, escape_text, format_rate
+from ledger.core.text import escape_json, escape_text, format_count, format_rate
 from ledger.plan.report import Problem
 from ledger.review.summary import format_problem
 
@@ -339,7 +339,7 @@ class TerminalReporter:
 
     @contextmanager
     def progress(self, unit: str) -> Iterator[ProgressCallback]:
-        """Show progress while the block runs. ``unit`` names what is counted."""
+        """Show progress while the block runs. ``unit`` names what is counted, as a regular plural."""
         if not stderr.is_terminal:
             yield _ProgressLines(unit).report
             return
@@ -366,7 +366,7 @@ class _ProgressBars:
 
 class _ProgressLines:
     def __init__(self, unit: str) -> None:
-        self._unit = unit
+        self._noun = unit.removesuffix("s")
         self._starts: dict[str, tuple[float, int]] = {}
         self._printed_at = time.monotonic()
 
@@ -376,9 +376,9 @@ class _ProgressLines:
         if now - self._printed_at < LINE_INTERVAL:
             return
         self._printed_at = now
-        count = f"{done:,}" if total is None else f"{done:,} of {total:,}"
+        count = format_count(done, self._noun) if total is None else f"{done:,} of {format_count(total, self._noun)}"
         rate = _format_estimate(done - done_at_start, None if total is None else total - done, now - started_at)
-        stderr.print(f"{phase}: {count} {self._unit}{rate}", style="dim")
+        stderr.print(f"{phase}: {count}{rate}", style="dim")
 
 
 def _format_estimate(done: int, remaining: int | None, seconds: float) -> str:

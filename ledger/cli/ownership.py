@@ -143,12 +143,12 @@ def _print_conflicts(found: Sequence[ConflictView]) -> None:
 
 
 def _print_precedence_lines(found: Sequence[ConflictView]) -> None:
-    lines = {line for item in found for line in item.precedence_lines.values()}
+    lines = {f"{line}  # prefers {source}" for item in found for source, line in item.precedence_lines.items()}
     if not lines:
         return
     print_line("")
     print_line("To settle a field, put one of its lines under [destination.precedence]")
-    print_line("in apply-ledger.toml, and sync the source that the line names last:")
+    print_line("in apply-ledger.toml, and sync the source that the line prefers:")
     for line in sorted(lines):
         print_line(f"  {line}")
 

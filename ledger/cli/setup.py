@@ -188,7 +188,8 @@ def _print_pairs(scaffold: Scaffold) -> None:
     for pair in new:
         if doubt := next((other.doubt for other in scaffold.rejected if other.table.name == pair.table.name), None):
             print_line(f"  {_format_pair(pair)} is new, because {doubt}.")
-    print_line("To correct a pair, remove the files and run init with --pair 'TABLE=KIND'. KIND can be new or none.")
+    print_line("If a table has the wrong kind, remove the files that init created and run it with --pair 'TABLE=KIND'.")
+    print_line("'TABLE=new' gives the table a kind of its own, and 'TABLE=none' leaves it out.")
 
 
 def _print_in_columns(pairs: Sequence[Pair]) -> None:

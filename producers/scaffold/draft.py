@@ -9,6 +9,7 @@ from typing import Any
 
 from ledger.core.schema import Kind
 from ledger.plan.keys import get_candidate_keys
+from ledger.plan.values import is_blank
 from producers.config.filters import compile_filter
 from producers.config.model import FilterTable, ReferenceBy, TransformTable
 from producers.config.paths import ABSENT, ColumnPath, get_path_value
@@ -191,5 +192,5 @@ def list_cells(row: Row) -> Iterator[tuple[ColumnPath, Any]]:
 
 
 def has_data(value: Any) -> bool:
-    """Return whether a value is neither null nor empty. Zero and false are data."""
-    return value not in (None, "", [], {})
+    """Return whether a value is neither null, blank nor empty. Zero and false are data."""
+    return not is_blank(value) and value not in ([], {})

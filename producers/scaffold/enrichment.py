@@ -31,6 +31,7 @@ from ledger.plan.keys import get_candidate_keys
 from producers.config.model import EntryTable
 from producers.config.paths import PARENT_COLUMN
 from producers.config.spellings import MatchRule, Spelling, SpellingIndex, read_spelling
+from producers.planner.extract.cells import parse_list_cell
 from producers.planner.extract.mapping import (
     DEFAULT_NAMESPACE_FLAG,
     NAMESPACE_FIELD,
@@ -41,7 +42,7 @@ from producers.planner.extract.mapping import (
 from producers.planner.extract.rows import convert_to_objects
 from producers.scaffold.attributes import AttributeMapper
 from producers.scaffold.catalog import Column, Table, find_synonyms, list_nouns, load_vocabulary, stem
-from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, Row
+from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, Row, has_data
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.naming import name_object
 from producers.scaffold.schema import SYSTEM_GENERICS, Schema, list_writable_relationships
@@ -449,14 +450,18 @@ class EnrichmentFinder:
     async def _match_peers(self, layout: _Layout, column: Column, peer: str) -> _Match | None:
         """Return the match of a column with the keys of a kind or a generic, as a reference spells them."""
         if (layout, column, peer) not in self._peer_matches:
-            allowed = self._schema.parsed.concrete_kinds(peer)
-            match = None
-            for target in self._targets:
-                kinds = tuple(kind for kind in target.kinds if kind.kind in allowed and _is_key(kind, target.attribute))
-                if kinds and target.parent is None and match is None:
-                    match = await self._match(column, replace(target, kinds=kinds), layout.keys[column])
-            self._peer_matches[layout, column, peer] = match
+            self._peer_matches[layout, column, peer] = await self._match_peer_keys(column, peer, layout.keys[column])
         return self._peer_matches[layout, column, peer]
+
+    async def _match_peer_keys(self, column: Column, peer: str, keys: Sequence[_Key]) -> _Match | None:
+        allowed = self._schema.parsed.concrete_kinds(peer)
+        for target in self._targets:
+            kinds = tuple(kind for kind in target.kinds if kind.kind in allowed and _is_key(kind, target.attribute))
+            if not kinds or target.parent is not None:
+                continue
+            if match := await self._match(column, replace(target, kinds=kinds), keys):
+                return match
+        return None
 
     async def _find_in_lists(self, layout: _Layout, parents: _Match) -> tuple[list[EnrichingTable], set[str]]:
         """Return the enrichments by the items of nested lists, and the names of those lists."""
@@ -539,21 +544,41 @@ class EnrichmentFinder:
         return enrichments
 
     async def _find_links(self, layout: _Layout, match: _Match, kind: Kind) -> list[Field]:
-        """Return the relationships for which each matched row names an existing peer, or none. No peer is created."""
+        """Return the relationships for which the matched rows name only existing peers. No peer is created."""
         key_fields = {path.field for key in get_candidate_keys(kind) for path in key}
         links = []
         for relationship in list_writable_relationships(kind):
-            if relationship.cardinality != "one" or relationship.name in key_fields:
+            if relationship.name in key_fields:
                 continue
-            for column, values in layout.values.items():
+            match_all = self._match_listed_peers if relationship.cardinality == "many" else self._match_single_peers
+            for column in layout.table.columns:
                 if not self._schema.is_named_after(column, kind, relationship.name):
                     continue
-                peers = await self._match_peers(layout, column, relationship.peer)
-                needed = {index for index in match.nodes if values[index] is not None}
-                if peers is not None and peers.rule is None and needed <= peers.nodes.keys():
+                peers = await match_all(layout, column, relationship.peer, match)
+                if peers is not None and peers.rule is None:
                     links.append(peers.build_link(relationship))
                     break
         return links
+
+    async def _match_single_peers(self, layout: _Layout, column: Column, peer: str, own: _Match) -> _Match | None:
+        """Return the match of a column with one peer in a row, if those of the rows that ``own`` matches all exist."""
+        if column not in layout.values:
+            return None
+        peers = await self._match_peers(layout, column, peer)
+        needed = {index for index in own.nodes if layout.values[column][index] is not None}
+        return peers if peers is not None and needed <= peers.nodes.keys() else None
+
+    async def _match_listed_peers(self, layout: _Layout, column: Column, peer: str, own: _Match) -> _Match | None:
+        """Return the same for a column with a list of names in a row, such as the cell "gold, silver"."""
+        names: set[str] = set()
+        values = Expression.from_column(column).evaluate(layout.rows[index] for index in own.nodes)
+        for value in filter(has_data, values):
+            items = parse_list_cell(value.strip()) if self._inventory.yields_text and isinstance(value, str) else value
+            if not isinstance(items, list) or not all(isinstance(item, str) for item in items):
+                return None
+            names.update(items)
+        peers = await self._match_peer_keys(column, peer, [(name,) for name in sorted(names)])
+        return peers if peers is not None and len(peers.nodes) == len(names) else None
 
 
 def _select_filled(keys: Sequence[_Key]) -> dict[int, _Key]:

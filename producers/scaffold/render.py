@@ -43,7 +43,7 @@ def _render_entry(entry: DraftEntry) -> Iterator[str]:
     if entry.table.for_each:
         yield f"    for_each: {_render_scalar(entry.table.for_each)}"
     if entry.is_update_only:
-        yield "    update_only: true  # Most rows match an existing object. The others create nothing."
+        yield "    update_only: true  # A row without an existing object creates nothing."
     if entry.id_columns:
         yield f"    id_column: {_render_inline(list(entry.id_columns))}  # Guess, because the column id repeats."
     yield f"    identifiers: {_render_inline(list(entry.identifiers))}"

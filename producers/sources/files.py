@@ -6,6 +6,7 @@ import csv
 import hashlib
 import json
 import os
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
@@ -22,6 +23,7 @@ from producers.sources.context import SourceSettings, build_setting_error
 csv.field_size_limit(16 * 1024**2)  # The default of 128 KiB is too small for a cell with a device's configuration.
 
 _DELIMITERS = ",;\t"
+_DELIMITER_LINE = re.compile(r'"?sep=([^"\r\n])"?\r?\n?', re.IGNORECASE)
 _SAMPLE_LINES = 20
 """The number of lines from which the delimiter is detected."""
 
@@ -271,7 +273,8 @@ class _CsvSettings(SourceSettings):
 class CsvSource(FileSource):
     """Rows of text from files with a header line. A column such as ``site.id`` becomes a nested object.
 
-    Without the setting ``delimiter``, each file can have commas, semicolons or tabs.
+    Without the setting ``delimiter``, each file can have commas, semicolons or tabs, or name its delimiter in
+    a first line such as ``sep=;``, as for Excel.
     """
 
     KNOWN_SETTINGS = FileSource.KNOWN_SETTINGS.union(_CsvSettings.model_fields)
@@ -296,9 +299,12 @@ class CsvSource(FileSource):
         encoding = self._settings.encoding
         try:
             with path.open(encoding=encoding, newline="") as file:
-                delimiter = self._settings.delimiter or _detect_delimiter(file)
+                declared = _read_declared_delimiter(file)
+                delimiter = self._settings.delimiter or declared or _detect_delimiter(file)
                 reader = csv.reader(_rewind(file), delimiter=delimiter, strict=True)
-                header = _parse_header(next(reader, []))
+                if declared:
+                    next(reader)  # The reader skips the line itself, so that its line numbers stay right.
+                header = _parse_header(next(reader, []), path)
                 yield from (_build_row(header, cells) for cells in reader if not _is_blank(cells))
         except csv.Error as exc:
             raise SourceUnreadableError(
@@ -307,7 +313,9 @@ class CsvSource(FileSource):
             ) from exc
         except UnicodeError as exc:
             raise SourceUnreadableError(
-                f"Cannot read {path.name}: the text is not {encoding}.", next_action="set the source's encoding"
+                f"Cannot read {path.name}: the text is not {encoding}.",
+                next_action="name its encoding in the source's settings, such as 'encoding: cp1252' for Excel on "
+                "Windows, or with --source-setting encoding=cp1252",
             ) from exc
         except LookupError as exc:
             raise build_setting_error("encoding", f"names the unknown encoding {encoding!r}") from exc
@@ -324,6 +332,11 @@ def _rewind(file: TextIO) -> TextIO:
     if file.read(1) != "\ufeff":
         file.seek(0)
     return file
+
+
+def _read_declared_delimiter(file: TextIO) -> str | None:
+    match = _DELIMITER_LINE.fullmatch(_rewind(file).readline())
+    return match[1] if match else None
 
 
 def _detect_delimiter(file: TextIO) -> str:
@@ -344,7 +357,7 @@ def _is_blank(cells: Sequence[str]) -> bool:
     return not any(cell.strip() for cell in cells)
 
 
-def _parse_header(cells: Sequence[str]) -> list[list[str]]:
+def _parse_header(cells: Sequence[str], path: Path) -> list[list[str]]:
     """Return the keys under which a row has each column."""
     names = [cell.strip() for cell in cells]
     if not any(names):
@@ -353,7 +366,10 @@ def _parse_header(cells: Sequence[str]) -> list[list[str]]:
         raise csv.Error("the header uses another delimiter")
     for name in filter(None, names):
         if names.count(name) > 1:
-            raise csv.Error(f"the column {name!r} is defined more than once")
+            raise SourceUnreadableError(
+                f"Cannot read {path.name}: the column {name!r} is defined more than once.",
+                next_action="give each column a name of its own",
+            )
     return [_split_column(name, names) for name in names]
 
 

@@ -39,7 +39,7 @@ def test_printed_line_of_precedence_settles_a_conflict(cli: CommandLine, preferr
     sync_as(cli, "second", "scorching")
     assert "owner, came first" in cli.expect(0, "blame", "a", "--branch", cli.branch)
     [conflict] = cli.read(0, "conflicts", "--branch", cli.branch)
-    line = conflict["precedence_lines"][preferred]
+    line = f"{conflict['precedence_lines'][preferred]}  # prefers {preferred}"
     assert f"  {line}\n" in cli.expect(0, "conflicts", "--branch", cli.branch)
 
     cli.declare("[destination.precedence]", line)

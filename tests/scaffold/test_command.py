@@ -45,7 +45,9 @@ def test_progress_is_shown_without_a_terminal(trial: Trial, monkeypatch: pytest.
     monkeypatch.setattr("ledger.cli.output.LINE_INTERVAL", 0)
     trial.serve_source({"dcim.sites": [AMS]})
     trial.serve_kinds(kind("Site"))
-    assert "reading the source: 1 rows" in trial.run("init")
+    output = trial.run("init")
+    assert "reading the source: 1 row" in output
+    assert "1 rows" not in output
 
 
 def test_file_that_cannot_be_written_is_named(trial: Trial) -> None:

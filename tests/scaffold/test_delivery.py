@@ -46,6 +46,16 @@ def test_ids_counts_and_unset_flags_are_no_values_but_those_of_absent_rows_are(t
     assert "not mapped: dcim.sites: custom_fields.a (1) Created" in output
 
 
+def test_blank_text_is_no_value(trial: Trial) -> None:
+    sites = [AMS | {"comments": " ", "notes": "\t"}, row("dcim.sites", 2, "FRA", comments="new", notes="")]
+    trial.serve_source({"dcim.sites": sites})
+    trial.serve_kinds(kind("Site", attribute("comments", optional=True)))
+
+    output = init(trial)
+    assert "with 3 of 3 values (100%)." in output
+    assert DISCARDED not in output
+
+
 def test_cable_end_that_does_not_arrive_is_lost(trial: Trial) -> None:
     uplink, panel = port(1, "eth0", SW1), row("dcim.front-ports", 1, "p1", device=SW1, rear_ports=[])
     ends = {

@@ -177,6 +177,31 @@ def test_only_existing_peers_are_linked_and_no_key_is_written(trial: Trial) -> N
     }
 
 
+@pytest.mark.parametrize(
+    ("file_name", "content"),
+    [
+        ("sheet.csv", 'Hostname,Tags\nsw1,silver\nsw2,"gold, silver"\nsw3,\nprinter,tin\n'),
+        ("sheet.json", [{"Hostname": "sw1", "Tags": ["silver"]}, {"Hostname": "sw2", "Tags": ["gold", "silver"]}]),
+    ],
+)
+def test_lists_of_existing_peers_are_linked(
+    trial: Trial, sandbox: RunningSandbox, file_name: str, content: Any
+) -> None:
+    for name in ("gold", "silver"):
+        sandbox.store.create("BuiltinTag", {"name": name})
+    assert "does not deliver" not in init(trial, file_name, content)
+    assert list_fields(trial) == {"name": "Hostname", "tags": "Tags"}
+    links = [link for operation in trial.plan() for link in operation.relationships or () if link.field == "tags"]
+    assert sorted(len(link.peers) for link in links) == [1, 2]
+
+
+def test_list_with_an_unknown_peer_gets_a_field_of_text(trial: Trial, sandbox: RunningSandbox) -> None:
+    for name in ("gold", "silver"):
+        sandbox.store.create("BuiltinTag", {"name": name})
+    init(trial, "sheet.csv", 'Hostname,Tags\nsw1,silver\nsw2,"gold, tin"\n')
+    assert list_fields(trial) == {"name": "Hostname", "source_tags": "Tags"}
+
+
 @pytest.mark.usefixtures("sandbox")
 def test_long_name_of_a_port_does_not_become_its_description(trial: Trial) -> None:
     rows = [f"sw1.corp.example,Gi0/{n},GigabitEthernet0/{n},1500" for n in (1, 2)]

@@ -78,7 +78,9 @@ async def test_spreadsheet_export_is_planned_with_references_and_typed_filters(t
         (b"a;b\n1;2\n3\n", "line 3: the header has 2 columns"),
         (b"a,b\n1,2\n3\n", "line 3: the header has 2 columns"),
         (b'a\n"open\n', "unexpected end"),
-        (b"a\n\xe9\n", "not utf-8"),
+        (b"a\n\xe9\n", "not utf-8.*'encoding: cp1252'.*--source-setting encoding=cp1252"),
+        (b"sep=;\na;b\n1\n", "line 3: the header has 2 columns"),
+        (b"a,b,a\n", r"more than once\. Give each column a name of its own\.$"),
     ],
 )
 def test_malformed_file_is_refused(tmp_path: Path, content: bytes, message: str) -> None:
@@ -95,6 +97,8 @@ def test_malformed_file_is_refused(tmp_path: Path, content: bytes, message: str)
         ("name,a;b;c\nsw1,x\n", {"name": "sw1", "a;b;c": "x"}),
         ('"name";"a,b"\n"sw1";"x;y"\n', {"name": "sw1", "a,b": "x;y"}),
         ("name\nsw1;old\n", {"name": "sw1;old"}),
+        ("\ufeffsep=;\r\nname;a,b,c\r\nsw1;x,y,z\r\n", {"name": "sw1", "a,b,c": "x,y,z"}),
+        ('"sep=|"\nname|a\nsw1|x\n', {"name": "sw1", "a": "x"}),
     ],
 )
 def test_delimiter_is_detected(tmp_path: Path, text: str, row: dict[str, str]) -> None:
