@@ -26,6 +26,7 @@ from ledger.projections.branches import Base, BaseBehindError, MergeReplay, read
 from ledger.projections.names import Name, NodeIndex, list_peer_names
 from ledger.projections.ownership_table import (
     OwnershipBatch,
+    StoredOwnership,
     read_field_history,
     read_last_ownership,
     read_nodes,
@@ -197,7 +198,10 @@ class _RunEnd:
     async def _restore_enrichments(self, batch: OwnershipBatch, former_ids: Mapping[str, str]) -> None:
         if not former_ids:
             return
-        deleted = await read_last_ownership(self._tx.session, self._tx.binding_id, set(former_ids.values()))
+        rows = await self._tx.session.fetch_all(
+            "ownership_before_delete", self._tx.binding_id, list(former_ids.values()), *(self._base or _NO_BASE)
+        )
+        deleted = StoredOwnership(rows)
         for node_id, former_id in former_ids.items():
             if node_id in batch.objects and former_id in deleted:
                 batch.objects[node_id].restore_enrichments(deleted[former_id])

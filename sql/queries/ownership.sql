@@ -100,6 +100,17 @@ cross join lateral (
     order by node_id desc, from_position desc limit 1
 ) o;
 
+-- name: ownership_before_delete
+-- The ownership that the deleted nodes $2 had last: in binding $1, or else in its default branch $3 up to position $4.
+select o.node_id, is_empty, to_json(o) as document
+from unnest($2::text[]) as wanted (node_id)
+cross join lateral (
+    select * from ledger.ownership
+    where node_id = wanted.node_id and not is_empty and binding_id in ($1, $3)
+      and (binding_id = $1 or from_position <= $4)
+    order by binding_id = $1 desc, from_position desc limit 1
+) o;
+
 -- name: runs_without_claims
 -- The runs of binding $1, and of its merged branches, whose plans were made without knowledge of ownership.
 select a.run_id from ledger.artifact a join ledger.plan p on p.checksum = a.plan_checksum
