@@ -45,7 +45,7 @@ def test_text_of_a_transform_is_converted_only_for_other_types(kind: str, text: 
         (Attribute("x", "Dropdown", choices=("gold",)), "", None),
         (Attribute("x", "Text", regex="^[a-z]+$"), " ", None),
         (Attribute("x", "MacAddress"), "", None),
-        (Attribute("x", "Text"), "", ""),
+        (Attribute("x", "Text"), "", None),
         (Attribute("x", "Dropdown"), CHOICE, "gold"),
         (Attribute("x", "List"), [CHOICE], ["gold"]),
         (Attribute("x", "JSON"), CHOICE, CHOICE),
