@@ -139,7 +139,7 @@ def a_blank_of_the_sheet_clears_only_its_own_value(history: History, writes: Wri
 
 
 def duplicate_rows_write_nothing(history: History, writes: Writes) -> Violations:
-    """While two rows of the sheet mean one node, it gets only what was approved or proposed before."""
+    """While two different rows of the sheet mean one node, it gets only what was approved or proposed before."""
     if writes.source == ASSETS and writes.is_complete:
         for node in writes.written:
             if node.id in history.sheet.matches.disputed and node.id not in writes.approved:

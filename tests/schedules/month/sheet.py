@@ -5,7 +5,7 @@ A row knows the names that it means. Suppose that one means sw1, however it spel
 1. If Infrahub has a device sw1, the row describes that node.
 2. Otherwise it may still describe a node that it has described before, unless another row has that node's name. It must
    do so if the last pass has left no doubt about that node, and its spelling has not changed.
-3. If another row means sw1 too, the two are *duplicates*, and neither describes anything.
+3. If another row means sw1 too, the two are *duplicates*. Unless they have the same values, neither describes anything.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ class SheetMatches:
         certain: The node that a row must describe.
         possible: The ids of the nodes that each row may describe.
         lagging: The rows that must describe a node although they do not have its name.
-        disputed: The ids of the nodes whose name is in duplicate rows.
-        has_duplicates: Whether there are such rows, with or without a node.
+        disputed: The ids of the nodes whose name is in duplicate rows with different values.
+        has_duplicates: Whether there are any duplicate rows, with or without a node.
     """
 
     certain: dict[SheetRow, Node] = field(default_factory=dict)
@@ -63,7 +63,7 @@ class SheetHistory:
             if node is None:
                 matches.possible[row] = self._list_former_nodes(row, nodes) - taken
                 node = self._find_remembered(row, nodes, by_name.get(Target(row.target.device)))
-            elif uses[row.target] == 1:
+            elif all(other.values == row.values for other in rows if other.target == row.target):
                 matches.possible[row] = {node.id}
             else:
                 matches.possible[row] = set()
