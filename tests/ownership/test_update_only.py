@@ -358,6 +358,18 @@ async def test_two_rows_for_one_object_write_and_release_nothing(team: Team) -> 
     assert sum("sheet" in owned.claims for owned in before.values()) == 2
 
 
+async def test_row_that_is_skipped_with_its_host_still_contradicts_another_row(team: Team) -> None:
+    ports = enrich(
+        "LabPort", ["host", "name"], mapped("host", reference="LabHost"), PORT_NAME, mapped("note"), endpoint="ports"
+    )
+    rows: dict[str, Rows] = {
+        "hosts": [{"name": "sw1", "note": "a"}, {"name": "SW1", "note": "b"}],
+        "ports": [{"host": name, "name": "Gi0/1", "note": name} for name in ("sw1", "sw1.corp.example")],
+    }
+    run = await team.plan("sheet", rows, [HOSTS, ports], continue_on_error=True)
+    assert is_settled(run)
+
+
 async def test_row_that_fits_two_objects_writes_and_releases_nothing(team: Team) -> None:
     await team.sync_sheet({"name": "SW1", "note": "old"})
     team.lab.pipeline.add("LabHost", name="sw1.lab.example", model="m")

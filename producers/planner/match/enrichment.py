@@ -311,18 +311,21 @@ class NodeFinder:
                 self._candidates[row] = replace(self._candidates[row], skipped_for=rows[0])
 
     def _skip_rows_that_share_a_node(self, records: Sequence[SourceRecord]) -> None:
-        matched = {
-            record: self._candidates[record].nodes[0] for record in records if self._candidates[record].is_matched
-        }
-        for record, node in matched.items():
-            self._rows_by_node[node].append(record)
-        for node in dict.fromkeys(matched.values()):
+        nodes = []
+        for record in records:  # A row that is skipped already, such as with its parent, can still contradict others.
+            found = self._candidates[record]
+            if len(found.nodes) == 1 and found.evidence is self._best_evidence[record.entry.row_set, found.nodes[0]]:
+                self._rows_by_node[found.nodes[0]].append(record)
+                nodes += found.nodes
+        for node in dict.fromkeys(nodes):
             rows = self._rows_by_node[node]
             if can_merge_records(rows):
                 continue
             disputed = list_disputed_fields(rows)
             difference = f" They differ in {', '.join(disputed)}." if disputed else ""
             for row in rows:
+                if not self._candidates[row].is_matched:
+                    continue
                 others = _list_some(other.label for other in rows if other is not row)
                 error = InvalidRowError(
                     f"{row.label} fits {node.label}, and so does {others}.{difference}",
