@@ -314,7 +314,8 @@ async def test_operator_sees_warnings_until_they_are_fixed(site: Installation, p
     async with served(private_dsns) as server:
         for role, text in ((Role.OPERATOR, warning), (Role.READER, "The last pass had warnings.")):
             async with visitor(server, role) as user:
-                assert text in (await user.get("/")).text
+                assert "1 warning" in (await user.get("/")).text
+                assert text in (await user.get(f"/syncs/{NAME}")).text
     site.write()
     assert (await site.sync()).warnings == ()
 
