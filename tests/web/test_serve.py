@@ -62,13 +62,14 @@ def test_up_schedules_notifies_and_stops_its_database(cli: CommandLine) -> None:
         process = cli.start("up", "--port", "0")
         try:
             link = webhook.received.get(timeout=90)["message"].split()[-1]
-            page = httpx.get(f"{link}login", timeout=60)
+            page = httpx.get(link, follow_redirects=True, timeout=60)
         finally:
             process.send_signal(signal.SIGINT)
             _, stderr = process.communicate(timeout=60)
             down = cli.run("down")
     assert (process.returncode, page.status_code) == (0, 200), stderr
-    assert f"Dashboard: {link}" in stderr
+    assert link.endswith("/syncs/tags")
+    assert f"Dashboard: {link.removesuffix('syncs/tags')}" in stderr
     assert "apply-ledger token create" in stderr
     assert not any(text in stderr for text in (SECRET, "Traceback", "WARNING apprise"))
     assert "was not running" in down.stderr
