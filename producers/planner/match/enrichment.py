@@ -311,7 +311,7 @@ class NodeFinder:
                 self._candidates[row] = replace(self._candidates[row], skipped_for=rows[0])
 
     def _skip_rows_that_share_a_node(self, records: Sequence[SourceRecord]) -> None:
-        nodes = []
+        nodes: list[NodeRecord] = []
         for record in records:  # A row that is skipped already, such as with its parent, can still contradict others.
             found = self._candidates[record]
             if len(found.nodes) == 1 and found.evidence is self._best_evidence[record.entry.row_set, found.nodes[0]]:
