@@ -1,7 +1,8 @@
 """The objects that deletes would remove, and all links to and from them.
 
 Infrahub has no preview of a delete. It follows every relationship with ``on_delete: cascade``, refuses if a mandatory
-link from outside remains, and drops optional links silently.
+link from outside remains, and drops optional links silently. It would leave an object's generator instances behind, so
+the writer deletes those, and they count as a part of the cascade.
 
 A link usually has two ends, such as a device's ``rack`` and that rack's ``devices``. The end whose holder depends on
 the peer is a dependency, which messages call a reference. Deleting the rack takes something from the device, but
@@ -11,7 +12,7 @@ deleting the device takes nothing from the rack.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache
 from typing import Any, NamedTuple
@@ -28,6 +29,7 @@ from ledger.infrahub.nodes import (
     is_unset,
     iter_batches,
 )
+from ledger.plan.derived import GENERATOR_INSTANCE, OBJECT_FIELD, find_derived
 from ledger.plan.describe import format_object
 from ledger.plan.model import NODE_ID, RemovedObject
 from ledger.plan.values import normal_form
@@ -120,6 +122,9 @@ class DeleteGraph:
         """
         if node_id not in self.objects:
             return
+        for holder, name, peer in self.links[node_id]:
+            if (holder.kind, name, peer.id) == (GENERATOR_INSTANCE, OBJECT_FIELD, node_id):
+                yield holder
         for end in self.schema.kinds[self.objects[node_id].kind].relationships.values():
             if end.on_delete != "cascade":
                 continue
@@ -138,6 +143,15 @@ class DeleteGraph:
             found |= peers
             pending += peers
         return [root, *sorted(found - {root}, key=lambda node_id: (self.get_label(node_id), node_id))]
+
+    def get_objects(self, node_ids: Iterable[str]) -> list[RemovedObject]:
+        """Return those of some objects that have been read, in the given order."""
+        return [self.objects[node_id] for node_id in node_ids if node_id in self.objects]
+
+    def omit_derived(self, cascade: Sequence[str]) -> list[str]:
+        """Return a cascade without the members that Infrahub has derived from other members."""
+        derived_ids = find_derived(self.get_objects(cascade))
+        return [node_id for node_id in cascade if node_id not in derived_ids]
 
     def find_references(self, node_ids: Iterable[str]) -> list[Link]:
         """Return the references that other objects would lose if these were deleted."""

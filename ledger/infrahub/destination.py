@@ -1,7 +1,8 @@
 """A destination as the writer opens it for one run, and the writing of planned operations to it.
 
 The *write surface* validates each operation, resolves its peers and sends one mutation.
-:mod:`ledger.infrahub.responses` then decides what the response proves.
+:mod:`ledger.infrahub.responses` then decides what the response proves. Only a delete can take further mutations, one
+for each generator instance of its objects.
 
 Creates and updates use the same repeatable upsert, except for objects with no key or only a uniqueness constraint,
 which an upsert cannot match. Those are created with ``<Kind>Create`` and a client id derived from the destination, run
@@ -34,12 +35,13 @@ from ledger.infrahub.errors import (
 )
 from ledger.infrahub.gateway import DispatchGuard, InfrahubGateway, TransportFactory, open_gateway
 from ledger.infrahub.mutations import Mutation, Peers
-from ledger.infrahub.nodes import FieldSelection, NodeReader
+from ledger.infrahub.nodes import READ_BATCH_SIZE, FieldSelection, NodeReader, iter_batches
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.responses import REFUSALS, Exchange, ResponseCause, classify, suggest_next_action
 from ledger.infrahub.server import SchemaCache, fetch_schema
 from ledger.infrahub.settings import InfrahubSettings
+from ledger.plan.derived import GENERATOR_INSTANCE, OBJECT_FIELD, omit_derived
 from ledger.plan.describe import SecretFields, format_object
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.manifest import Lineage
@@ -112,7 +114,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
             # A new object may take the key of a deleted one. Remembering that one by id makes the cache drop its key.
             for item in operation.cascade:
                 peers.remember(item.kind, {NODE_ID: item.id}, item.id)
-            await self._delete(operation, kind, operation.cascade)
+            await self._delete(operation, operation.cascade)
             return operation.target
 
         operation = _omit_unchanged(operation)
@@ -178,16 +180,25 @@ class InfrahubWriteSurface(PlannedWriteDestination):
             )
         return client_id
 
-    async def _delete(self, operation: PlannedOperation, kind: Kind, cascade: Sequence[RemovedObject]) -> None:
+    async def _delete(self, operation: PlannedOperation, cascade: Sequence[RemovedObject]) -> None:
         """Send a delete, and confirm that its whole cascade is gone (G6). A repeat is answered with not-found."""
-        mutation = mutations.build_delete(kind, operation.target)
-        exchange = await self._gateway.write(mutation.query, mutation.variables)
-        cause = classify(exchange, mutation.expected)
-        if cause is ResponseCause.ID_OF_OTHER_KIND:
-            raise self._build_stale_id_error(operation, exchange, cause)
-        may_be_gone = cause in (ResponseCause.CONFIRMED, ResponseCause.STALE_ID)
-        if not may_be_gone:
-            raise self._build_unknown_error(operation, exchange, cause)
+        # Instances go first. If the object then stays, its generator makes another, whereas an instance that has lost
+        # its object could not be found again.
+        instance_ids = await self._find_generator_instances(operation, cascade)
+        nodes = [(GENERATOR_INSTANCE, node_id) for node_id in instance_ids] + [(operation.kind, operation.target)]
+        has_written = False
+        for kind, node_id in nodes:
+            mutation = mutations.build_delete(self._schema.kinds[kind], node_id)
+            exchange = await self._gateway.write(mutation.query, mutation.variables)
+            cause = classify(exchange, mutation.expected)
+            if cause is ResponseCause.ID_OF_OTHER_KIND and not has_written:
+                raise self._build_stale_id_error(operation, exchange, cause)
+            may_be_gone = cause in (ResponseCause.CONFIRMED, ResponseCause.STALE_ID)
+            if not may_be_gone:
+                error = self._build_unknown_error(operation, exchange, cause)
+                error.sent |= has_written  # G5
+                raise error
+            has_written = True
 
         try:
             survivor = await self._find_survivor(cascade)
@@ -197,6 +208,22 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         if survivor is not None:
             reason = f"{self._format(survivor)} still exists"
             raise self._build_unknown_error(operation, exchange, ResponseCause.UNCONFIRMED, reason)
+
+    async def _find_generator_instances(
+        self, operation: PlannedOperation, cascade: Sequence[RemovedObject]
+    ) -> list[str]:
+        """Ask Infrahub for the instances of the deleted objects. The plan's list may be outdated, or made by hand."""
+        if self._schema.node(GENERATOR_INSTANCE) is None:
+            return []
+        reader = InfrahubReader(self._gateway, schema=self._schema)
+        instances = []
+        try:
+            for batch in iter_batches([item.id for item in omit_derived(cascade)], READ_BATCH_SIZE):
+                instances += await reader.find(GENERATOR_INSTANCE, FieldSelection(), {OBJECT_FIELD: batch})
+        except DestinationReadError as error:
+            message = f"The request to delete {self._format(operation)} was not sent. {error.message}"
+            raise OutcomeUnknownError(message, next_action=error.next_action, sent=False) from None
+        return [instance.id for instance in instances]
 
     async def _find_survivor(self, cascade: Sequence[RemovedObject]) -> RemovedObject | None:
         reader = InfrahubReader(self._gateway, schema=self._schema)

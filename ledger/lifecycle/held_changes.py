@@ -17,6 +17,7 @@ from ledger.lifecycle.approval_rules import list_forced_fields, writes_or_forces
 from ledger.lifecycle.approvals import Approval
 from ledger.plan.canonical import Identity, canonical_json_bytes, canonical_json_text, same_bytes
 from ledger.plan.changes import Change
+from ledger.plan.derived import omit_derived
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
@@ -114,7 +115,7 @@ class HeldChange:
             return same_bytes(later_values, omit_blanks(self.operation.field_values))
         if self.change.action == "update":
             return len(self.find_repeated_fields(later.merge_operations(), later.observed)) == len(self.change.observed)
-        return {item.id for item in self.change.cascade} <= {item.id for item in later.cascade}
+        return {item.id for item in omit_derived(self.change.cascade)} <= {item.id for item in later.cascade}
 
     def find_repeated_fields(self, update: PlannedOperation, changed_fields: Container[str]) -> list[str]:
         """Return the fields that this change and a later update both change, and to the same value."""

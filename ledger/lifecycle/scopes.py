@@ -23,6 +23,7 @@ from ledger.core.text import shorten_text
 from ledger.infrahub.nodes import list_peers
 from ledger.plan.changes import Change
 from ledger.plan.claims import ClaimChange
+from ledger.plan.derived import DERIVED_KINDS, omit_derived
 from ledger.plan.describe import is_reference
 from ledger.plan.errors import OutOfScopeError
 from ledger.plan.model import PlannedOperation, RelationshipReference
@@ -54,9 +55,8 @@ _CORE_DATA_KINDS = frozenset(
         "CoreIPPrefixPool",
         "CoreNumberPool",
         "CoreResourcePool",
-        # What Infrahub derives from an object, and which must not keep a source from deleting that.
-        "CoreArtifact",
-        "CoreGeneratorInstance",
+        # What Infrahub derives from an object.
+        *DERIVED_KINDS,
     }
 )
 """The kinds of Infrahub 1.11 that are not administrative. Listing these protects the kinds of later versions too."""
@@ -137,7 +137,7 @@ class Scope:
             yield from self._iter_object_uses(operation.kind, "deletes" if operation.cascade else "writes")
             for reference in operation.relationships or ():
                 yield from self._iter_link_uses(change, operation, reference)
-        for removed in change.cascade:
+        for removed in omit_derived(change.cascade):  # The check of deletes confirms what is derived.
             yield from self._iter_object_uses(removed.kind, "deletes")
             for field, peer_kinds in removed.links.items():
                 for peer_kind in self.find_forbidden_peers(removed.kind, field).intersection(peer_kinds.values()):

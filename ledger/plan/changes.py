@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from ledger.plan.canonical import Identity, canonical_json_bytes
 from ledger.plan.claims import ClaimChange, HeldLoss
 from ledger.plan.coverage import CoverageLine
+from ledger.plan.derived import omit_derived
 from ledger.plan.holds import HOLD_CAUSES, Hold, HoldCause
 from ledger.plan.ids import TargetId, get_node_target
 from ledger.plan.model import Action, PlannedOperation, RemovedObject, group_steps, merge_steps
@@ -111,7 +112,7 @@ class Change:
     def fingerprint(self) -> str:
         """The SHA-256 hex digest of the write, regardless of its place in a plan. The change must have an operation."""
         operation = self.merge_operations()
-        cascade = {removed.id: [removed.values, removed.links] for removed in self.cascade}
+        cascade = {removed.id: [removed.values, removed.links] for removed in omit_derived(self.cascade)}
         parts = [operation.operation_id, operation.destination_id, operation.field_values, cascade, self.observed]
         return hashlib.sha256(canonical_json_bytes(parts)).hexdigest()
 

@@ -18,7 +18,8 @@ from ledger.infrahub.cascades import Link, iter_links
 from ledger.infrahub.nodes import NodeLookup, NodeReader, PeerPointer, is_readable, list_peers
 from ledger.plan.canonical import object_key
 from ledger.plan.coverage import CoverageLine
-from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed, is_placeholder
+from ledger.plan.derived import omit_derived
+from ledger.plan.model import PlannedOperation, RemovedObject, is_placeholder
 from producers.revert.model import ChangedValue, Note, RunChanges, StoredRun
 from producers.revert.ownership import OwnershipHistory
 
@@ -75,7 +76,8 @@ async def _find_removed_objects(
         # This needs the recorded id: an object that a revert has created again was still deleted by the run.
         if operation.operation_id in run.in_doubt and await lookup.read([(operation.kind, operation.target, ())]):
             continue  # The object is still there.
-        removed |= {history.get_current_node(item.kind, item.id): item for item in operation.cascade}
+        for item in omit_derived(operation.cascade):  # Infrahub derives those again from the restored objects.
+            removed[history.get_current_node(item.kind, item.id)] = item
     return removed
 
 
@@ -91,7 +93,8 @@ def _iter_links_of_updates(
 
 def _iter_links_of_deletes(history: OwnershipHistory, planned: Sequence[PlannedOperation]) -> Iterator[Link]:
     """Yield all links that the plan observed on the objects that it deletes."""
-    for item in collect_removed(planned).values():
+    removed = [item for operation in planned for item in omit_derived(operation.cascade or ())]
+    for item in removed:
         for holder, name, peer in iter_links(item):
             current_holder = history.get_current_node(holder.kind, holder.id)
             yield Link(current_holder, name, history.get_current_node(peer.kind, peer.id))

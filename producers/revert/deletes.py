@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from ledger.core.schema import POOL_SUFFIX, PROFILES_FIELD, TEMPLATE_FIELD, TEMPLATE_PREFIX, DestinationSchema
 from ledger.infrahub.cascades import DeleteGraph, Link, iter_links
 from ledger.infrahub.nodes import PeerPointer
+from ledger.plan.derived import is_query_membership
 from ledger.plan.model import RemovedObject
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.declared import DeclaredObject
@@ -163,7 +164,12 @@ def _list_gained_links(context: RevertContext, node: PeerPointer, current: set[L
     linked_fields = {relationship.field for relationship in context.links.get_relationships(node)}
     suppliers = linked_fields & {TEMPLATE_FIELD, PROFILES_FIELD}
     supplied = {*context.schema.find_suppliable_fields(node.kind, suppliers), NAMESPACE_FIELD}
-    return [link for link in current - context.links.added_ends if link.field not in supplied]
+    return [link for link in _list_foreign_links(context, current) if link.field not in supplied]
+
+
+def _list_foreign_links(context: RevertContext, links: set[Link]) -> list[Link]:
+    """Return the links that the run did not add, apart from those that rendering an artifact leaves."""
+    return [link for link in links - context.links.added_ends if not is_query_membership(link.field, link.peer.kind)]
 
 
 def _list_lost_links(context: RevertContext, node: PeerPointer, current: set[Link]) -> list[Link]:
@@ -193,6 +199,6 @@ def _is_unchanged_copy(
         for link in iter_links(template):
             copied_ids.update((link.holder.id, link.peer.id))
     # Apart from what the run linked, an unchanged copy refers only to new objects and to its template's peers.
-    other_links = set(iter_links(item)) - context.links.added_ends
+    other_links = _list_foreign_links(context, set(iter_links(item)))
     references = [link for link in other_links if link.is_dependency(context.schema)]
     return all(link.peer.id in graph.objects or link.peer.id in copied_ids for link in references)

@@ -24,6 +24,7 @@ from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.mutations import needs_client_id
 from ledger.infrahub.nodes import ObservedObject, get_pointers, is_readable
 from ledger.infrahub.responses import ResponseCause
+from ledger.plan.derived import omit_derived
 from ledger.plan.model import group_steps
 from ledger.plan.read import PlanArtifact
 from ledger.plan.validate import find_unsent_nulls
@@ -65,7 +66,7 @@ class WriteComparison:
     # Deletes
 
     async def _observe_delete(self) -> WriteObserved:
-        cascade = self._operation.cascade or []
+        cascade = omit_derived(self._operation.cascade or ())
         survivors = await self._lookup.read((item.kind, item.id, ()) for item in cascade)
         if not survivors:
             return self._report("seen", "the object is gone", node_id=self._operation.target)

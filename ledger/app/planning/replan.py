@@ -19,10 +19,11 @@ from ledger.app.planning.plans import read_ledger_state, run_planner
 from ledger.core.errors import ErrorGroup, Finding, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.canonical import object_key, same_bytes
+from ledger.plan.derived import omit_derived
 from ledger.plan.describe import SecretFields, format_object, format_values
 from ledger.plan.errors import StalePlanError
 from ledger.plan.manifest import PlanManifest
-from ledger.plan.model import PlannedOperation, collect_removed, group_steps, merge_steps
+from ledger.plan.model import PlannedOperation, group_steps, merge_steps
 from ledger.plan.read import PlanArtifact, load_plan_artifact
 from producers.config_loader import load_configuration
 from producers.planner.request import PlanOptions, PlanRequest
@@ -131,7 +132,8 @@ def compare_plans(
 def _compare_cascades(
     reviewed: PlannedOperation, fresh: PlannedOperation, label: str, secrets: SecretFields
 ) -> Iterator[Finding]:
-    old_members, new_members = collect_removed([reviewed]), collect_removed([fresh])
+    old_members = {item.id: item for item in omit_derived(reviewed.cascade or ())}
+    new_members = {item.id: item for item in omit_derived(fresh.cascade or ())}
     for node_id, member in (old_members | new_members).items():
         delete = f"delete of {format_object(member.kind, member.identity, secrets=secrets)}"
         if node_id not in old_members:

@@ -106,7 +106,7 @@ def plan_deletes(
 
 def _find_affected(graph: DeleteGraph, root: str) -> set[str]:
     cascade = graph.get_cascade(root)
-    return {*cascade, *(link.holder.id for link in graph.find_references(cascade))}
+    return {*graph.omit_derived(cascade), *(link.holder.id for link in graph.find_references(cascade))}
 
 
 def _explain_protected(context: PlanningContext, graph: DeleteGraph, node_id: str) -> str | None:
@@ -251,7 +251,7 @@ def _list_blockers(graph: DeleteGraph, cascade: Cascade, deleted_ids: Set[str], 
     """Describe the members of a cascade that must stay, and the references to it from objects that stay."""
     root = cascade[0]
     blockers = []
-    for member in cascade:
+    for member in graph.omit_derived(cascade):  # Nobody owns an artifact, so there is no reason to keep one.
         reason = graph.refused.get(member) or explain_kept(member)
         if reason:
             subject = "it" if member == root else f"it cascades to {graph.get_label(member)}, which"
@@ -326,7 +326,7 @@ def _find_ready_parts(graph: DeleteGraph, cascades: Sequence[Cascade]) -> list[C
     If an interface of each of two devices requires the other device, neither device can go first. The interfaces can,
     so they get deletes of their own although they need not be roots.
     """
-    members = {member for cascade in cascades for member in cascade}
+    members = {member for cascade in cascades for member in graph.omit_derived(cascade)}
     parts = [graph.get_cascade(member) for member in members]
     return _pick_disjoint([part for part in parts if not _list_mandatory_references(graph, part)])
 

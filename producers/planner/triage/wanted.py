@@ -20,6 +20,7 @@ from functools import cached_property
 from ledger.lifecycle.held_changes import HeldChange, HeldClaim
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.changes import Change, PlanContent
+from ledger.plan.derived import omit_derived
 from ledger.plan.holds import bypasses_proposal
 from ledger.plan.ids import NodeId, TargetId, get_create_target, get_node_target
 from producers.planner.extract.records import ObjectRef
@@ -102,7 +103,7 @@ class WantedPlan:
         if repeat.target != earlier.target or repeat.observed.keys() != earlier.change.observed.keys():
             return set()  # The source asks for more by now, and the needs may be those of the addition.
         needed = {target for target in repeat.needs if target in self._writes}
-        return {*needed, *(member.id for member in repeat.cascade)}
+        return {*needed, *(member.id for member in omit_derived(repeat.cascade))}
 
     # Could this pass have asked for it?
 

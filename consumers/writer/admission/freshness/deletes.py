@@ -3,6 +3,7 @@
 A plan lists everything that a delete removes, its *cascade*, with values and links. Say it deletes the device ``sw1``
 with the interface ``eth0``. The plan is stale if ``sw1`` has since gained ``eth1``, if ``eth0`` has a new description,
 or if a cable now refers to ``eth0``. Links that the plan itself drops, by an update or another delete, do not count.
+Neither does an artifact of ``sw1`` that is new, rendered again or gone.
 
 The *graph* is the destination as it is now. Its ``links`` decide what a delete would remove and unlink, and a check may
 take some out to look ahead. Its ``objects`` stay as they were read, and are compared with the reviewed ones.
@@ -17,8 +18,10 @@ from consumers.writer.history import RunHistory
 from ledger.core.errors import Finding, RefusalError, Remedy
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.cascades import DeleteGraph, Link, read_graph
-from ledger.infrahub.nodes import NodeReader, PeerPointer
+from ledger.infrahub.nodes import NodeLookup, NodeReader, PeerPointer
+from ledger.lifecycle.scopes import is_administrative
 from ledger.plan.canonical import same_bytes
+from ledger.plan.derived import find_derived, omit_derived
 from ledger.plan.describe import SecretFields, format_object, format_value
 from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed
 from ledger.plan.read import PlanArtifact
@@ -54,7 +57,7 @@ class DeleteCheck:
         graph = await self._read(deletes)
         for links in list(graph.links.values()):  # Assume that updates drop the links that are in a delete's way.
             graph.remove_links([link for link in links if self._will_be_rewritten(link)])
-        findings = []
+        findings = await self._check_vanished(deletes, graph)
         for operation in deletes:
             if operation.operation_id not in self._history.in_doubt:  # Otherwise the server may still be deleting it.
                 findings += self._check(operation, graph)
@@ -75,6 +78,24 @@ class DeleteCheck:
             members += [PeerPointer(removed.kind, removed.id) for removed in operation.cascade or ()]
         return await read_graph(self._reader, self._schema, members)
 
+    async def _check_vanished(self, deletes: Sequence[PlannedOperation], graph: DeleteGraph) -> list[Finding]:
+        """Confirm that the derived objects that were not found are gone.
+
+        A plan could otherwise call any node an artifact, and so have the ledger record it as deleted.
+        """
+        derived_ids = {node_id for operation in deletes for node_id in find_derived(operation.cascade or ())}
+        vanished = sorted(derived_ids - graph.objects.keys())
+        if not vanished:
+            return []
+        schema = self._schema
+        # To read an administrative kind can take a permission that the writer lacks.
+        kinds = [kind for kind in schema.kinds if schema.node(kind) and not is_administrative(kind, schema)]
+        counts = await self._reader.counts(kinds)
+        used_kinds = [kind for kind in kinds if counts[kind]]
+        lookup = NodeLookup(self._reader, schema)
+        found = await lookup.read((kind, node_id, ()) for kind in used_kinds for node_id in vanished)
+        return [self._report_other_kind(self._removed[node.id], node.kind) for node in found.values()]
+
     def _check(self, operation: PlannedOperation, graph: DeleteGraph) -> list[Finding]:
         """Return the findings for one delete, with its place in the document if it comes from one."""
         findings = list(self._compare(operation, graph))
@@ -90,7 +111,8 @@ class DeleteCheck:
         if operation.target not in graph.objects:
             yield report_missing(label, operation.target)
             return
-        members = set(graph.get_cascade(operation.target))
+        cascade = graph.get_cascade(operation.target)
+        members = set(cascade)
         for node_id in sorted(members & graph.refused.keys()):
             reason = f"{graph.get_label(node_id)} {graph.refused[node_id]}"
             yield from RefusalError(
@@ -102,27 +124,37 @@ class DeleteCheck:
                 remedy=Remedy.REPLAN,
             ).findings
 
-        changes = self._list_cascade_changes(operation, graph, members)
+        changes = self._list_cascade_changes(operation, graph, cascade)
         for change in changes:
             message = f"The delete of {label} would not do what was reviewed."
             yield report_stale(message, checked=f"the delete of {label}", expected="the reviewed cascade", found=change)
-        for reviewed in operation.cascade or ():
+        for reviewed in operation.cascade or ():  # Scopes and approval rules go by the kinds that the plan states.
             current = graph.objects.get(reviewed.id)
+            if current is not None and current.kind != reviewed.kind:
+                yield self._report_other_kind(reviewed, current.kind)
+
+        current_members = {item.id: item for item in omit_derived(graph.get_objects(cascade))}
+        for reviewed in omit_derived(operation.cascade or ()):
+            current = current_members.get(reviewed.id)
             if current is not None:
-                if current.kind != reviewed.kind:  # Scopes and approval rules go by the kinds that the plan states.
-                    yield self._report_changed(reviewed, "kind", expected=reviewed.kind, found=current.kind)
                 yield from self._compare_values(reviewed, current)
                 if not changes:  # Otherwise the changes above already name these links, and more clearly.
                     yield from self._compare_links(reviewed, current)
 
     # Which objects go
 
-    def _list_cascade_changes(self, operation: PlannedOperation, graph: DeleteGraph, members: set[str]) -> list[str]:
-        """Describe how the objects that the delete would remove now, ``members``, differ from the reviewed ones."""
+    def _list_cascade_changes(self, operation: PlannedOperation, graph: DeleteGraph, cascade: list[str]) -> list[str]:
+        """Describe how the objects that the delete would remove now, ``cascade``, differ from the reviewed ones."""
+        members = set(cascade)
         reviewed = {removed.id: removed for removed in operation.cascade or ()}
-        changes = [f"that it also removes {graph.get_label(node_id)}" for node_id in sorted(members - reviewed.keys())]
-        spared = [removed for removed in reviewed.values() if removed.id not in members]
-        changes += [f"that it no longer removes {self._format(removed)}" for removed in spared]
+        listed_as_derived = find_derived(operation.cascade or ())
+        # Only the destination can say what is derived. All else must be listed as an ordinary object, within the scope.
+        added = set(graph.omit_derived(cascade)) - (reviewed.keys() - listed_as_derived)
+        changes = [f"that it also removes {graph.get_label(node_id)}" for node_id in sorted(added)]
+        vanished = {node_id for node_id in listed_as_derived if node_id not in graph.objects}
+        for removed in reviewed.values():
+            if removed.id not in members and removed.id not in vanished:
+                changes.append(f"that it no longer removes {self._format(removed)}")
         written = members.intersection(self._history.node_ids.values())  # A create can upsert an existing node.
         changes += [f"that this run has written {graph.get_label(node_id)}" for node_id in sorted(written)]
         for link in graph.find_references(members):
@@ -176,6 +208,9 @@ class DeleteCheck:
                     yield self._report_changed(reviewed, name, expected=f"{before[peer]} {peer}", found="no such peer")
 
     # Messages
+
+    def _report_other_kind(self, removed: RemovedObject, kind: str) -> Finding:
+        return self._report_changed(removed, "kind", expected=removed.kind, found=kind)
 
     def _report_changed(self, removed: RemovedObject, name: str, *, expected: str, found: str) -> Finding:
         subject = f"{name} of {self._format(removed)}"
