@@ -10,10 +10,10 @@ from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import read_destination
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
+from ledger.core.errors import Finding, format_sentence
 from ledger.database.log import UNREGISTERED_ID
 from ledger.events.catalog import PolicyChanged, Precedence
 from ledger.ownership.precedence import resolve_precedence
-from producers.planner.result import Plan
 
 
 async def predict_policy(context: Context, binding: DestinationBinding) -> PolicyChanged:
@@ -79,11 +79,7 @@ async def has_unrecorded_policy(context: Context, destination: DestinationSettin
     return declared != recorded
 
 
-def warn_about_max_deletes(context: Context, plan: Plan, max_deletes: int | None) -> None:
-    """Warn if the writer will refuse a plan, or its held part, for the number of its deletes."""
-    count = max(part.deletes_count for part in plan.parts)
-    if max_deletes is not None and count > max_deletes:
-        context.reporter.warning(
-            f"The plan deletes more objects ({count:,}) than max_deletes allows "
-            f"({max_deletes:,}). Delete fewer at a time, or raise that setting of the writer."
-        )
+def warn_about_max_deletes(context: Context, excess: Finding | None) -> None:
+    """Warn that the writer will refuse a plan, if ``check_delete_limit`` has a finding for it."""
+    if excess is not None:
+        context.reporter.warning(f"{excess.message} {format_sentence(excess.next_action)}")

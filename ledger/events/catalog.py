@@ -324,7 +324,7 @@ ApprovalPolicy = Annotated[
 
 
 DEFAULT_MAX_DELETES = 100
-"""The number of objects that one plan may delete, unless the destination sets ``max_deletes``."""
+"""The number of deletes that one plan may execute, unless the destination sets ``max_deletes``."""
 
 
 Scopes = dict[SourceName, list[Annotated[str, Field(pattern=r"^[A-Za-z0-9_*]+$")]]]

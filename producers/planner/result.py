@@ -7,7 +7,7 @@ from pathlib import Path
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from ledger.core.errors import SafeText
+from ledger.core.errors import Finding, SafeText
 from ledger.lifecycle.proposals import Backlog
 from ledger.plan.files import MANIFEST_FILE
 from ledger.plan.holds import Hold
@@ -24,6 +24,7 @@ class Plan(BaseModel):
         plan_checksum: The value to pass as ``expected_checksum`` after the review.
         counts: The number of objects per action, such as ``create`` or ``none``.
         deletes_count: The number of objects that executed deletes remove, cascades included.
+        excess_deletes: Why the writer would refuse the plan of a source, if it exceeds ``max_deletes``.
         conflicts: The number of conflicts per status: ``open``, ``overruled``, ``prevails`` or ``forced``.
         claims_count: The number of objects whose claim changes.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
@@ -55,6 +56,7 @@ class Plan(BaseModel):
     counts: dict[str, int]
     operations_count: int
     deletes_count: int
+    excess_deletes: Finding | None = Field(default=None, exclude=True)
     conflicts: dict[str, int]
     claims_count: int
     filtered_rows: dict[str, int]

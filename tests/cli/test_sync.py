@@ -102,16 +102,16 @@ def test_document_deletes_only_with_prune(
 
 
 @pytest.mark.slow
-def test_deletes_need_room_in_the_limit(cli: CommandLine) -> None:
+def test_deletes_over_the_limit_are_refused_before_the_commit(cli: CommandLine) -> None:
     cli.source(*make_tags("abc"))
     cli.sync()
     cli.source(*make_tags("ab"))
     cli.declare("max_deletes = 0")
-    refused = cli.run(*SYNC, "--prune", "--output", "json")
-    assert "than max_deletes allows (0)" in refused.stderr
-    run = cli.summary(refused, 3)["run"]["run_id"]
+    runs = cli.read(0, "runs")
+    assert "than max_deletes allows (0)" in cli.expect(3, *SYNC, "--prune")
+    assert cli.read(0, "runs") == runs
     cli.declare("max_deletes = 1")
-    assert (cli.read(0, "resume", run)["applied"], cli.mutations()) == (1, 4)
+    assert (cli.sync("--prune")["run"]["applied"], cli.mutations()) == (1, 4)
 
 
 @pytest.mark.rules("G12")

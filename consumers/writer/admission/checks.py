@@ -26,6 +26,7 @@ from ledger.events.catalog import ApprovalRequested, PolicyChanged
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.destination import OpenDestination, PlannedWriteDestination
+from ledger.lifecycle.delete_limit import check_delete_limit
 from ledger.lifecycle.held_changes import HeldChange, HeldItem, split_rejections
 from ledger.lifecycle.scopes import Scope, check_committer
 from ledger.lifecycle.servers import ServerHistory
@@ -278,20 +279,12 @@ class Admission:
     def _check_deletes(self, artifact: PlanArtifact) -> Sequence[Finding]:
         """Check the deletes of the whole plan, so that resuming a run cannot get around the limit."""
         count = len(collect_removed(artifact.operations))
-        limit = self.destination_policy.max_deletes
         findings: list[Finding] = []
         # A held plan waits, and its approval is the consent to its deletes.
         if count and not (self.policy.allow_deletes or artifact.manifest.holds):
             findings += DeletesNotAllowedError(self.commit.run_id, count).findings
-        if count > limit:
-            findings += RefusalError(
-                f"The plan deletes more objects ({count:,}) than max_deletes allows ({limit:,}).",
-                checked="the number of objects to delete, cascades included",
-                expected=f"at most {limit:,} (max_deletes)",
-                found=f"{count:,}",
-                next_action="delete fewer objects at a time, or raise max_deletes under [[destination]] in the "
-                "writer's apply-ledger.toml and resume the run",
-            ).findings
+        if excess := check_delete_limit(artifact.operations, self.destination_policy.max_deletes):
+            findings.append(excess)
         return findings
 
     async def _check_committer(self) -> Sequence[Finding]:

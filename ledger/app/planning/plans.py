@@ -117,7 +117,9 @@ async def plan_source(
             )
             plan = plan.model_copy(update={"warnings": (*plan.warnings, advice)})
     report_warnings(context, source, plan.warnings)
-    warn_about_max_deletes(context, plan, state.max_deletes)
+    if not apply_here:  # A pass refuses the plan instead.
+        for part in plan.parts:
+            warn_about_max_deletes(context, part.excess_deletes)
     return plan
 
 

@@ -25,6 +25,7 @@ from ledger.database.log import BindingRow
 from ledger.infrahub.mutations import derive_client_id
 from ledger.infrahub.reader import InfrahubReader
 from ledger.lifecycle.approval_rules import match_approval_rules
+from ledger.lifecycle.delete_limit import check_delete_limit
 from ledger.lifecycle.proposals import get_branch_name
 from ledger.lifecycle.scopes import Scope
 from ledger.plan.manifest import decode_manifest, parse_manifest
@@ -188,10 +189,10 @@ async def _report_paused_syncs(context: Context, plan: Plan, row: BindingRow) ->
 async def _report_policy(context: Context, plan: Plan, reader: InfrahubReader) -> None:
     """Say why the writer will refuse a revert or make it wait. The planner never holds a part of a revert."""
     policy = await predict_policy(context, reader.binding)
-    warn_about_max_deletes(context, plan, policy.max_deletes)
     source = plan.run_dir.parent.name
     required = policy.get_approval_policy(source)
     artifact = await asyncio.to_thread(load_plan_artifact, plan.run_dir)
+    warn_about_max_deletes(context, check_delete_limit(artifact.operations, policy.max_deletes))
     scope = Scope(source, policy.scopes, await reader.schema(), is_required=policy.require_scope)
     for warning in scope.warn(artifact.content.changes):
         context.reporter.warning(warning)

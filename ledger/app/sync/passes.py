@@ -63,7 +63,7 @@ from ledger.lifecycle.run import Run
 from ledger.plan import SavedPlan
 from ledger.plan.read import load_plan_artifact
 from ledger.store.syncs import PassSummary
-from producers.errors import SyncBusyError
+from producers.errors import PlanningError, SyncBusyError
 from producers.planner.request import PlanOptions
 from producers.planner.result import Plan
 
@@ -356,7 +356,7 @@ class Pass:
         )
 
         async with self._recording_failure():
-            return await plan_source(
+            plan = await plan_source(
                 self.context,
                 self.source,
                 replace(self.options, ignore_unclaimed=True),
@@ -365,6 +365,17 @@ class Pass:
                 watch=watch,
                 deliver=self.policy.deliver,
             )
+            self._refuse_excess_deletes(plan)
+        return plan
+
+    def _refuse_excess_deletes(self, plan: Plan) -> None:
+        """Commit neither part of a plan if the writer would refuse one of them because of ``max_deletes``."""
+        for part in plan.parts:
+            excess = part.excess_deletes
+            if excess is not None:
+                self._discard_unused_plans(_Round(plan))
+                next_action = f"review it with `apply-ledger show {part.run}`. Then {excess.next_action}"
+                raise PlanningError(excess.message, next_action=next_action)
 
     # Step 2: the safe changes
 

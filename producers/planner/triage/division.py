@@ -13,17 +13,15 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from ledger.core.errors import Finding
 from ledger.lifecycle.approval_rules import AGNOSTIC_HOLD, find_agnostic_targets, match_approval_rules
+from ledger.lifecycle.delete_limit import check_delete_limit
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.plan.changes import PlanContent
 from ledger.plan.describe import format_object
 from ledger.plan.holds import HOLD_CAUSES, Hold
 from ledger.plan.ids import TargetId
-from ledger.plan.model import collect_removed
 from ledger.plan.report import Omissions, Problem
 from ledger.plan.split import find_dependants, skip_with_dependants, split_at_holds
-from producers.errors import PlanningError
 from producers.planner.diff import count_unclaimed
 from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.problem_report import Occurrence, group_occurrences
@@ -247,20 +245,15 @@ def _find_rule_holds(context: PlanningContext, content: PlanContent) -> list[tup
 def _find_excess_deletes(context: PlanningContext, content: PlanContent) -> dict[TargetId, Occurrence]:
     """Return all deletes of the safe or the held plan, if the writer would refuse it because of ``max_deletes``."""
     limit = context.ledger.max_deletes
-    if limit is None or len(collect_removed(content.deletes)) <= limit:
+    if check_delete_limit(content.deletes, limit) is None:
         return {}
-    if not context.options.continue_on_error:  # The plan stays whole, and the writer refuses it.
+    if not context.options.continue_on_error:  # The plan stays whole, and is refused.
         return {}
     excess = {}
     for part in split_at_holds(content):
-        count = len(collect_removed(part.deletes))
-        if count <= limit:
+        finding = check_delete_limit(part.deletes, limit)
+        if finding is None:
             continue
-        finding = Finding(
-            code=PlanningError.code,
-            message=f"The plan would delete more objects ({count:,}) than max_deletes allows ({limit:,}).",
-            next_action="restore the rows, or raise max_deletes under [[destination]] and restart the worker",
-        )
         for delete in part.deletes:
             excess[delete.target] = Occurrence("max_deletes", format_object(delete.kind, delete.identity), finding)
     return excess
