@@ -12,7 +12,7 @@ from pydantic import BaseModel, Field
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
-from ledger.plan.describe import format_name, format_object, format_value, mask_fields, mask_value
+from ledger.plan.describe import format_name, format_value, mask_fields, mask_value
 from ledger.plan.holds import HoldCause
 from ledger.plan.model import PlannedOperation
 from ledger.plan.records import get_removed_fields
@@ -30,6 +30,7 @@ from ledger.review.changes import (
     split_numbers,
 )
 from ledger.review.claims import add_forced_claims, add_held_losses
+from ledger.review.deletes import format_kinds, format_member, sort_deletes
 
 Category = Literal["delete", "release", "conflict", "protected", "update", "create", "skip", "kept"]
 CATEGORIES: tuple[Category, ...] = get_args(Category)
@@ -67,6 +68,7 @@ class ObjectChange(BaseModel):
     also_sent: list[FieldDiff] = Field(description="The fields that an update sends without reporting a change.")
     conflicts: list[str]
     cascade: list[str] = Field(description="The other objects that a delete removes.")
+    cascade_summary: str = Field(description="Their numbers by kind, such as `48 InterfacePhysical`.")
 
 
 class ChangeList:
@@ -81,7 +83,8 @@ class ChangeList:
         resources = list_resources(operations, coverage)
         changed = [resource for resource in resources if resource.action != "none" or resource.conflicts]
         changed = add_held_losses(add_forced_claims(changed, claims), claims)
-        self._resources = sorted(changed, key=_get_review_order)
+        others = [resource for resource in changed if not resource.cascade]
+        self._resources = [*sort_deletes(changed), *sorted(others, key=_get_review_order)]
         self._ordinals = {operation.operation_id: ordinal for ordinal, operation in enumerate(operations)}
         self.branch_agnostic_count = sum(resource.is_branch_agnostic for resource in changed)
         self._is_held = any(resource.hold for resource in changed)
@@ -134,7 +137,8 @@ class ChangeList:
             fields=_list_removed_fields(resource) if resource.action == "remove" else _list_changed_fields(resource),
             also_sent=[FieldDiff(field=name, new=_format(name, value)) for name, value in also_sent.items()],
             conflicts=_list_conflicts(resource),
-            cascade=[format_object(item.kind, item.identity) for item in resource.cascade[1:]],
+            cascade=[format_member(item) for item in resource.cascade[1:]],
+            cascade_summary=format_kinds(resource.cascade[1:]),
         )
 
 

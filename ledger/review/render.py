@@ -135,7 +135,7 @@ def render_review(
     print_changes(printer, changes, detail=detail)
     print_recorded_deletes(printer, saved, resources, detail=detail)
     print_blocked_deletes(printer, resources, detail=detail)
-    print_executed_deletes(printer, resources, detail=detail)
+    print_executed_deletes(printer, resources, kind, detail=detail)
     print_released(printer, saved, kind)
     print_unmatched_rows(printer, origin.unmatched_rows if origin else (), detail=detail)
     print_problems(printer, problems)
@@ -190,7 +190,7 @@ def render_markdown(
         print_selected(printer, origin.selected if origin else ())
         print_notes(printer, saved, resources, kind)
     with _capture(sections, "Deletes") as printer:
-        print_executed_deletes(printer, resources, detail=detail)
+        print_executed_deletes(printer, resources, kind, detail=detail)
         print_blocked_deletes(printer, resources, detail=True)
         print_recorded_deletes(printer, saved, resources, detail=detail)
         print_released(printer, saved, kind)

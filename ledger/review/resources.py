@@ -15,6 +15,7 @@ from rich.text import Text
 from ledger.core.text import escape_text, shorten_text
 from ledger.lifecycle.approvals import Approval
 from ledger.plan.coverage import COVERAGE_ACTIONS, ConflictStatus
+from ledger.plan.derived import DERIVED_KINDS
 from ledger.plan.describe import (
     MAX_PARTS,
     escape_name,
@@ -40,6 +41,7 @@ from ledger.review.changes import (
     split_numbers,
 )
 from ledger.review.context import ReviewContext
+from ledger.review.deletes import format_kinds, format_member, sort_deletes
 from ledger.review.printer import Printer
 from ledger.review.summary import SIGNS, STYLES
 
@@ -89,15 +91,17 @@ def _print_write(printer: Printer, resource: Resource) -> None:
 
 
 def print_deletes(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
-    """Print every object that disappears, in the form of the writes. A long list ends with its numbers by kind."""
-    deletes = [resource for resource in resources if resource.cascade]
+    """Print every delete, in the form of the writes. A long list counts the cascades, and ends with its totals."""
+    deletes = sort_deletes(resources)
     if not deletes:
         return
+    removed = _list_removed(deletes)
+    is_long = len(removed) > SUMMARY_LIMIT
     for resource in deletes:
-        _print_cascade(printer, resource, indent=0, detail=detail, with_ids=False)
-    counts = _count_removed(deletes)
-    if counts.total() > SUMMARY_LIMIT:
-        printer.add_line(Text(f"To delete: {_format_kinds(counts)}", style="bold red"))
+        members = resource.cascade[1:] if detail or not is_long else ()
+        _print_delete(printer, resource, members, indent=0, detail=detail, with_ids=False)
+    if is_long:
+        printer.add_line(Text(f"To delete: {format_kinds(removed)}", style="bold red"))
     printer.add_blank()
 
 
@@ -293,53 +297,78 @@ def print_blocked_deletes(printer: Printer, resources: Sequence[Resource], *, de
     printer.add_section(title, "bold yellow", _format_bullets(lines, detail=detail, sign="!"))
 
 
-def print_executed_deletes(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
-    """Print every object that disappears, in plan order. Unlike other lists, this one is never shortened."""
-    deletes = [resource for resource in resources if resource.cascade]
+def print_executed_deletes(printer: Printer, resources: Sequence[Resource], kind: str | None, *, detail: bool) -> None:
+    """Print every delete. A long list counts the cascades, and names only their members of ``kind``."""
+    deletes = sort_deletes(resources)
     if not deletes:
         return
-    counts = _count_removed(deletes)
-    title = f"Objects to delete ({counts.total():,}): removed from the destination."
-    printer.add_line(Text(title, style="bold red"))
-    printer.add_line(Text(_format_kinds(counts), style="bold"), 2)
+    removed = _list_removed(deletes)
+    lists_all = detail or len(removed) <= SUMMARY_LIMIT
+    printer.add_line(Text(f"Objects to delete ({len(removed):,}): removed from the destination.", style="bold red"))
     for resource in deletes:
-        _print_cascade(printer, resource, indent=4, detail=detail, with_ids=True)
+        members = [item for item in resource.cascade[1:] if lists_all or item.kind == kind]
+        _print_delete(printer, resource, members, indent=4, detail=detail, with_ids=lists_all)
+    hint = "" if lists_all or len(removed) == len(deletes) else "; --detail lists all"
+    printer.add_line(Text(format_kinds(removed) + hint, style="bold"), 2)
     printer.add_blank()
 
 
-def _count_removed(deletes: Sequence[Resource]) -> Counter[str]:
-    return Counter(item.kind for resource in deletes for item in resource.cascade)
+def _list_removed(deletes: Sequence[Resource]) -> list[RemovedObject]:
+    return [item for resource in deletes for item in resource.cascade]
 
 
-def _format_kinds(counts: Counter[str]) -> str:
-    return ", ".join(f"{count:,} {escape_name(kind)}" for kind, count in sorted(counts.items()))
+def _format_with_cascade(resource: Resource) -> Text:
+    text = Text()
+    name = format_object(resource.kind, resource.identity)
+    text.append(f"{SIGNS[resource.action]} {name}", style=STYLES[resource.action])
+    if resource.cascade[1:]:
+        text.append(f"  with {format_kinds(resource.cascade[1:])}")
+    return text
 
 
-def _print_cascade(printer: Printer, resource: Resource, *, indent: int, detail: bool, with_ids: bool) -> None:
-    target, *dependants = resource.cascade
-    cause = resource.reason or (resource.line.origin if resource.line else None)
-    _print_removed_object(printer, target, cause=cause, indent=indent, detail=detail, with_id=with_ids)
-    for item in dependants:
-        _print_removed_object(printer, item, cause="by cascade", indent=indent + 2, detail=detail, with_id=with_ids)
-
-
-def _print_removed_object(
-    printer: Printer, item: RemovedObject, *, cause: str | None, indent: int, detail: bool, with_id: bool
+def _print_delete(
+    printer: Printer, resource: Resource, members: Sequence[RemovedObject], *, indent: int, detail: bool, with_ids: bool
 ) -> None:
-    text = Text(f"- {format_object(item.kind, item.identity)}", style="red")
-    if with_id:
-        text.append(f"  id {escape_name(item.id)}", style="dim")
+    """Print a delete, and those ``members`` of its cascade that get a line of their own."""
+    target = resource.cascade[0]
+    text = _format_with_cascade(resource)
+    if with_ids:
+        text.append(f"  id {escape_name(target.id)}", style="dim")
+    cause = resource.reason or (resource.line.origin if resource.line else None)
     if cause:
         text.append(f"  {escape_name(cause)}", style="italic")
     printer.add_line(text, indent)
-    is_keyless = NODE_ID in item.identity  # Only its fields tell a reviewer which object this is.
-    if detail or is_keyless:
+    # Without a key, only its fields tell a reviewer which object this is.
+    _print_removed_fields(printer, target, indent + 4, with_values=detail or NODE_ID in target.identity)
+
+    named_ids = {item.id for item in members}
+    passwords: set[str] = set()
+    for item in resource.cascade[1:]:
+        if item.id not in named_ids:
+            passwords.update(f"{item.kind}.{name}" for name in item.secrets)
+    _print_lost_passwords(printer, sorted(passwords), indent + 4)
+
+    for item in members:
+        text = Text(f"- {format_member(item)}", style="red")
+        if with_ids:
+            text.append(f"  id {escape_name(item.id)}", style="dim")
+        printer.add_line(text.append("  by cascade", style="italic"), indent + 2)
+        is_nameless = NODE_ID in item.identity and item.kind not in DERIVED_KINDS
+        _print_removed_fields(printer, item, indent + 6, with_values=detail or is_nameless)
+
+
+def _print_removed_fields(printer: Printer, item: RemovedObject, indent: int, *, with_values: bool) -> None:
+    if with_values:
         for name, value in get_removed_fields(item).items():
             shown = format_field(item.kind, name, value)
-            printer.add_line(Text.assemble((escape_name(name), "bold"), f": was {shown}"), indent + 4)
-    for name in item.secrets:
+            printer.add_line(Text.assemble((escape_name(name), "bold"), f": was {shown}"), indent)
+    _print_lost_passwords(printer, item.secrets, indent)
+
+
+def _print_lost_passwords(printer: Printer, names: Iterable[str], indent: int) -> None:
+    for name in names:
         warning = f"{escape_name(name)}: not restorable (passwords are never stored)"
-        printer.add_line(Text(warning, style="yellow"), indent + 4)
+        printer.add_line(Text(warning, style="yellow"), indent)
 
 
 def print_conflicts(printer: Printer, resources: Sequence[Resource], *, detail: bool, with_open: bool = True) -> None:
@@ -417,8 +446,7 @@ def print_holds(
         printer.add_line(Text(shorten_text(heading, _MAX_HOLD_TEXT_LENGTH), style="bold"), 2)
         visible = changes if detail else changes[:SUMMARY_LIMIT]
         for change in visible:
-            name = format_object(change.kind, change.identity)
-            text = Text(f"{SIGNS[change.action]} {name}", style=STYLES[change.action])
+            text = _format_with_cascade(change)
             if change.target in ledger.rejected:
                 text.append("  rejected", style="bold")
             printer.add_line(text, 4)
@@ -475,8 +503,9 @@ def _describe_request(approval: Approval) -> Iterator[str]:
 
 def _group_by_cause(holds: Sequence[Hold], resources: Sequence[Resource]) -> Iterator[tuple[str, list[Resource]]]:
     """Yield a heading and the changes for each cause, and then for the changes that only need those."""
-    changes = [resource for resource in resources if resource.target is not None]
-    changes.sort(key=lambda change: split_numbers(format_object(change.kind, change.identity)))
+    writes = [resource for resource in resources if resource.target is not None and not resource.cascade]
+    writes.sort(key=lambda write: split_numbers(format_object(write.kind, write.identity)))
+    changes = [*sort_deletes(resources), *writes]
     for cause in dict.fromkeys(hold.cause for hold in holds):
         reasons = " and ".join(hold.reason for hold in holds if hold.cause == cause)
         held = [change for change in changes if change.hold == cause]

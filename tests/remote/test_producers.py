@@ -131,6 +131,15 @@ def test_dropped_row_is_recorded_once_and_then_pruned(producer: CommandLine) -> 
     assert producer.sync("--prune")["run"]["deleted"] == 1
 
 
+def test_remote_pass_refuses_too_many_deletes_before_it_commits(remote: CommandLine) -> None:
+    for number in range(101):
+        remote.sandbox.store.create("BuiltinTag", {"name": f"tag{number}"}, branch=remote.branch)
+    (remote.folder / "tags.yml").write_text('- {"@type": reconcile, object: BuiltinTag, value: {new: {name: new}}}')
+    refused = remote.run("sync", "--document", "tags.yml", "--name", "tags", "--yes", "--prune")
+    assert (refused.returncode, refused.stdout) == (3, "")  # A committed run would be printed.
+    assert "set max_deletes = 101" in refused.stderr
+
+
 def test_held_changes_wait_once_and_are_released_at_a_terminal(producer: CommandLine) -> None:
     producer.source(*make_tags("abcdefghijkl"))
     producer.sync()

@@ -118,7 +118,8 @@ def test_prune_takes_derived_objects_along_and_its_revert_leaves_them_out(cli: C
     assert (len(find_ids(cli, "LabHost")), find_ids(cli, *DERIVED)) == (1, [])
     assert len(find_ids(cli, "CoreArtifactDefinition", "CoreGraphQLQueryGroup")) == 2
     review = cli.expect(0, "show", run_id)
-    assert all(name in review for name in DERIVED)
+    assert "CoreArtifact 'config'" in review
+    assert "CoreGeneratorInstance 'cabling'" in review
 
     revert(cli, run_id)
     assert (len(find_ids(cli, "LabHost")), find_ids(cli, *DERIVED)) == (2, [])
