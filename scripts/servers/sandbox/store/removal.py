@@ -5,6 +5,7 @@ from __future__ import annotations
 from scripts.servers.sandbox.model.address_space import is_prefix, reparent_children
 from scripts.servers.sandbox.model.branch import BranchStore
 from scripts.servers.sandbox.model.errors import InvalidFieldsError
+from scripts.servers.sandbox.model.model import CORE_NODE
 from scripts.servers.sandbox.model.records import Node
 
 
@@ -47,6 +48,8 @@ def _find_blockers(branch: BranchStore, node: Node, targets: dict[str, Node]) ->
             end = next((end for end in peer.kind.ends.values() if end.reverse_slot == slot), None)
             if end is None or end.optional or peer_id in targets:
                 continue
+            if end.peer == CORE_NODE and CORE_NODE not in node.kind.inherit_from:
+                continue  # Infrahub goes by declared generics, and so leaves a generator instance without its object.
             field_path = f"{peer.kind.name}.{end.name}"
             linked = f"It is linked to mandatory relationship {end.name} on node {peer.kind.name} '{peer_id}'"
             reasons.append((field_path, f"Cannot delete {node.kind.name} '{node.id}'. {linked}"))
