@@ -2,6 +2,7 @@
 # Work with a real Infrahub. Unless APPLY_LEDGER_TEST_INFRAHUB_ADDRESS names one, it is installed and started here.
 #
 #   live.sh test [PYTEST ARGUMENTS]    run the live tests, as `make live` does
+#   live.sh complete [ARGUMENTS]       run the scenario that needs a complete server, with background tasks and Git
 #   live.sh sources [ARGUMENTS]        sync a real NetBox and Nautobot
 #   live.sh bench [ARGUMENTS]          compare with infrahub-sync
 #   live.sh start | stop               keep the local server running between commands
@@ -12,11 +13,12 @@ python=.venv/bin/python
 isolated=(bash scripts/isolate.sh .state/live)
 server=("${isolated[@]}" "$python" -m scripts.servers.infrahub)
 schema=(--schema examples/data/schema.yml)
+variant=()
 external=${APPLY_LEDGER_TEST_INFRAHUB_ADDRESS:-}
 
 install_server() {
     bash scripts/require.sh infrahub
-    "$python" -m scripts.servers.infrahub install "$home" # Not isolated, because it needs the user's proxies.
+    "$python" -m scripts.servers.infrahub install "$home" "${variant[@]}" # Not isolated, because it needs the user's proxies.
 }
 
 with_server() {
@@ -24,7 +26,7 @@ with_server() {
         "${isolated[@]}" "$@"
     else
         install_server
-        "${server[@]}" run "$home" "${schema[@]}" --limit 1200 -- "$@"
+        "${server[@]}" run "$home" "${variant[@]}" "${schema[@]}" --limit 1200 -- "$@"
     fi
 }
 
@@ -51,6 +53,12 @@ test)
     create_environment .state/infrahub-sync benchmarks/live/requirements.txt
     with_server "$python" -m pytest "${arguments[@]}" "$@"
     ;;
+complete)
+    bash scripts/require.sh postgresql-15
+    variant=(--complete)
+    schema=() # The scenario loads its own.
+    with_server "$python" -m pytest -m live tests/live/complete/scenario.py "$@"
+    ;;
 sources)
     install_source netbox
     install_source nautobot
@@ -73,7 +81,7 @@ stop)
     "${server[@]}" stop "$home"
     ;;
 *)
-    sed -n '2,7s/^# \?//p' "$0" >&2
+    sed -n '2,8s/^# \?//p' "$0" >&2
     exit 64
     ;;
 esac

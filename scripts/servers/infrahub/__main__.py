@@ -24,7 +24,7 @@ from pathlib import Path
 from filelock import FileLock, Timeout
 
 from scripts.servers.infrahub.errors import LiveServerError
-from scripts.servers.infrahub.installation import install
+from scripts.servers.infrahub.installation import install, install_services
 from scripts.servers.infrahub.server import START_LIMIT, InfrahubServer
 
 LOCK_TIMEOUT = 600.0
@@ -38,9 +38,9 @@ def main() -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     try:
         if options.action == "run":
-            return _run(home, tuple(options.schema), options.limit, options.command)
+            return _run(home, options)
         with _lock(home):
-            _ACTIONS[options.action](home, tuple(options.schema), options.limit)
+            _ACTIONS[options.action](home, options)
     except LiveServerError as exc:
         sys.stderr.write(f"live server: {exc}\n")
         return 1
@@ -59,6 +59,7 @@ def _parse_arguments() -> argparse.Namespace:
         "--schema", action="append", default=[], type=Path, help="a schema file to load after the start"
     )
     parser.add_argument("--limit", type=float, default=START_LIMIT, help="startup timeout in seconds")
+    parser.add_argument("--complete", action="store_true", help="also run a task worker, Redis and RabbitMQ")
     arguments = sys.argv[1:]
     end = arguments.index("--") if "--" in arguments else len(arguments)
     return parser.parse_args(arguments[:end], argparse.Namespace(command=arguments[end + 1 :]))
@@ -81,24 +82,26 @@ class _HomeLock(FileLock):
         return self
 
 
-def _install(home: Path, _schemas: tuple[Path, ...], _limit: float) -> None:
+def _install(home: Path, options: argparse.Namespace) -> None:
     started = time.monotonic()
     install(home)
+    if options.complete:
+        install_services(home)
     sys.stderr.write(f"live server: installed after {time.monotonic() - started:.0f} s\n")
 
 
-def _start(home: Path, schemas: tuple[Path, ...], limit: float) -> None:
-    _install(home, schemas, limit)
+def _start(home: Path, options: argparse.Namespace) -> None:
+    _install(home, options)
     server = InfrahubServer(home)
-    if server.is_complete:
+    if server.is_ready and server.is_complete == options.complete:
         sys.stderr.write(f"live server: reusing {server.url}\n")
     else:
         server.stop()  # Clean up after an interrupted start or test.
-        server.start(schemas, limit=limit)
+        server.start(tuple(options.schema), limit=options.limit, complete=options.complete)
     sys.stdout.write(json.dumps({"url": server.url, "token": server.token, "seconds": server.seconds}) + "\n")
 
 
-def _stop(home: Path, _schemas: tuple[Path, ...], _limit: float) -> None:
+def _stop(home: Path) -> None:
     server = InfrahubServer(home)
     if not server.is_running:
         return
@@ -108,27 +111,27 @@ def _stop(home: Path, _schemas: tuple[Path, ...], _limit: float) -> None:
     sys.stderr.write(f"live server: stopped; peak memory {sum(memory.values())} MB ({parts})\n")
 
 
-def _run(home: Path, schemas: tuple[Path, ...], limit: float, command: list[str]) -> int:
+def _run(home: Path, options: argparse.Namespace) -> int:
     try:
         with _lock(home):
-            _start(home, schemas, limit)
+            _start(home, options)
         server = InfrahubServer(home)
         values = {"ADDRESS": server.url, "TOKEN": server.token, "HOME": str(home)}
         variables = {f"APPLY_LEDGER_TEST_INFRAHUB_{name}": value for name, value in values.items()}
-        return subprocess.run(command, env={**os.environ, **variables}, check=False).returncode
+        return subprocess.run(options.command, env={**os.environ, **variables}, check=False).returncode
     finally:
         with _lock(home):
-            _stop(home, schemas, limit)
+            _stop(home)
 
 
-_ACTIONS: dict[str, Callable[[Path, tuple[Path, ...], float], None]] = {
+_ACTIONS: dict[str, Callable[[Path, argparse.Namespace], None]] = {
     "install": _install,
     "start": _start,
-    "stop": _stop,
-    "kill-api": lambda home, _schemas, _limit: InfrahubServer(home).kill_api(),
-    "start-api": lambda home, _schemas, limit: InfrahubServer(home).start_api(limit=limit),
-    "kill-db": lambda home, _schemas, _limit: InfrahubServer(home).kill_database(),
-    "start-db": lambda home, _schemas, limit: InfrahubServer(home).start_database(limit=limit),
+    "stop": lambda home, _options: _stop(home),
+    "kill-api": lambda home, _options: InfrahubServer(home).kill_api(),
+    "start-api": lambda home, options: InfrahubServer(home).start_api(limit=options.limit),
+    "kill-db": lambda home, _options: InfrahubServer(home).kill_database(),
+    "start-db": lambda home, options: InfrahubServer(home).start_database(limit=options.limit),
 }
 
 if __name__ == "__main__":

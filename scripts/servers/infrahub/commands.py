@@ -1,12 +1,16 @@
-"""Command lines, settings and environment of the Neo4j, Prefect and API processes."""
+"""Command lines, settings and environment of the processes of a local Infrahub."""
 
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+import httpx
+
 from scripts.paths import ROOT
+from scripts.servers.infrahub.bolt import is_ready
 from scripts.servers.infrahub.installation import find_java
 
 TOKEN = "06438eb2-8019-4776-878c-0941b1f1d1ec"
@@ -38,6 +42,11 @@ class Ports:
     bolt: int
     prefect: int
     api: int
+    redis: int
+    amqp: int
+    epmd: int
+    erlang: int
+    postgres: int
 
     @property
     def url(self) -> str:
@@ -46,8 +55,17 @@ class Ports:
 
 
 @dataclass(frozen=True)
+class Process:
+    """A part of the server, its command line, and how to tell that it has started."""
+
+    name: str
+    command: list[str]
+    is_ready: Callable[[], bool]
+
+
+@dataclass(frozen=True)
 class Commands:
-    """Command lines for the installation in ``home`` and the data in ``run``."""
+    """The processes of a server without background tasks, installed in ``home`` and with its data in ``run``."""
 
     home: Path
     run: Path
@@ -57,6 +75,10 @@ class Commands:
     def _python(self) -> str:
         return str(self.home / "venv/bin/python")
 
+    def list_stages(self) -> list[list[Process]]:
+        """Return the processes in groups that start together, once the group before them is ready."""
+        return [[self.neo4j(), self.prefect(), self.api()]]  # This API waits for the database itself.
+
     def write_settings(self) -> None:
         """Create the data directories and Neo4j's configuration file."""
         for name in ("conf", "data", "logs", "plugins", "run", "import", "licenses"):
@@ -65,24 +87,27 @@ class Commands:
             (self.run / name).mkdir(parents=True, exist_ok=True)
         (self.run / "neo4j/conf/neo4j.conf").write_text(_NEO4J.format(port=self.ports.bolt), encoding="ascii")
 
-    def neo4j(self) -> list[str]:
-        """Return the command line of the database."""
+    def neo4j(self) -> Process:
+        """Return the process of the database."""
         folder = self.run / "neo4j"
         flags = [*_HEAP, "-Dio.netty.tryReflectionSetAccessible=true", "-Dlog4j2.disable.jmx=true"]
         opened = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in _OPEN_PACKAGES]
         main = ["-cp", f"{self.home / 'jars'}/*", "org.neo4j.server.CommunityEntryPoint"]
         folders = [f"--home-dir={folder}", f"--config-dir={folder / 'conf'}", "--console-mode"]
-        return [find_java(), *flags, *opened, *main, *folders]
+        return Process("neo4j", [find_java(), *flags, *opened, *main, *folders], lambda: is_ready(self.ports.bolt))
 
-    def prefect(self) -> list[str]:
-        """Return the command line of Prefect. If the API started Prefect itself, it would leave it running."""
+    def prefect(self) -> Process:
+        """Return the process of Prefect. If the API started Prefect itself, it would leave it running."""
         app = "infrahub.prefect_server.app:create_infrahub_prefect()"
         worker = ["-k", "uvicorn.workers.UvicornWorker", "-b", f"127.0.0.1:{self.ports.prefect}"]
-        return [self._python, "-m", "gunicorn", *worker, app]
+        command = [self._python, "-m", "gunicorn", *worker, "--timeout", "900", app]
+        return Process("prefect", command, lambda: _is_healthy(f"http://127.0.0.1:{self.ports.prefect}/api/health"))
 
-    def api(self) -> list[str]:
-        """Return the command line of the API."""
-        return [self._python, "-m", "scripts.servers.infrahub.api_process", str(self.ports.api), str(self.ports.bolt)]
+    def api(self) -> Process:
+        """Return the process of the API."""
+        ports = [str(self.ports.api), str(self.ports.bolt)]
+        command = [self._python, "-m", "scripts.servers.infrahub.api_process", *ports]
+        return Process("api", command, lambda: _is_healthy(f"{self.ports.url}/api/config"))
 
     def environment(self) -> dict[str, str]:
         """Return the environment of the processes, without the user's settings and proxies."""
@@ -134,3 +159,10 @@ class Commands:
             "INFRAHUB_DB_USERNAME": "neo4j",
             "INFRAHUB_DB_PASSWORD": "admin",
         }
+
+
+def _is_healthy(url: str) -> bool:
+    try:
+        return httpx.get(url, trust_env=False, timeout=5).status_code == 200
+    except httpx.TransportError:
+        return False

@@ -35,6 +35,20 @@ def install(home: Path) -> None:
             future.result()
 
 
+def install_services(home: Path) -> None:
+    """Install what only the complete server needs into ``home/services``, or raise ``LiveServerError``."""
+    services, packages = home / "services", read_pins()["services"]
+    if _is_current(services, _digest(*packages)):
+        return
+    conda = shutil.which("micromamba") or shutil.which("conda")
+    if conda is None:
+        raise LiveServerError("The complete server takes Redis and RabbitMQ from conda-forge. Install micromamba.")
+    shutil.rmtree(services, ignore_errors=True)
+    channel = ["--override-channels", "--channel", "conda-forge"]
+    _run([conda, "create", "--quiet", "--yes", "--prefix", str(services), *channel, *packages])
+    _write_stamp(services, _digest(*packages))
+
+
 def find_java() -> str:
     """Return the path of Java, or raise ``LiveServerError``."""
     home = os.environ.get("JAVA_HOME")

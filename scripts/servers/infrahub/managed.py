@@ -36,6 +36,11 @@ class ManagedProcesses:
     def _file(self) -> Path:
         return self.folder / "state.json"
 
+    @property
+    def names(self) -> list[str]:
+        """The processes in the order of their first start, including those that have ended."""
+        return list(self.state.get("processes", {}))
+
     def save(self) -> None:
         """Write the state atomically."""
         temporary = self._file.with_suffix(".new")
@@ -80,7 +85,7 @@ class ManagedProcesses:
 
     def peak_memory(self) -> dict[str, int]:
         """Return the peak resident memory of each process in MB."""
-        for name in self.state.get("processes", {}):
+        for name in self.names:
             if (pid := self.pid(name)) is not None:
                 self._record_memory(name, pid)
         peaks: dict[str, int] = self.state.get("peak_memory", {})

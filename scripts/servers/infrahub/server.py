@@ -8,21 +8,19 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import asdict
+from dataclasses import asdict, fields
 from pathlib import Path
 from typing import Any
 
 import httpx
 import yaml
 
-from scripts.servers.infrahub.bolt import is_ready
-from scripts.servers.infrahub.commands import TOKEN, Commands, Ports
+from scripts.servers.infrahub.commands import TOKEN, Commands, Ports, Process
+from scripts.servers.infrahub.complete import CompleteCommands
 from scripts.servers.infrahub.errors import LiveServerError
 from scripts.servers.infrahub.managed import ManagedProcesses
 from scripts.servers.kafka_broker import free_ports
 
-PROCESSES = ("api", "prefect", "neo4j")
-"""In shutdown order."""
 START_LIMIT = 360.0
 """Startup timeout in seconds, including the schema load."""
 _POLL_INTERVAL = 0.2
@@ -40,12 +38,17 @@ class InfrahubServer:
     @property
     def is_running(self) -> bool:
         """Whether any process is running."""
-        return any(self._processes.pid(name) for name in PROCESSES)
+        return any(self._processes.pid(name) for name in self._processes.names)
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether startup finished and all processes are running."""
+        return bool(self._processes.state.get("ready")) and all(map(self._processes.pid, self._processes.names))
 
     @property
     def is_complete(self) -> bool:
-        """Whether startup finished and all processes are running."""
-        return bool(self._processes.state.get("complete")) and all(self._processes.pid(name) for name in PROCESSES)
+        """Whether it was started with a task worker, Redis and RabbitMQ."""
+        return bool(self._processes.state.get("is_complete"))
 
     @property
     def url(self) -> str:
@@ -63,7 +66,7 @@ class InfrahubServer:
         durations: dict[str, float] = self._processes.state.get("seconds", {})
         return durations
 
-    def start(self, schemas: tuple[Path, ...] = (), *, limit: float = START_LIMIT) -> None:
+    def start(self, schemas: tuple[Path, ...] = (), *, limit: float = START_LIMIT, complete: bool = False) -> None:
         """Start with an empty database, wait until the server is ready and load ``schemas``.
 
         Raises ``LiveServerError`` if it is already running, a process exits or ``limit`` seconds pass.
@@ -74,28 +77,24 @@ class InfrahubServer:
         shutil.rmtree(self._run, ignore_errors=True)
         self._run.mkdir(parents=True)
         self._processes = ManagedProcesses(self._run)
-        bolt, prefect, api = free_ports(3)
-        self._processes.state["ports"] = asdict(Ports(bolt, prefect, api))
-        self._commands.write_settings()
+        self._processes.state["ports"] = asdict(Ports(*free_ports(len(fields(Ports)))))
+        self._processes.state["is_complete"] = complete
         try:
-            with self._timed("neo4j"):
-                self._spawn_all()
-                self._wait("neo4j", lambda: is_ready(self._commands.ports.bolt))
-            with self._timed("api"):
-                self._wait("prefect", lambda: _is_healthy(f"http://127.0.0.1:{prefect}/api/health"))
-                self._wait_for_api()
+            self._commands.write_settings()
+            for stage in self._commands.list_stages():
+                self._start_processes(*stage)
             if schemas:
                 with self._timed("schema"):
                     self._load_schemas(schemas)
         except BaseException:
             self.stop()
             raise
-        self._processes.state["complete"] = True
+        self._processes.state["ready"] = True
         self._processes.save()
 
     def stop(self) -> None:
         """Stop all processes. Data and logs remain until the next start."""
-        for name in PROCESSES:
+        for name in reversed(self._processes.names):
             self._processes.stop(name)
         if self._run.is_dir():
             self._processes.save()
@@ -111,8 +110,7 @@ class InfrahubServer:
     def start_api(self, *, limit: float = START_LIMIT) -> None:
         """Start the API again on the same database and port."""
         self._deadline = time.monotonic() + limit
-        self._processes.spawn("api", self._commands.api(), self._commands.environment())
-        self._wait_for_api()
+        self._start_processes(self._commands.api())
 
     def kill_database(self) -> None:
         """Send SIGKILL to the database."""
@@ -121,8 +119,7 @@ class InfrahubServer:
     def start_database(self, *, limit: float = START_LIMIT) -> None:
         """Restart the database with the same data and port, and wait for the API to reconnect."""
         self._deadline = time.monotonic() + limit
-        self._processes.spawn("neo4j", self._commands.neo4j(), self._commands.environment())
-        self._wait("neo4j", lambda: is_ready(self._commands.ports.bolt))
+        self._start_processes(self._commands.neo4j())
         self._wait("api", self._is_database_reachable)
 
     def revive(self) -> None:
@@ -138,17 +135,15 @@ class InfrahubServer:
         ports = self._processes.state.get("ports")
         if ports is None:
             raise LiveServerError(f"no server was started in {self._home}")
-        return Commands(self._home, self._run, Ports(**ports))
+        commands_class = CompleteCommands if self.is_complete else Commands
+        return commands_class(self._home, self._run, Ports(**ports))
 
-    def _spawn_all(self) -> None:
-        """Start all processes concurrently. The API waits for the database itself."""
-        commands, environment = self._commands, self._commands.environment()
-        self._processes.spawn("neo4j", commands.neo4j(), environment)
-        self._processes.spawn("prefect", commands.prefect(), environment)
-        self._processes.spawn("api", commands.api(), environment)
-
-    def _wait_for_api(self) -> None:
-        self._wait("api", lambda: _is_healthy(f"{self.url}/api/config"))
+    def _start_processes(self, *processes: Process) -> None:
+        for process in processes:
+            self._processes.spawn(process.name, process.command, self._commands.environment())
+        for process in processes:
+            with self._timed(process.name):
+                self._wait(process.name, process.is_ready)
 
     def _is_database_reachable(self) -> bool:
         query = {"query": "query { Branch { name } }"}
@@ -196,10 +191,3 @@ class InfrahubServer:
         seconds = round(time.monotonic() - started, 1)
         self._processes.state.setdefault("seconds", {})[step] = seconds
         sys.stderr.write(f"live server: {step} up after {seconds:g} s\n")
-
-
-def _is_healthy(url: str) -> bool:
-    try:
-        return httpx.get(url, trust_env=False, timeout=5).status_code == 200
-    except httpx.TransportError:
-        return False
