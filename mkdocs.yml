@@ -97,6 +97,7 @@ nav:
       - reference/chain.md
       - reference/messages.md
       - reference/metrics.md
+      - reference/permissions.md
       - reference/roles.md
       - reference/sql.md
       - reference/resources.md

@@ -1,4 +1,4 @@
-"""What a server says about itself: the schemas of its branches, its version and the account's permissions.
+"""What a server says about itself: the schemas of its branches, and its version.
 
 A request that fails raises ``DestinationReadError``.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -15,7 +15,6 @@ from urllib.parse import urlencode
 
 from ledger.core.errors import ConfigurationError, format_sentence
 from ledger.core.schema import DestinationSchema, parse_schema
-from ledger.infrahub.branches import Branch
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.gateway import InfrahubGateway
 
@@ -131,38 +130,8 @@ async def _fetch_hash(gateway: InfrahubGateway) -> str | None:
     return schema_hash if isinstance(schema_hash, str) else None
 
 
-# Version and permissions
-
-_GLOBAL_PERMISSIONS_QUERY = (
-    "query Rights { InfrahubPermissions { global_permissions { edges { node { action decision } } } } }"
-)
-_KIND_PERMISSIONS = "permissions { edges { node { kind view create update } } }"
-_ALLOW_DEFAULT = 2
-"""The bit of a permission decision that allows an action on the default branch."""
-
-
 async def read_version(gateway: InfrahubGateway) -> str:
     """Return the server's version, such as ``1.11.9``."""
     info = await gateway.get("/api/info", "the version")
     with gateway.parsing("the version"):
         return gateway.redact(str(info["version"]))
-
-
-async def may_edit_default_branch(gateway: InfrahubGateway) -> bool:
-    """Return whether the account has the global permission that every write to the default branch needs."""
-    async with gateway.fetch(_GLOBAL_PERMISSIONS_QUERY, {}, "the account's permissions") as data:
-        nodes = [edge["node"] for edge in data["InfrahubPermissions"]["global_permissions"]["edges"]]
-        granted = {node["action"] for node in nodes if int(node["decision"]) & _ALLOW_DEFAULT}
-    return bool(granted & {"super_admin", "edit_default_branch"})
-
-
-async def read_denied_actions(gateway: InfrahubGateway, kinds: Sequence[str], branch: Branch) -> dict[str, list[str]]:
-    """Return which of ``view``, ``create`` and ``update`` the account may not do on a branch, by kind."""
-    selections = " ".join(f"{kind} {{ {_KIND_PERMISSIONS} }}" for kind in kinds)
-    allowed = {"ALLOW", "ALLOW_DEFAULT" if branch.is_default else "ALLOW_OTHER"}
-    denied = {}
-    async with gateway.fetch(f"query Rights {{ {selections} }}", {}, "the account's permissions") as data:
-        for kind in kinds:
-            by_kind = {edge["node"]["kind"]: edge["node"] for edge in data[kind]["permissions"]["edges"]}
-            denied[kind] = [action for action in ("view", "create", "update") if by_kind[kind][action] not in allowed]
-    return denied

@@ -15,10 +15,12 @@ from tests.support.harness.cli import (
     CommandLine,
     make_tags,
 )
+from tests.support.permissions import parse_permission, read_documented_role
 from tests.support.servers.logged_source import LoggedServer
 from tests.support.servers.rest_source import serve_rows
 
 CHECK_SYNC = ("doctor", "--config-file", "config.yml")
+PROPOSE = 'deliver = "proposed_change"'
 
 
 @pytest.fixture(autouse=True)
@@ -31,28 +33,27 @@ def find_problems(cli: CommandLine, code: int, *command: str, **environment: str
     return [f"{item['subject']}: {item['message']}" for item in results if item["status"] == "failed"]
 
 
-def report_permissions(monkeypatch: pytest.MonkeyPatch, *, create: str, global_permission: str) -> None:
-    """Answer the queries for permissions, which the sandbox does not know."""
+def report_permissions(monkeypatch: pytest.MonkeyPatch, *identifiers: str) -> None:
+    """Answer the query for permissions, which the sandbox does not know."""
     read = InfrahubGateway.read
-    tag = {"kind": "BuiltinTag", "view": "ALLOW", "create": create, "update": "ALLOW"}
-    granted = {"action": global_permission, "decision": "6"}
+    report: dict[str, Any] = {"global_permissions": {"edges": []}, "object_permissions": {"edges": []}}
+    for identifier in identifiers:
+        scope, fields = parse_permission(identifier)
+        report[f"{scope}_permissions"]["edges"].append({"node": fields})
 
     async def answer(gateway: InfrahubGateway, query: str, *arguments: Any) -> Mapping[str, Any]:
-        if not query.startswith("query Rights"):
-            return await read(gateway, query, *arguments)
-        return {
-            "BuiltinTag": {"permissions": {"edges": [{"node": tag}]}},
-            "InfrahubPermissions": {"global_permissions": {"edges": [{"node": granted}]}},
-        }
+        if query.startswith("query Permissions"):
+            return {"InfrahubPermissions": report}
+        return await read(gateway, query, *arguments)
 
     monkeypatch.setattr(InfrahubGateway, "read", answer)
 
 
 def test_healthy_installation_passes(cli: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
-    report_permissions(monkeypatch, create="ALLOW_OTHER", global_permission="none")
+    report_permissions(monkeypatch, "global:super_admin:allow_all")
     cli.get_dsns()
     text = cli.expect(0, *CHECK_SYNC)
-    assert "The account may view, create, update all mapped kinds." in text
+    assert "The account has the permissions for direct writes." in text
     assert "can apply plans" in text
     assert text.endswith("0 warnings, 0 failed\n")
     assert cli.mutations() == 0
@@ -106,21 +107,63 @@ def test_wrong_token_fails_once_and_is_not_shown(cli: CommandLine) -> None:
 def test_missing_permissions_fail_only_for_a_login_that_writes(
     cli: CommandLine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    report_permissions(monkeypatch, create="ALLOW_OTHER", global_permission="manage_schema")
+    report_permissions(monkeypatch, *read_documented_role("Planning"), "object:*:*:update:allow_all")
     assert find_problems(cli, 1, *CHECK_SYNC, "--branch", "main") == [
-        "Sync: The account may not change the default branch.",
-        "Sync: The account may not create BuiltinTag.",
+        "Sync: The account lacks the global permission edit_default_branch, which direct writes need.",
+        "Sync: The account may not create BuiltinTag on the default branch.",
     ]
     text = cli.expect(0, *CHECK_SYNC, "--branch", "main", APPLY_LEDGER_DSN=cli.get_dsns().reader)
     assert "can only read and plan" in text
 
 
 def test_permissions_are_checked_for_a_document(cli: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
-    report_permissions(monkeypatch, create="DENY", global_permission="edit_default_branch")
+    report_permissions(monkeypatch, "object:*:*:any:allow_all", "object:Builtin:Tag:create:deny")
     document = {"@type": "upsert", "object": "BuiltinTag", "value": {"a": {"name": "a"}}}
     (cli.folder / "tags.yml").write_text(json.dumps(document))
     problems = find_problems(cli, 1, "doctor", "--document", "tags.yml", "--name", "sites")
-    assert problems == ["Sync: The account may not create BuiltinTag."]
+    assert problems == ["Sync: The account may not create BuiltinTag on other branches."]
+
+
+def check_schedule(cli: CommandLine, code: int, *, destination: str = "", sync: str = "") -> list[str]:
+    """Check a schedule that writes to the default branch, and return the complaints about the account."""
+    settings = f"""
+        [[destination]]
+        url = "{cli.sandbox.url}"
+        {destination}
+        [[sync]]
+        config_file = "config.yml"
+        schedule = "@daily"
+        {sync}
+    """
+    (cli.folder / "apply-ledger.toml").write_text(settings)
+    no_ledger = str(cli.folder / "nowhere")
+    results = cli.read(code, "doctor", INFRAHUB_DEFAULT_BRANCH="main", APPLY_LEDGER_DATA_DIR=no_ledger)
+    return [item["message"] for item in results if item["status"] != "ok" and "account" in item["message"]]
+
+
+@pytest.mark.parametrize(
+    ("role", "destination", "sync"), [("Direct writes", "", ""), ("Proposals", PROPOSE, ""), ("Proposals", "", PROPOSE)]
+)
+def test_documented_role_suffices_for_its_delivery(
+    cli: CommandLine, monkeypatch: pytest.MonkeyPatch, role: str, destination: str, sync: str
+) -> None:
+    report_permissions(monkeypatch, *read_documented_role(role, ["Builtin"]))
+    assert check_schedule(cli, 0, destination=destination, sync=f"prune = true\n{sync}") == []
+
+
+def test_role_for_direct_writes_cannot_propose(cli: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
+    report_permissions(monkeypatch, *read_documented_role("Direct writes", ["Builtin"]))
+    problems = check_schedule(cli, 1, sync=PROPOSE)
+    assert "The account may not update BuiltinTag on other branches." in problems
+    assert "The account may not create CoreProposedChange on the default branch." in problems
+
+
+@pytest.mark.parametrize(("sync", "code"), [("prune = true", 1), ("", 0)])
+def test_missing_permission_to_delete_fails_only_a_sync_that_prunes(
+    cli: CommandLine, monkeypatch: pytest.MonkeyPatch, sync: str, code: int
+) -> None:
+    report_permissions(monkeypatch, *read_documented_role("Direct writes", ["Builtin"]), "object:Builtin:*:delete:deny")
+    assert check_schedule(cli, code, sync=sync) == ["The account may not delete BuiltinTag on the default branch."]
 
 
 @pytest.mark.parametrize(("version", "code", "text"), [("1.12.0", 0, "not been tested"), ("1.0.9", 1, "not supported")])

@@ -46,7 +46,7 @@ def unprivileged_token(live_infrahub: LiveInfrahub) -> Iterator[str]:
 def test_doctor_reports_missing_permissions(live_program: LiveProgram, unprivileged_token: str) -> None:
     code, problems = _run_doctor(live_program, INFRAHUB_API_TOKEN=unprivileged_token)
     assert code == 1
-    assert "create BuiltinTag; update BuiltinTag" in problems[0]["message"]
+    assert "The account may not update BuiltinTag on other branches." in [problem["message"] for problem in problems]
 
 
 @pytest.mark.parametrize(("variable", "text"), [("INFRAHUB_API_TOKEN", "401"), ("INFRAHUB_DEFAULT_BRANCH", "branch")])

@@ -14,21 +14,25 @@ from urllib.parse import urlsplit
 
 from pydantic import BaseModel
 
+from ledger.app.admin.permissions import RequiredPermission, SyncKinds, iter_required_permissions
 from ledger.app.backend.remote import RemoteBackend
 from ledger.app.context import Context, describe_ledger, get_embedded_server, is_occupied, ledger_exists
 from ledger.app.destinations import build_infrahub_settings, list_credentials, open_infrahub_connector
 from ledger.app.planning.inputs import ResolvedSource, Source, get_scheduled_source, resolve_source
 from ledger.app.planning.scaffold import report_on_mapping
-from ledger.app.settings import DestinationSettings, NotificationSettings
+from ledger.app.policy import read_recorded_policy
+from ledger.app.settings import DestinationSettings, NotificationSettings, SyncSettings
 from ledger.app.worker.notifications import create_client
 from ledger.core.errors import ApplyLedgerError, Finding, SafeText, format_sentence
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, with_close_match
 from ledger.database.errors import ACCEPT_LOSS, LedgerPermissionError
+from ledger.events.commit import Delivery
 from ledger.infrahub import server
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.gateway import InfrahubGateway, open_gateway
+from ledger.infrahub.permissions import PermissionDecision, read_permissions
 from ledger.infrahub.reader import InfrahubReader
 from ledger.lifecycle.approval_rules import validate_approval_kinds
 from ledger.lifecycle.scopes import list_unknown_entries
@@ -38,6 +42,7 @@ from ledger.store.losses import select_highest
 from producers import sources
 from producers.cache import FullReadRequiredError
 from producers.config.model import LoadedConfiguration
+from producers.documents.model import Document
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
@@ -51,6 +56,12 @@ OLDEST_SERIES = (1, 5)
 """Earlier versions do not tell the status of a branch."""
 
 _MAX_FINDINGS = 10
+_PURPOSES = {None: "planning", "direct": "direct writes", "proposed_change": "proposals"}
+_BRANCHES = {
+    PermissionDecision.ALLOW_DEFAULT: "the default branch",
+    PermissionDecision.ALLOW_OTHER: "other branches",
+    PermissionDecision.ALLOW_ALL: "all branches",
+}
 
 
 class CheckResult(BaseModel):
@@ -139,11 +150,14 @@ async def _check_settings(context: Context) -> Results:
 
 async def _check_destination(context: Context, destination: DestinationSettings) -> Results:
     async with open_gateway(build_infrahub_settings(context.settings, destination)) as gateway:
-        async for result in _check_server(context, gateway, destination):
+        async for result in _check_server(gateway, destination):
             yield result
+        if delivery := await _find_delivery(context, destination):
+            async for result in _check_permissions(gateway, DestinationSchema({}), SyncKinds(), delivery):
+                yield result
 
 
-async def _check_server(context: Context, gateway: InfrahubGateway, destination: DestinationSettings) -> Results:
+async def _check_server(gateway: InfrahubGateway, destination: DestinationSettings) -> Results:
     yield _check_version(await server.read_version(gateway))
     branch = await BranchClient(gateway).read_own()
     if branch.status != "OPEN":
@@ -162,13 +176,6 @@ async def _check_server(context: Context, gateway: InfrahubGateway, destination:
                 f"The scope of source {source!r} names a kind that the schema lacks: {', '.join(unknown)}.",
                 "Correct or remove the entry in apply-ledger.toml, and restart any worker.",
             )
-    if branch.is_default and await _is_writer(context):
-        with suppress(DestinationReadError):  # The check of a sync's kinds reports a server that does not tell.
-            if not await server.may_edit_default_branch(gateway):
-                yield _fail(
-                    "The account may not change the default branch.",
-                    "Give its role the global permission edit_default_branch, or write to another branch.",
-                )
 
 
 def _check_version(version: str) -> CheckResult:
@@ -185,23 +192,28 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
     """Check one sync. ``in_depth`` also checks its server, and reads both ends in full."""
     resolved = resolve_source(context.settings, source)
     yield _ok(f"Source {resolved.name!r} writes to {resolved.destination.binding}.")
+    schedule = _find_schedule(context, resolved)
+    delivery = await _find_delivery(context, resolved.destination, schedule)
     async with open_gateway(resolved.build_infrahub_settings(context.settings)) as gateway:
         if in_depth:
-            async for result in _check_server(context, gateway, resolved.destination):
+            async for result in _check_server(gateway, resolved.destination):
                 yield result
         schema = await InfrahubReader(gateway).schema()
         if isinstance(resolved.content, Path):
             document = await asyncio.to_thread(parse_document, read_files(resolved.content), schema)
             yield _ok(f"The document matches the schema and has {format_count(len(document.operations), 'operation')}.")
-            written = {kind for operation in document.operations for kind in schema.concrete_kinds(operation.kind)}
-            yield await _check_permissions(context, gateway, sorted(written))
+            async for result in _check_permissions(gateway, schema, _list_document_kinds(document, schema), delivery):
+                yield result
             return
         if advice := advise_loading(resolved.content, schema, resolved.destination.binding.branch):
             yield _warn("Infrahub lacks a part of the schema extension.", format_sentence(advice))
         mapping = compile_mapping(resolved.content.config, schema)
         kinds = sorted(mapping.kinds)
         yield _ok(f"The mapping of {format_count(len(kinds), 'kind')} matches the schema.")
-        yield await _check_permissions(context, gateway, kinds)
+        deletable = [kind for kind in kinds if not mapping.kinds[kind].update_only]
+        pruned = deletable if schedule is not None and schedule.prune else []
+        async for result in _check_permissions(gateway, schema, SyncKinds(kinds, deletable, pruned), delivery):
+            yield result
         async with _open_source(context, resolved, resolved.content, schema) as opened:
             yield await _check_endpoints(opened, mapping)
             if isinstance(opened, LoggedSource):
@@ -212,21 +224,78 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
                     yield result
 
 
-async def _check_permissions(context: Context, gateway: InfrahubGateway, kinds: Sequence[str]) -> CheckResult:
+def _find_schedule(context: Context, resolved: ResolvedSource) -> SyncSettings | None:
+    for entry in context.settings.sync:
+        if entry.read_source_name() == resolved.name and entry.branch in (None, resolved.destination.branch):
+            return entry
+    return None
+
+
+async def _find_delivery(
+    context: Context, destination: DestinationSettings, schedule: SyncSettings | None = None
+) -> Delivery | None:
+    """Return how this process would deliver a plan, or None if it leaves that to a worker."""
+    if not await _is_writer(context):
+        return None
+    if schedule is not None and schedule.deliver == "proposed_change":
+        return schedule.deliver
+    is_declared = "deliver" in context.settings.get_declared_policy(destination.binding)
+    if not is_declared and ledger_exists(context.settings):
+        with suppress(ApplyLedgerError):  # The check of the ledger reports this.
+            recorded = await read_recorded_policy(context, destination.binding)
+            if recorded is not None:
+                return recorded.deliver
+    return destination.deliver
+
+
+def _list_document_kinds(document: Document, schema: DestinationSchema) -> SyncKinds:
+    written: set[str] = set()
+    pruned: set[str] = set()
+    for operation in document.operations:
+        kinds = schema.concrete_kinds(operation.kind)
+        written.update(kinds)
+        if operation.action in ("reconcile", "destroy"):
+            pruned.update(kinds)
+    return SyncKinds(written, deletable=written, pruned=pruned)
+
+
+async def _check_permissions(
+    gateway: InfrahubGateway, schema: DestinationSchema, kinds: SyncKinds, delivery: Delivery | None
+) -> Results:
     """Check the account's permissions, because a missing one would only show in the middle of a run."""
+    branch = await BranchClient(gateway).read_own()
     try:
-        denied = await server.read_denied_actions(gateway, kinds, await BranchClient(gateway).read_own())
+        account = await read_permissions(gateway)
     except DestinationReadError as error:
-        return _warn(error.message, "Check the account's roles in Infrahub.")
-    needed = ("view", "create", "update") if await _is_writer(context) else ("view",)
+        yield _warn(error.message, "Check the account's roles in Infrahub.")
+        return
     problems = []
-    for action in needed:
-        affected = [kind for kind in kinds if action in denied[kind]]
-        if affected:
-            problems.append(f"{action} {', '.join(affected)}")
-    if problems:
-        return _fail(f"The account may not {'; '.join(problems)}.", "Grant that to its role for this branch.")
-    return _ok(f"The account may {', '.join(needed)} all mapped kinds.")
+    purpose = _PURPOSES[delivery]
+    if delivery is not None and branch.is_default and not account.allows_global("edit_default_branch"):
+        message = f"The account lacks the global permission edit_default_branch, which {purpose} need."
+        problems.append(_fail(message, "Grant it to the account's role. By itself, it allows no write to an object."))
+    for required in iter_required_permissions(schema, kinds, delivery, is_default_branch=branch.is_default):
+        denied = sorted(kind for kind in required.kinds if not account.allows(kind, required.action, required.branches))
+        if denied:
+            problems.append(_describe_denial(required, denied, delivery))
+    for problem in problems:
+        yield problem
+    if not problems:
+        extent = "permissions" if kinds.written else "general permissions"
+        yield _ok(f"The account has the {extent} for {purpose}.")
+
+
+def _describe_denial(required: RequiredPermission, denied: Sequence[str], delivery: Delivery | None) -> CheckResult:
+    names = ", ".join(denied[:_MAX_FINDINGS])
+    if omitted := denied[_MAX_FINDINGS:]:
+        names += f" and {format_count(len(omitted), 'more kind')}"
+    message = f"The account may not {required.action} {names} on {_BRANCHES[required.branches]}."
+    if required.only_for:
+        return _warn(message, f"Grant that to its role for {required.only_for}.")
+    writes_default_branch = required.action != "view" and required.branches is PermissionDecision.ALLOW_DEFAULT
+    if delivery == "direct" and writes_default_branch:
+        return _fail(message, 'Grant that to its role, or set deliver = "proposed_change" if it should only propose.')
+    return _fail(message, "Grant that to its role.")
 
 
 @asynccontextmanager
