@@ -48,7 +48,7 @@ def _find_blockers(branch: BranchStore, node: Node, targets: dict[str, Node]) ->
             end = next((end for end in peer.kind.ends.values() if end.reverse_slot == slot), None)
             if end is None or end.optional or peer_id in targets:
                 continue
-            if end.peer == CORE_NODE and CORE_NODE not in node.kind.inherit_from:
+            if end.peer == CORE_NODE:
                 continue  # Infrahub goes by declared generics, and so leaves a generator instance without its object.
             field_path = f"{peer.kind.name}.{end.name}"
             linked = f"It is linked to mandatory relationship {end.name} on node {peer.kind.name} '{peer_id}'"
