@@ -7,6 +7,8 @@ worker has declared it, only a worker that starts can change it. So neither two 
 
 from __future__ import annotations
 
+import asyncio
+
 import structlog
 
 from consumers.writer.lease import LeaseKeeper
@@ -16,6 +18,7 @@ from ledger.database.log import BindingRow
 from ledger.events.catalog import ApprovalRules, PolicyChanged
 from ledger.lifecycle.approval_rules import validate_approval_kinds
 from ledger.ownership.precedence import resolve_precedence
+from ledger.plan.kinds import collect_kinds
 from ledger.plan.read import PlanArtifact
 from ledger.store.ledger import Ledger
 
@@ -42,7 +45,7 @@ async def record_policy(
     ``base`` is the binding of the default branch, if this is the writer of another.
 
     Raises:
-        ConfigurationError: The settings do not match the schema.
+        ConfigurationError: The settings, or the recorded approval rules, do not match the schema.
     """
     settings, lease = keeper.settings, keeper.lease
     validate_approval_kinds(settings.require_approval, schema)
@@ -62,6 +65,8 @@ async def record_policy(
             "these settings differ from the recorded policy, which holds until `apply-ledger work` starts with them",
             settings=", ".join(ignored),
         )
+    if not is_worker_start:  # A recorded rule would silently stop matching once its kind is renamed.
+        validate_approval_kinds(policy.require_approval, schema)
     if policy != recorded:
         await keeper.record(policy, key=position)
         if recorded.precedence.source_names and not policy.precedence.source_names:
@@ -69,10 +74,19 @@ async def record_policy(
     return policy
 
 
-async def record_schema(ledger: Ledger, keeper: LeaseKeeper, schema: DestinationSchema, plan: PlanArtifact) -> None:
-    """Append ``schema.recorded`` for the kinds that are new in a plan, and for those whose fields have changed."""
-    kinds = {operation.kind for operation in plan.operations} | {change.kind for change in plan.claims or ()}
+async def record_schema(
+    ledger: Ledger, keeper: LeaseKeeper, schema: DestinationSchema, plan: PlanArtifact, *, is_branch: bool
+) -> None:
+    """Append ``schema.recorded`` for the kinds that are new in a plan, and for those that have changed."""
+    kinds = await asyncio.to_thread(_collect_plan_kinds, plan)
     history = await ledger.read_field_history(keeper.lease.binding_id)
-    for number, change in enumerate(history.find_changes(schema, kinds), start=history.count):
+    for number, change in enumerate(history.find_changes(schema, kinds, is_branch=is_branch), start=history.count):
         key = f"{plan.manifest.run_id}/{number}"  # The count starts again with each new branch of the same name.
         await keeper.record(change, key=key)
+
+
+def _collect_plan_kinds(plan: PlanArtifact) -> set[str]:
+    kinds = {operation.kind for operation in plan.content.recorded_deletes}
+    for change in plan.content.changes:
+        kinds |= collect_kinds(change)
+    return kinds

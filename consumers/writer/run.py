@@ -213,6 +213,8 @@ class _Run:
             await self._accept_plan(plan.artifact)
             if isinstance(decision, ApprovalRequested):
                 return await self._end_at_gate(decision)
+            # A proposal needs this too, because only the default branch follows a rename.
+            await record_schema(self._ledger, self._keeper, plan.schema, plan.artifact, is_branch=base is not None)
             if decision == "proposed_change":
                 await self._record_delivery_start(plan.artifact)
                 return await self._deliver(is_takeover=False)
@@ -349,7 +351,6 @@ class _Run:
     # Applying
 
     async def _apply(self, plan: AdmittedPlan, base: BindingRow | None) -> RunOutcome:
-        await record_schema(self._ledger, self._keeper, plan.schema, plan.artifact)
         await self._record_start(base)
         check = partial(check_writes, self._session, self._control, self._log, plan.artifact)
         loop = ApplyLoop(plan, self._log, self._control, self._guard, self._policy, self._command.inbox_id, check)

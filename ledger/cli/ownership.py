@@ -174,6 +174,8 @@ def drift(
         print_table(rows, _DRIFT_COLUMNS, spare=("run_id",), folded=_FOLDED)
     else:
         stderr.print("There is no drift.")
+    for unknown in sorted({item.kind for item in found if item.status == "unknown_kind"}):
+        stderr.print(f"The schema no longer has the kind {unknown}. Correct the sources that map it, and sync them.")
 
 
 def _build_row(item: DriftView, *value_columns: str) -> dict[str, object]:

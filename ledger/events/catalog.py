@@ -383,7 +383,7 @@ class ServerIdentified(Body):
 
 
 class SchemaRecorded(Body):
-    """A kind is about to be written for the first time, or its fields have changed in the schema since its last record.
+    """A plan names a kind for the first time, or its name or fields have changed in the schema since its last record.
 
     ``kind_id`` and the keys of ``fields`` are Infrahub's ids. Claims and owners follow the ``renamed`` fields.
     """
@@ -392,6 +392,11 @@ class SchemaRecorded(Body):
     kind_id: str
     fields: dict[str, str]
     renamed: dict[str, str] = Field(description="The new name of each renamed field, by its old name.")
+    renamed_kinds: dict[str, str] = Field(
+        default_factory=dict,
+        exclude_if=lambda value: not value,
+        description="The new name of every kind that was renamed since the last record, by its old name.",
+    )
 
 
 class ApprovalRequested(Body):

@@ -15,7 +15,13 @@ from ledger.events.catalog import ApprovalRequested
 from ledger.events.commit import Policy
 from ledger.lifecycle.approval_rules import list_forced_fields, writes_or_forces
 from ledger.lifecycle.approvals import Approval
-from ledger.plan.canonical import Identity, canonical_json_bytes, canonical_json_text, same_bytes
+from ledger.plan.canonical import (
+    Identity,
+    canonical_json_bytes,
+    canonical_json_text,
+    canonical_operation_id,
+    same_bytes,
+)
 from ledger.plan.changes import Change
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
@@ -58,6 +64,14 @@ class HeldChange:
     def target(self) -> TargetId:
         """The key by which plans and decisions name the change."""
         return self.change.target
+
+    @property
+    def later_target(self) -> TargetId:
+        """The target of a later change to the same object. That of a create changes if a kind is renamed."""
+        operation = self.change.operation
+        if operation is None or operation.action != "create":
+            return self.target
+        return TargetId(canonical_operation_id("create", operation.kind, operation.identity))
 
     @property
     def operation(self) -> PlannedOperation:

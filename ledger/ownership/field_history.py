@@ -1,4 +1,4 @@
-"""The names that fields have had, so that ownership follows a field that is renamed in the schema (ADR 0038).
+"""The names that kinds and fields have had, so that ownership follows a rename in the schema (ADR 0038).
 
 Claims name fields, but Infrahub identifies them by an id that survives a rename. Before a run starts, the writer
 appends ``schema.recorded`` for each of its kinds whose fields are not on record as they are now. The projection then
@@ -6,6 +6,8 @@ renames the fields in all claims. Until that happens, whoever has the schema app
 
 Only the default branch renames claims. A branch's record adds the new fields and keeps the names of the others, so
 claims use the same names on all branches, and can be inherited and merged.
+
+A renamed kind is followed in the same way, by its own id.
 """
 
 from __future__ import annotations
@@ -13,8 +15,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from ledger.core.schema import DestinationSchema
+from ledger.core.schema import PROFILE_PREFIX, TEMPLATE_PREFIX, DestinationSchema
 from ledger.events.catalog import SchemaRecorded
+from ledger.plan.kinds import KindRenames
+
+_PREFIXES = ("", PROFILE_PREFIX, TEMPLATE_PREFIX)
+"""The profile and the template of a kind have no ids, and are renamed with it."""
 
 
 @dataclass(slots=True)
@@ -40,11 +46,13 @@ class FieldHistory:
         count: The number of events.
         kind_ids: The id of each kind, by name.
         kinds: The fields of each kind, by id.
+        former_kinds: The names of kinds that the tables have replaced, each with the name that they use now.
     """
 
     count: int = 0
     kind_ids: dict[str, str] = field(default_factory=dict)
     kinds: dict[str, _KindHistory] = field(default_factory=dict)
+    former_kinds: dict[str, str] = field(default_factory=dict)
 
     def get_former_names(self, kind: str) -> Mapping[str, str | None]:
         """Return the names that no field of a kind has any more, each with the field's name now, or None if removed."""
@@ -54,16 +62,32 @@ class FieldHistory:
         """Return every name under which a kind was recorded."""
         return [name for name, other_id in self.kind_ids.items() if other_id == kind_id]
 
-    def find_changes(self, schema: DestinationSchema, new_kinds: Iterable[str] = ()) -> list[SchemaRecorded]:
+    def find_kind_renames(self, schema: DestinationSchema) -> KindRenames:
+        """Return what leads from every recorded name of a kind to its name in a schema."""
+        name_by_id = {kind.id: name for name, kind in schema.kinds.items()}
+        names = {}
+        for old_name, kind_id in self.kind_ids.items():
+            new_name = name_by_id.get(kind_id, old_name)
+            for prefix in _PREFIXES:
+                if new_name != old_name and prefix + new_name in schema.kinds:
+                    names[prefix + old_name] = prefix + new_name
+        return KindRenames(names)
+
+    def find_changes(
+        self, schema: DestinationSchema, new_kinds: Iterable[str] = (), *, is_branch: bool = False
+    ) -> list[SchemaRecorded]:
         """Return the events that bring the recorded kinds up to date with a schema, and that add ``new_kinds``."""
         added = set(new_kinds)
+        renames = {} if is_branch else self.find_kind_renames(schema).names
+        renamed_kinds = {old: new for old, new in renames.items() if old not in self.former_kinds}
         changes = []
         for name, kind in sorted(schema.kinds.items()):
-            is_tracked = name in added or kind.id in self.kinds
+            is_tracked = name in added or name in self.kind_ids or kind.id in self.kinds
             if kind.id is None or not is_tracked:
                 continue
             recorded = self.kinds[kind.id].name_by_id if kind.id in self.kinds else {}
-            if recorded == kind.field_names and self.kind_ids.get(name) == kind.id:
+            has_recorded_name = self.kind_ids.get(name) == kind.id and name not in renamed_kinds.values()
+            if has_recorded_name and recorded == kind.field_names:
                 continue
             renamed = {}
             for field_id, old_name in recorded.items():
@@ -71,12 +95,17 @@ class FieldHistory:
                 if new_name != old_name:
                     renamed[old_name] = new_name
             changes.append(SchemaRecorded(kind=name, kind_id=kind.id, fields=dict(kind.field_names), renamed=renamed))
+        if changes:  # One event renames all kinds, because one may have taken the name of another.
+            changes[0] = changes[0].model_copy(update={"renamed_kinds": renamed_kinds})
         return changes
 
     def add(self, record: SchemaRecorded, *, is_from_branch: bool = False) -> None:
         """Take account of the next event."""
         self.count += 1
+        self._rename_kinds(record.renamed_kinds)
         self.kind_ids[record.kind] = record.kind_id
+        for prefix in _PREFIXES:
+            self.former_kinds.pop(prefix + record.kind, None)
         kind = self.kinds.setdefault(record.kind_id, _KindHistory())
         recorded_names = dict(record.fields)  # By field id.
         # A branch only adds fields. Those that are known already keep their names.
@@ -85,3 +114,9 @@ class FieldHistory:
         kind.last_id_by_name.update({name: field_id for field_id, name in recorded_names.items()})
         unused_names = sorted(kind.last_id_by_name.keys() - kind.name_by_id.values())
         kind.former_names = {name: kind.name_by_id.get(kind.last_id_by_name[name]) for name in unused_names}
+
+    def _rename_kinds(self, names: dict[str, str]) -> None:
+        self.kind_ids |= {new: self.kind_ids[old] for old, new in names.items() if old in self.kind_ids}
+        self.former_kinds = {old: names.get(new, new) for old, new in self.former_kinds.items()} | names
+        for name in names.values():
+            self.former_kinds.pop(name, None)

@@ -127,5 +127,6 @@ def _iter_owned_ends(kind: str, field: str, schema: DestinationSchema) -> Iterat
 def _build_error(found: str) -> ConfigurationError:
     return ConfigurationError(
         f"The destination's precedence names {found}.",
-        next_action="correct or remove that entry of [destination.precedence] in the writer's apply-ledger.toml",
+        next_action="correct or remove that entry of [destination.precedence] in the writer's apply-ledger.toml, "
+        "and restart any worker",
     )

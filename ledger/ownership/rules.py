@@ -25,6 +25,7 @@ from ledger.ownership.baseline import Baseline
 from ledger.ownership.field_history import FieldHistory
 from ledger.plan.canonical import Identity, same_bytes
 from ledger.plan.claims import Claim, OwnedValue, Restoration, rename_keys
+from ledger.plan.kinds import KindRenames
 from ledger.plan.manifest import DriftPolicies
 from ledger.plan.values import is_blank, omit_blanks
 
@@ -399,6 +400,13 @@ class ObjectOwnership(BaseModel):
         self.baseline_overrides = self.baseline_overrides.rename_fields(names)
         self.former_identities = [rename_keys(identity, names) for identity in self.former_identities]
 
+    def rename_kinds(self, renames: KindRenames) -> None:
+        """Follow a rename of the object's kind, or of the kind of a peer in its identity."""
+        self.kind = renames.translate(self.kind)
+        self.claims = {source: renames.translate_claim(claim) for source, claim in self.claims.items()}
+        self.dropped_rows = {source: renames.translate_claim(claim) for source, claim in self.dropped_rows.items()}
+        self.former_identities = [renames.translate_identity(identity) for identity in self.former_identities]
+
     def _remember_rename(self, previous: Claim, claim: Claim) -> None:
         if not previous.identity or not claim.identity:
             return
@@ -454,6 +462,37 @@ def _merge_claims(old: Claim, new: Claim) -> Claim:
     )
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class RenamedObjects(Mapping[str, ObjectOwnership]):
+    """Ownership by node id, which is renamed on each access, because all objects together would take much memory.
+
+    Attributes:
+        fields: For each kind in ``recorded``, the new names of its fields by their old names.
+    """
+
+    recorded: Mapping[str, ObjectOwnership]
+    kinds: KindRenames
+    fields: Mapping[str, Mapping[str, str]] = dataclasses.field(default_factory=dict)
+
+    def __getitem__(self, node_id: str) -> ObjectOwnership:
+        # A shallow copy is enough, because renaming replaces the attributes instead of changing them.
+        owned = self.recorded[node_id].model_copy()
+        if owned.kind in self.fields:
+            owned.rename_fields(self.fields[owned.kind])
+        if self.kinds.names:
+            owned.rename_kinds(self.kinds)
+        return owned
+
+    def __contains__(self, node_id: object) -> bool:
+        return node_id in self.recorded
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.recorded)
+
+    def __len__(self) -> int:
+        return len(self.recorded)
+
+
 @dataclass(frozen=True, slots=True)
 class Ownership:
     """The ownership of a destination's objects, by node id, at a position of its log.
@@ -476,16 +515,17 @@ class Ownership:
         return None if owned is None else owned.without_blanks(self.precedence)
 
     def follow_renames(self, schema: DestinationSchema) -> Ownership:
-        """Return this ownership with the field names of a schema that may be newer than the log's last record."""
-        renames = {}
+        """Return this ownership with the names of a schema that may be newer than the log's last record."""
+        kinds = self.field_history.find_kind_renames(schema)
+        fields = {}
         for change in self.field_history.find_changes(schema):
             if change.renamed:
-                renames.update(dict.fromkeys(self.field_history.list_kind_names(change.kind_id), change.renamed))
-        if not renames:
+                fields.update(dict.fromkeys(self.field_history.list_kind_names(change.kind_id), change.renamed))
+        if not fields and not kinds.names:
             return self
-        # A shallow copy is enough, because ``rename_fields`` replaces the attributes instead of changing them.
-        objects = {node_id: owned.model_copy() for node_id, owned in self.objects.items()}
-        for owned in objects.values():
-            owned.rename_fields(renames.get(owned.kind, {}))
-        # The result has no field history, so a second call cannot rename the fields again.
-        return dataclasses.replace(self, objects=objects, field_history=FieldHistory())
+        return dataclasses.replace(
+            self,
+            objects=RenamedObjects(self.objects, kinds, fields),
+            drift_policies={source: kinds.translate_paths(paths) for source, paths in self.drift_policies.items()},
+            field_history=FieldHistory(),  # A second call must not rename anything again.
+        )

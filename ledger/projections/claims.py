@@ -1,4 +1,4 @@
-"""The events that change who claims and owns what: the end of a run, a transfer and a renamed field.
+"""The events that change who claims and owns what: the end of a run, a transfer and a rename in the schema.
 
 For example, a run of the source ``netbox`` has created the device ``sw1``. At its end, the plan's claim on ``sw1`` is
 stored under the new node id, and ``netbox`` becomes the owner of the claimed fields.
@@ -20,6 +20,7 @@ from ledger.ownership.baseline import Baseline
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.kinds import KindRenames
 from ledger.plan.model import PlannedOperation
 from ledger.projections.baselines import read_node_writes, record_writes
 from ledger.projections.branches import Base, BaseBehindError, MergeReplay, read_base
@@ -49,7 +50,8 @@ _NO_BASE = Base(binding_id=None, position=None)
 
 
 async def fold_renames(tx: Transaction, record: SchemaRecorded, position: int) -> None:
-    """Give the claims and owners of a kind's renamed fields their new names, unless this is a branch."""
+    """Give renamed kinds, and the claims and owners of renamed fields, their new names. A branch renames nothing."""
+    await _rename_kinds(tx, KindRenames(record.renamed_kinds), position, changed_since=0)
     if not record.renamed or await read_base(tx.session, tx.binding_id, position):
         return
     history = await read_field_history(tx.session, tx.binding_id, position)
@@ -58,6 +60,24 @@ async def fold_renames(tx: Transaction, record: SchemaRecorded, position: int) -
         batch = await OwnershipBatch.load(tx, position, None, node_ids)
         for owned in batch.objects.values():
             owned.rename_fields(record.renamed)
+        await batch.save()
+
+
+async def fold_merged_kinds(tx: Transaction, position: int) -> None:
+    """Give the nodes of a merge the present names of their kinds. The branch can be older than a rename."""
+    history = await read_field_history(tx.session, tx.binding_id, position)
+    await _rename_kinds(tx, KindRenames(history.former_kinds), position, changed_since=position)
+
+
+async def _rename_kinds(tx: Transaction, renames: KindRenames, position: int, *, changed_since: int) -> None:
+    if not renames.names:
+        return
+    rows = await tx.session.fetch_all("fold_nodes_naming_kinds", tx.binding_id, list(renames.names), changed_since)
+    for node_ids in split_batches(row["node_id"] for row in rows):
+        batch = await OwnershipBatch.load(tx, position, None, node_ids)
+        await batch.index.rename_kinds(renames)
+        for owned in batch.objects.values():
+            owned.rename_kinds(renames)
         await batch.save()
 
 

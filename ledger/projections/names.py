@@ -13,6 +13,7 @@ from typing import Any, NamedTuple, Self
 
 from ledger.plan.canonical import Identity, canonical_json_bytes, canonical_json_text
 from ledger.plan.describe import format_name
+from ledger.plan.kinds import KindRenames
 from ledger.plan.model import NODE_ID, PlannedOperation, get_node_id, is_placeholder
 from ledger.projections.page import Transaction
 
@@ -130,6 +131,20 @@ class NodeIndex:
         node, row = self._nodes[node_id], self._changed_names[node_id, name.key]
         if node.object_key != name.key:
             self._put(node._replace(name=row.name, identity=row.identity, object_key=name.key))
+
+    async def rename_kinds(self, renames: KindRenames) -> None:
+        """Give the loaded nodes and their names the new kinds. The names with the old kinds still lead to them."""
+
+        def translate(kind: str, identity: str) -> Name:
+            return Name.build(renames.translate(kind), renames.translate_identity(json.loads(identity)))
+
+        for row in await self._tx.session.fetch_all("fold_read_names", self._tx.binding_id, list(self._nodes)):
+            name = translate(self._nodes[row["node_id"]].kind, row["identity"])
+            # The position stays, because it decides which of several nodes had the name last.
+            self.add_lookup_name(row["node_id"], name, row["position"])
+        for node in list(self._nodes.values()):
+            name = translate(node.kind, node.identity)
+            self._put(node._replace(kind=name.kind, identity=canonical_json_text(name.identity), object_key=name.key))
 
     def is_shown_as(self, node_id: str, name: Name) -> bool:
         """Return whether a node is shown under this name."""

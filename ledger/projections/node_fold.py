@@ -3,7 +3,7 @@
 - The start of a run names the existing objects that its plan is about.
 - An outcome records the fields that its operation wrote (``field_writes`` and ``deletes``).
 - The check of an unknown outcome confirms those fields or removes them.
-- The end of a run, a transfer and a renamed field change who claims and owns them (``claims``).
+- The end of a run, a transfer and a rename in the schema change who claims and owns them (``claims``).
 - The merge of a branch does all of that for the events in the branch's log (``branches``).
 """
 
@@ -28,7 +28,14 @@ from ledger.events.catalog import (
 )
 from ledger.events.loaded import LoadedEvent
 from ledger.projections.branches import MergeReplay
-from ledger.projections.claims import OWNERSHIP_KINDS, fold_renames, fold_returned_nodes, fold_run_end, fold_transfer
+from ledger.projections.claims import (
+    OWNERSHIP_KINDS,
+    fold_merged_kinds,
+    fold_renames,
+    fold_returned_nodes,
+    fold_run_end,
+    fold_transfer,
+)
 from ledger.projections.deletes import fold_delete
 from ledger.projections.field_writes import fold_writes
 from ledger.projections.names import Name, NodeIndex
@@ -106,6 +113,7 @@ async def _fold_unmergeable_event(tx: Transaction, body: Body | None, position: 
         await tx.session.fetch_all("fold_open_branch", tx.binding_id, position)
     elif isinstance(body, BranchClosed) and body.merged:
         await _fold_merge(tx, body, position)
+        await fold_merged_kinds(tx, position)
 
 
 async def _fold_merge(tx: Transaction, closed: BranchClosed, position: int) -> None:

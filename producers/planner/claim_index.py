@@ -47,7 +47,7 @@ class ClaimIndex:
     def __init__(
         self, source: str, ownership: Ownership, mapping: CompiledMapping, destination: DestinationSide
     ) -> None:
-        ownership = ownership.follow_renames(mapping.schema)  # Claims may name fields that the schema has renamed.
+        ownership = ownership.follow_renames(mapping.schema)  # Claims may name what the schema has renamed.
         self.source = source
         self.drift_policies = ownership.drift_policies
         self.precedence = resolve_precedence(ownership.precedence, mapping.schema)

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence, Set
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar, TypeVarTuple
 
+from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import ApprovalPolicy
 from ledger.events.commit import Delivery
 from ledger.infrahub.errors import IncompleteExtractionError
@@ -168,6 +169,19 @@ class LedgerState:
     max_deletes: int | None = None
     scopes: Mapping[str, Sequence[str]] = field(default_factory=dict)
     require_scope: bool = False
+
+    def translate_decisions(self, schema: DestinationSchema) -> LedgerState:
+        """Return this state with the schema's names of kinds in what people have rejected, so that it still holds."""
+        renames = self.ownership.field_history.find_kind_renames(schema)
+        if not renames.names:
+            return self
+        changes = [replace(held, change=renames.translate_change(held.change)) for held in self.rejected]
+        claims = [replace(held, change=renames.translate_change(held.change)) for held in self.rejected_claims]
+        matches = [
+            replace(match, kind=renames.translate(match.kind), identity=renames.translate_identity(match.identity))
+            for match in self.rejected_matches
+        ]
+        return replace(self, rejected=changes, rejected_claims=claims, rejected_matches=matches)
 
 
 Explainer = Callable[[IncompleteExtractionError], Awaitable[IncompleteExtractionError]]

@@ -173,7 +173,7 @@ class PlanningRun:
             destination=destination,
             claims=ClaimIndex(self.name, self.request.ledger.ownership, mapping, destination),
             options=self.request.options,
-            ledger=self.request.ledger,
+            ledger=self.request.ledger.translate_decisions(mapping.schema),
             providers=providers,
             progress=self.reporter.report,
         )

@@ -28,7 +28,7 @@ async def read_changes(
 ) -> RunChanges:
     """Return the effects of a run. The destination decides whether an operation with an unknown outcome had any."""
     lines = run.ledger.iter_plan_lines(run.manifest.plan_checksum)
-    planned = [PlannedOperation.model_validate_json(line) async for line in lines]
+    planned = [run.renames.translate_operation(PlannedOperation.model_validate_json(line)) async for line in lines]
     attempted = [item for item in planned if item.operation_id in run.applied or item.operation_id in run.in_doubt]
     writes = [operation for operation in attempted if not operation.cascade]
     update_lines = await _read_update_lines(run)
@@ -58,7 +58,8 @@ async def _read_update_lines(run: StoredRun) -> dict[str, CoverageLine]:
     async for text in run.ledger.iter_coverage_lines(run.manifest.plan_checksum):
         line = CoverageLine.model_validate_json(text)
         if line.destination_id and line.action == "update":
-            lines[line.destination_id] = line
+            kind, identity = run.renames.translate(line.kind), run.renames.translate_identity(line.identity)
+            lines[line.destination_id] = line.model_copy(update={"kind": kind, "identity": identity})
     return lines
 
 
@@ -126,7 +127,8 @@ async def _read_known_ids(
     # The peers that the run linked to, if they still exist.
     linked: dict[bytes, PeerPointer] = {}
     for row in await run.ledger.list_written_links(run.binding_id, run.manifest.run_id):
-        for peer, recorded_id in zip(list_peers(row.new), row.peer_ids or (), strict=True):
+        peers = list_peers(run.renames.translate_peers(row.new))
+        for peer, recorded_id in zip(peers, row.peer_ids or (), strict=True):
             if recorded_id:
                 key = object_key(peer["peer_kind"], peer["identity"])
                 linked[key] = history.get_current_node(peer["peer_kind"], recorded_id)
@@ -212,8 +214,10 @@ class _WriteCollector:
             return
 
         kind = self._schema.node(node.kind)
+        if kind is None:  # The plan has one warning for the whole kind.
+            return
         for field in fields:
-            if kind is None or not is_readable(kind, field.name):
+            if not is_readable(kind, field.name):
                 self._changes.notes.append(Note(node, f"{field.name} is no longer in the schema"))
             elif field.name in kind.attributes:
                 self._add_value(node, field, kind.attributes[field.name].default)
@@ -240,7 +244,7 @@ class _WriteCollector:
         values[field.name] = ChangedValue(None if is_default else field.previous, (*earlier_steps, field.value))
 
     async def _add_links(self, node: PeerPointer, field: _WrittenField) -> None:
-        old_peers, new_peers = list_peers(field.previous), list_peers(field.value)
+        old_peers, new_peers = list_peers(self._run.renames.translate_peers(field.previous)), list_peers(field.value)
         old_ids = [self._history.get_current_id(recorded_id) for recorded_id in field.previous_peer_ids]
         if not old_ids:
             old_ids = await self._find_peer_ids(old_peers)

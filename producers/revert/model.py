@@ -19,6 +19,7 @@ from ledger.infrahub.cascades import Link
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import Identity
 from ledger.plan.coverage import FieldConflict
+from ledger.plan.kinds import KindRenames
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import NODE_ID, RemovedObject
 from ledger.plan.values import is_blank, normal_form, same_value
@@ -36,6 +37,7 @@ class StoredRun:
         in_doubt: The ids of the operations whose outcome is unknown.
         unchanged_fields: The fields to which somebody gave the planned values before the run began, by operation id.
         derive_id: Returns the node id that the writer gives to a create without a key, by operation id.
+        renames: The kinds that have been renamed since the run.
     """
 
     ledger: Ledger
@@ -45,6 +47,7 @@ class StoredRun:
     in_doubt: Set[str]
     unchanged_fields: Mapping[str, Sequence[str]]
     derive_id: Callable[[str], str]
+    renames: KindRenames
 
 
 class Note(NamedTuple):

@@ -10,6 +10,8 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Any, NamedTuple, Self
 
+from ledger.core.schema import DestinationSchema
+from ledger.events.catalog import Precedence
 from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
@@ -34,26 +36,39 @@ class OwnershipHistory:
             :meth:`fetch` adds others. A node that was not fetched looks as if nobody claimed it.
     """
 
-    def __init__(self, ledger: Ledger, binding_id: int, source: str, run: RunOwnership, now: Ownership) -> None:
+    def __init__(
+        self, ledger: Ledger, binding_id: int, source: str, run: RunOwnership, now: Ownership, schema: DestinationSchema
+    ) -> None:
         self.source = source
         self.now = now
+        self._schema = schema
         self._ledger = ledger
         self._binding_id = binding_id
         self._run = run
         self._new_ids = {old_id: node_id for node_id, owned in now.objects.items() for old_id in owned.former_ids}
 
     @classmethod
-    async def load(cls, ledger: Ledger, binding_id: int, source: str, run: RunOwnership) -> Self:
-        """Read the present ownership. ``run`` must include the nodes that the run wrote."""
+    async def load(
+        cls, ledger: Ledger, binding_id: int, source: str, run: RunOwnership, schema: DestinationSchema
+    ) -> Self:
+        """Read the present ownership. ``run`` must include the nodes that the run wrote, with the schema's kinds."""
         await ledger.wait_for_ownership(binding_id)
         recreated_ids = await ledger.list_restored_node_ids(binding_id)
-        return cls(ledger, binding_id, source, run, now=await ledger.read_ownership(binding_id, recreated_ids))
+        recorded = await ledger.read_ownership(binding_id, recreated_ids)
+        renames = recorded.field_history.find_kind_renames(schema)
+        precedence = Precedence(
+            sources=recorded.precedence.sources,
+            kinds=renames.translate_paths(recorded.precedence.kinds),
+            fields=renames.translate_paths(recorded.precedence.fields),
+        )
+        now = replace(recorded.follow_renames(schema), precedence=precedence)
+        return cls(ledger, binding_id, source, run, now, schema)
 
     async def fetch(self, node_ids: Collection[str]) -> None:
         """Add the present ownership of some nodes to ``now``."""
         found = await self._ledger.read_ownership(self._binding_id, node_ids)
         # Keep the first position, so that the plan never claims to be newer than a part of what it has read.
-        self.now = replace(self.now, objects={**self.now.objects, **found.objects})
+        self.now = replace(self.now, objects={**self.now.objects, **found.follow_renames(self._schema).objects})
 
     async def fetch_referrers(self, node_ids: Collection[str]) -> None:
         """Add the present ownership of the nodes whose claims link to some nodes."""

@@ -5,11 +5,13 @@ The docstring of this package follows an example through the steps. The operatio
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Sequence, Set
 from dataclasses import replace
 
+from ledger.core.errors import UsageError
 from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
+from ledger.core.text import format_count
 from ledger.infrahub.cascades import read_graph
 from ledger.infrahub.nodes import is_readable
 from ledger.plan.model import RemovedObject, collect_removed
@@ -47,12 +49,14 @@ async def make_revert_plan(run: PlanningRun, stored: StoredRun, history: Ownersh
 
     Raises:
         PlanRefusedError: A delete is blocked although the writes rely on it.
+        UsageError: The schema has none of the run's kinds any more.
     """
     reader, manifest = run.request.reader, stored.manifest
     schema = await reader.schema()
 
     # What did the run do, and how are things now?
     changes = await read_changes(stored, history, reader, schema)
+    run.warnings += _check_kinds(changes, history, schema)
     links = ChangedLinks(changes, schema)
     observed = await observe_destination(run, _select_fields(changes, links, history, schema), provider="revert")
     nodes = observed.destination.nodes
@@ -93,6 +97,21 @@ async def make_revert_plan(run: PlanningRun, stored: StoredRun, history: Ownersh
         lineage=manifest.lineage,
         reverts=manifest.run_id,
     )
+
+
+def _check_kinds(changes: RunChanges, history: OwnershipHistory, schema: DestinationSchema) -> list[str]:
+    """Return a warning for each kind of the run that the schema lacks. Raise ``UsageError`` if it lacks them all."""
+    counts = Counter(node.kind for node in {*changes.identities, *history.list_changed()})
+    unknown = sorted(kind for kind in counts if schema.node(kind) is None)
+    if unknown and len(unknown) == len(counts):
+        raise UsageError(
+            f"The run cannot be reverted, because the schema no longer has {', '.join(unknown)}.",
+            next_action="see what it changed with `apply-ledger show RUN`, and correct the source instead",
+        )
+    return [
+        f"The schema no longer has the kind {kind}, so the revert leaves out {format_count(counts[kind], 'object')}."
+        for kind in unknown
+    ]
 
 
 def _select_fields(

@@ -8,6 +8,13 @@ select n.node_id, n.kind, n.name, n.identity, n.object_key, n.created_position, 
 from unnest($2::text[]) as wanted (node_id)
 cross join lateral (select * from ledger.node where binding_id = $1 and node_id = wanted.node_id limit 1) n;
 
+-- name: fold_read_names
+-- The names of the nodes $2, oldest first.
+select m.node_id, m.identity, m.position
+from unnest($2::text[]) as wanted (node_id)
+cross join lateral (select * from ledger.node_name where binding_id = $1 and node_id = wanted.node_id offset 0) m
+order by m.position, m.object_key;
+
 -- name: name_holders
 -- For each object key in $2, the existing nodes that have had it, the most recent last.
 select wanted.object_key, holder.node_id
@@ -26,7 +33,7 @@ order by holder.position, holder.is_current, holder.node_id;
 insert into ledger.node (binding_id, node_id, kind, name, identity, object_key, created_position, deleted_position)
 select $1, * from unnest($2::text[], $3::text[], $4::text[], $5::jsonb[], $6::bytea[], $7::bigint[], $8::bigint[])
 on conflict (binding_id, node_id) do update
-set name = excluded.name, identity = excluded.identity, object_key = excluded.object_key,
+set kind = excluded.kind, name = excluded.name, identity = excluded.identity, object_key = excluded.object_key,
     created_position = excluded.created_position, deleted_position = excluded.deleted_position;
 
 -- name: fold_save_names
@@ -139,6 +146,16 @@ order by node_id;
 -- The nodes of the kinds $2 that have an ownership.
 select node_id from ledger.ownership
 where binding_id = $1 and to_position is null and kind = any($2::text[])
+order by node_id;
+
+-- name: fold_nodes_naming_kinds
+-- The nodes that have one of the kinds $2, or may have one in an identity. Ownership is searched from position $3.
+with word as (select '\m(' || array_to_string($2::text[], '|') || ')\M' as pattern)
+select node_id from ledger.node, word where binding_id = $1 and (kind = any($2) or identity::text ~ pattern)
+union
+select node_id from ledger.ownership, word
+where binding_id = $1 and to_position is null and from_position >= $3
+  and (kind = any($2) or concat(claims, dropped_rows, former_identities) ~ pattern)
 order by node_id;
 
 -- name: fold_issuers

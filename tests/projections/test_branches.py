@@ -188,6 +188,20 @@ async def test_field_that_a_branch_renamed_keeps_its_owner_after_the_merge(serve
     assert await read_values(server.main) == {BLUE: {"colour": "2"}, RED: {"colour": "1", "size": 1}}
 
 
+async def test_merge_of_a_branch_from_before_a_rename_gets_the_new_kind(server: Server) -> None:
+    main = server.main
+    await record_fields(main, {})
+    await create(server.one, "a", "green")
+    body = SchemaRecorded(kind="LabLabel", kind_id="tag", fields={}, renamed={}, renamed_kinds={TAG: "LabLabel"})
+    event = main.recording.build_event("schema.recorded", body, key="rename")
+    await main.recording.writer.append(main.recording.lease, [event])
+    await server.close(server.one)
+
+    objects = (await main.ledger.read_ownership(main.binding_id)).objects
+    assert [owned.kind for owned in objects.values()] == ["LabLabel"] * 3
+    assert await main.ledger.list_node_kinds([main.binding_id]) == ["LabLabel"]
+
+
 async def test_write_in_doubt_follows_a_renamed_field(tags: Tags) -> None:
     async def read_doubts() -> dict[str, list[Any]]:
         await tags.ledger.update_projections(tags.binding_id)

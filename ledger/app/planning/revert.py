@@ -21,12 +21,15 @@ from ledger.app.runs.branches import notice_endings
 from ledger.app.runs.checks import check_unknown_outcomes
 from ledger.app.runs.submit import select_run_binding
 from ledger.core.errors import UnavailableError, UsageError
+from ledger.core.schema import DestinationSchema
 from ledger.database.log import BindingRow
 from ledger.infrahub.mutations import derive_client_id
 from ledger.infrahub.reader import InfrahubReader
 from ledger.lifecycle.approval_rules import match_approval_rules
 from ledger.lifecycle.proposals import get_branch_name
 from ledger.lifecycle.scopes import Scope
+from ledger.ownership.rules import RenamedObjects
+from ledger.plan.kinds import KindRenames
 from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.plan.read import load_plan_artifact
 from ledger.store.ledger import Ledger
@@ -132,6 +135,8 @@ async def save_revert_plan(
         )
     applied = _collect_own_writes(history)
     in_doubt = {operation.operation_id for operation in history.run.unsettled if operation.outcome == "unknown"}
+    schema = await request.reader.schema()
+    renames = await _find_kind_renames(ledger, reverted, history, schema)
     stored = StoredRun(
         ledger,
         in_effect_on.id,
@@ -140,10 +145,14 @@ async def save_revert_plan(
         in_doubt=in_doubt,
         unchanged_fields=history.unchanged_fields,
         derive_id=lambda operation_id: derive_client_id(written_to.binding, run_id=run_id, operation_id=operation_id),
+        renames=renames,
     )
     await ledger.wait_for_ownership(written_to.id)
     around_run = await ledger.read_run_ownership(written_to.id, run_id, list(applied.values()))
-    ownership = await OwnershipHistory.load(ledger, in_effect_on.id, artifact.source, around_run)
+    around_run = around_run._replace(
+        before=RenamedObjects(around_run.before, renames), after=RenamedObjects(around_run.after, renames)
+    )
+    ownership = await OwnershipHistory.load(ledger, in_effect_on.id, artifact.source, around_run, schema)
     state = LedgerState(ledger_id=await ledger.read_id(), position=ownership.now.position, revision=revision)
     request = replace(request, options=PlanOptions(continue_on_error=True), ledger=state)
     with open_run(artifact.source, request) as run:
@@ -153,6 +162,15 @@ async def save_revert_plan(
         if in_doubt:
             run.warnings.append("One outcome of the run is unknown. If that write arrives late, revert the run again.")
         return await make_revert_plan(run, stored, ownership)
+
+
+async def _find_kind_renames(
+    ledger: Ledger, reverted: RevertedRun, history: RunHistory, schema: DestinationSchema
+) -> KindRenames:
+    """Return the renames since a run. A name means the kind that had it then, even if another one has taken it."""
+    then = await ledger.read_field_history(reverted.written_to.id, history.run.started_position)
+    now = await ledger.read_field_history(reverted.in_effect_on.id)
+    return replace(now, kind_ids=now.kind_ids | then.kind_ids).find_kind_renames(schema)
 
 
 def _collect_own_writes(history: RunHistory) -> dict[str, str]:

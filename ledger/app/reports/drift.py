@@ -41,6 +41,7 @@ from ledger.infrahub.nodes import (
 )
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership.baseline import Baseline
+from ledger.plan.kinds import KindRenames
 from ledger.plan.values import is_blank
 from ledger.store.history import FieldWrite, Node, Order
 from ledger.store.ledger import Ledger
@@ -59,7 +60,9 @@ class DriftView(NodeView):
     run_id: str | None = Field(description="The last run that wrote the field. Null if none had to.")
     position: Position | None
     repeats: int = Field(description="The number of consecutive runs of the source that wrote this same value.")
-    status: Literal["changed", "deleted"]
+    status: Literal["changed", "deleted", "unknown_kind"] = Field(
+        description="With `unknown_kind`, the object cannot be compared, because the schema no longer has its kind."
+    )
     current: Any = Field(description="The destination's value.")
 
 
@@ -127,6 +130,8 @@ async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, ki
     found: list[DriftView] = []
     for batch in iter_batches(selected, _BATCH_SIZE):
         found += await comparison.compare(batch)
+    if kind is None:
+        found += _list_unknown_kinds(objects.values(), schema)
 
     await _require_no_write(ledger, row, after=start)
     return sorted(found, key=NodeView.get_sort_key)
@@ -180,19 +185,19 @@ class _KnownObject:
 
 
 async def _read_objects(ledger: Ledger, binding_id: int, schema: DestinationSchema) -> dict[str, _KnownObject]:
-    ownership = (await ledger.read_ownership(binding_id)).follow_renames(schema)
+    recorded = await ledger.read_ownership(binding_id)
+    renames = recorded.field_history.find_kind_renames(schema)
+    ownership = recorded.follow_renames(schema)
     base = await ledger.read_base(binding_id, ownership.position)
-    mapped_fields = await _read_mapped_fields(ledger, binding_id, ownership.drift_policies.keys())
+    mapped_fields = await _read_mapped_fields(ledger, binding_id, ownership.drift_policies.keys(), renames)
     objects = {}
     for node_ids in iter_batches(ownership.objects, _BATCH_SIZE):
-        last_writes = _select_last_writes(await ledger.list_latest_writes(binding_id, node_ids))
-        nodes = {node.key: node for node in await ledger.list_nodes([binding_id], node_ids)}
+        last_writes = _select_last_writes(await ledger.list_latest_writes(binding_id, node_ids), renames)
+        nodes = {node.key: _translate_node(node, renames) for node in await ledger.list_nodes([binding_id], node_ids)}
         inherited = (await ledger.read_ownership(base.binding_id, node_ids)).objects if base and base.binding_id else {}
         for node_id in node_ids:
             owned, writes = ownership.objects[node_id], last_writes.get(node_id, {})
-            kind = schema.node(owned.kind)
-            if kind is None:
-                continue
+            kind = schema.node(owned.kind) or Kind(owned.kind)  # An unknown kind has no fields to compare.
             mapped = {name for source in owned.claimants for name in mapped_fields.get((source, owned.kind), ())}
             baseline = _complete_baseline(kind, owned.get_baseline(), writes, mapped)
             # A branch inherits baselines that can be newer than its data, so only its own writes are compared.
@@ -211,30 +216,38 @@ async def _read_objects(ledger: Ledger, binding_id: int, schema: DestinationSche
     return objects
 
 
+def _translate_node(node: Node, renames: KindRenames) -> Node:
+    if not renames.names:
+        return node
+    identity = renames.translate_identity(node.identity)
+    return node.model_copy(update={"kind": renames.translate(node.kind), "identity": identity})
+
+
 async def _read_mapped_fields(
-    ledger: Ledger, binding_id: int, sources: Iterable[str]
+    ledger: Ledger, binding_id: int, sources: Iterable[str], renames: KindRenames
 ) -> dict[tuple[str, str], list[str]]:
     """Return the fields that the last applied plans have mapped, by source and kind."""
     fields = {}
     for source in sources:
         manifest = await ledger.get_baseline_manifest(binding_id, source)
         if manifest is not None and manifest.mapped_fields:
-            fields.update({(source, kind): names for kind, names in manifest.mapped_fields.items()})
+            fields.update({(source, renames.translate(kind)): names for kind, names in manifest.mapped_fields.items()})
     return fields
 
 
-def _select_last_writes(writes: Sequence[FieldWrite]) -> dict[str | None, dict[str, FieldWrite]]:
+def _select_last_writes(writes: Sequence[FieldWrite], renames: KindRenames) -> dict[str | None, dict[str, FieldWrite]]:
     """Return the last confirmed write by node id and field, without the peers that have been deleted since."""
     last: dict[str | None, dict[str, FieldWrite]] = defaultdict(dict)
     for write in writes:
         if not write.confirmed:
             continue
         fields = last[write.node_id]
+        value = write.new if write.peer_ids is None else renames.translate_peers(write.new)
         if write.action != "unlink":
-            fields[write.field] = write
+            fields[write.field] = write if value == write.new else replace(write, new=value)
         elif write.field in fields:
             # Keep the position, so that this end does not overtake a later write to the other end.
-            fields[write.field] = replace(fields[write.field], new=write.new, peer_ids=write.peer_ids)
+            fields[write.field] = replace(fields[write.field], new=value, peer_ids=write.peer_ids)
     return last
 
 
@@ -420,6 +433,16 @@ class _Comparison:
             return item.baseline.values[name]
         peers = self.links.list_references(_End(item.id, name))
         return peers if name in item.baseline.peers else next(iter(peers), None)
+
+
+def _list_unknown_kinds(objects: Iterable[_KnownObject], schema: DestinationSchema) -> list[DriftView]:
+    """Return an entry for each object that a source still maps, although the schema has lost its kind."""
+    found = []
+    for item in objects:
+        if item.node and item.claimants and schema.node(item.kind) is None:
+            view = _build_view(item.node, item, field=None, expected=None, current=None)
+            found.append(view.model_copy(update={"status": "unknown_kind"}))
+    return found
 
 
 def _build_view(node: Node, item: _KnownObject, field: str | None, expected: Any, current: Any) -> DriftView:

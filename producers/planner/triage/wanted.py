@@ -22,6 +22,7 @@ from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.holds import bypasses_proposal
 from ledger.plan.ids import NodeId, TargetId, get_create_target, get_node_target
+from ledger.plan.kinds import collect_kinds
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import ComputedPlan, End, PlanningContext
 from producers.planner.order.prune import is_protected_as_adopted
@@ -46,7 +47,7 @@ class WantedPlan:
 
     def find_repeat(self, earlier: HeldChange) -> Change | None:
         """Return the change of this plan that repeats an earlier one, at least in part."""
-        change = self._writes.get(earlier.target)
+        change = self._writes.get(earlier.later_target)
         if change is None or not earlier.overlaps(change):
             return None
         return change
@@ -57,7 +58,9 @@ class WantedPlan:
         if change is None or earlier.change.loss is None or earlier.is_doubted_rename:
             return None
         fields = [None, *earlier.change.loss.fields]  # To lose the object is to lose each of its fields.
-        lost = {Loss(earlier.change.kind, earlier.target, name) for name in fields}
+        node = self.context.destination.nodes.get(earlier.target)
+        kind = node.kind if node else earlier.change.kind  # It may have been renamed.
+        lost = {Loss(kind, earlier.target, name) for name in fields}
         return change if lost & self.losses.get(change.target, set()) else None
 
     def repeats_claim(self, earlier: HeldClaim) -> bool:
@@ -72,6 +75,8 @@ class WantedPlan:
         repeat = self.find_repeat(earlier)
         if repeat is None:
             return self._could_plan(earlier)
+        if not collect_kinds(earlier.change) <= self.context.schema.kinds.keys():
+            return True  # A kind was renamed, so the writer would refuse the earlier plan.
         return not earlier.is_contained_in(repeat) or not self._is_delivered_alike(earlier, repeat)
 
     def ends_rejection(self, rejected: HeldChange) -> bool:
@@ -108,7 +113,7 @@ class WantedPlan:
 
     def _could_plan(self, earlier: HeldChange) -> bool:
         if earlier.change.action == "create":
-            return self._could_plan_create(earlier.change)
+            return self._could_plan_create(earlier)
         if earlier.change.action == "update":
             return self._could_plan_update(earlier)
         return self._could_plan_delete(earlier)
@@ -118,8 +123,9 @@ class WantedPlan:
         forced = {(earlier.target, name) for name in earlier.change.forced}
         return earlier.target not in self._skipped_nodes and forced.isdisjoint(self._conflicting_fields)
 
-    def _could_plan_create(self, create: Change) -> bool:
-        if create.target in self._skipped_creates:
+    def _could_plan_create(self, earlier: HeldChange) -> bool:
+        create = earlier.change
+        if earlier.later_target in self._skipped_creates:
             return False
         # If its row is valid and has another key by now, to keep the create would give that row a second node.
         has_valid_row = any((create.kind, *row_id) in self._valid_row_ids for row_id in create.row_ids.items())

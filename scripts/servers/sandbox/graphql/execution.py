@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from graphql import GraphQLObjectType
+from graphql import GraphQLObjectType, GraphQLSchema
 from graphql.execution.values import get_argument_values, get_variable_values
 
 from ledger.core.schema import list_nodes
@@ -59,8 +59,12 @@ class Engine:
 
     def __init__(self, store: SandboxStore) -> None:
         self.store = store
-        self._compiler = get_compiler(store.model)
-        self.schema = self._compiler.schema
+        get_compiler(store.model)  # Compiling is slow, and must not delay the first request.
+
+    @property
+    def schema(self) -> GraphQLSchema:
+        """The GraphQL schema of the store's present model."""
+        return get_compiler(self.store.model).schema
 
     def prepare(self, branch: BranchStore, text: str, variables: Mapping[str, Any]) -> PreparedRequest:
         """Parse and validate a request, and coerce its variables.
@@ -69,7 +73,7 @@ class Engine:
             GraphQLSyntaxError: The text cannot be parsed.
             InvalidRequestError: The document or the variables are invalid.
         """
-        plan = self._compiler.compile(text)
+        plan = get_compiler(self.store.model).compile(text)
         definitions = plan.operation.variable_definitions or ()
         coerced = get_variable_values(self.schema, definitions, dict(variables), max_errors=_MAX_VARIABLE_ERRORS)
         if isinstance(coerced, list):

@@ -136,6 +136,22 @@ class SandboxStore:
             self.events = restored.events
             self.used_ids = restored.used_ids
 
+    def migrate(self, schema_document: Mapping[str, Any], renamed: Mapping[str, str]) -> None:
+        """Change the schema of all branches. Objects follow a ``renamed`` kind, and go with a removed one."""
+        with self.lock:
+            self.model = read_model(schema_document)
+            for name, old in self.branches.items():
+                for node in list(old.nodes.values()):
+                    if renamed.get(node.kind.name, node.kind.name) not in self.model.kinds:
+                        old.remove(node)
+                new = self.branches[name] = BranchStore(old.info, self.model)
+                new.nodes = old.nodes
+                for node in new.nodes.values():
+                    node.kind = self.model.kinds[renamed.get(node.kind.name, node.kind.name)]
+                    node.unique_keys = ()
+                    new.by_kind[node.kind.name][node.id] = node
+                    new.reindex(node)
+
     def _copy(self, backup: Backup) -> Backup:
         shared = [self.model, *self.model.kinds.values()]  # The schema is large, and is not part of a backup.
         return deepcopy(backup, {id(item): item for item in shared})
