@@ -251,7 +251,7 @@ def parse_schema(document: Mapping[str, Any]) -> DestinationSchema:
     except (KeyError, TypeError, AttributeError, ValueError) as exc:
         raise ConfigurationError(
             f"The document is not a valid Infrahub schema ({type(exc).__name__}: {exc}).",
-            next_action="check that the address is an Infrahub server of version 1.x",
+            next_action="check that the address is an Infrahub server of version 1.10 or later",
         ) from exc
     schema_hash = document.get("main")
     for name, kind in nodes.items():

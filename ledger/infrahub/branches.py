@@ -15,6 +15,7 @@ from ledger.core.errors import ApplyLedgerError, format_sentence
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.gateway import InfrahubGateway
 from ledger.infrahub.responses import Shape, classify
+from ledger.infrahub.versions import require_supported_version
 
 MAX_LISTED_BRANCHES = 1000
 """The server's limit for a list of all branches."""
@@ -109,13 +110,20 @@ class BranchClient:
         self._gateway = gateway
 
     async def read_deployment_id(self) -> str | None:
-        """Return the id of the database that has all these branches, or None if the server does not tell."""
+        """Return the id of the database that has all these branches, or None if the server does not tell.
+
+        Planners and writers ask this before they begin, so it also checks the version in the same response.
+
+        Raises:
+            ConfigurationError: The server is too old.
+        """
         try:
             info = await self._gateway.get("/api/info", "the server's id")
         except DestinationUnavailableError:
             raise
         except DestinationReadError:  # A proxy may pass on only some paths.
             return None
+        require_supported_version(self._gateway.redact(str(info.get("version"))), self.binding.url)
         value = info.get("deployment_id")
         return self._gateway.redact(value) if isinstance(value, str) and _DEPLOYMENT_ID.fullmatch(value) else None
 
@@ -125,7 +133,14 @@ class BranchClient:
 
     async def read_own(self) -> Branch:
         """Return the branch that this client is connected to."""
-        branch = await self.find(self.binding.branch)
+        try:
+            branch = await self.find(self.binding.branch)
+        except DestinationUnavailableError:
+            raise
+        except DestinationReadError:
+            with suppress(DestinationUnavailableError):
+                await self.read_deployment_id()  # This names the version, if the server is too old even for this query.
+            raise
         if branch is None:
             raise DestinationReadError(f"{self.binding} does not exist.", next_action="create the branch in Infrahub")
         return branch

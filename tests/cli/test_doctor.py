@@ -123,7 +123,10 @@ def test_permissions_are_checked_for_a_document(cli: CommandLine, monkeypatch: p
     assert problems == ["Sync: The account may not create BuiltinTag."]
 
 
-@pytest.mark.parametrize(("version", "code", "text"), [("1.12.0", 0, "not been tested"), ("1.0.9", 1, "not supported")])
+@pytest.mark.parametrize(
+    ("version", "code", "text"),
+    [("1.12.0", 0, "not been tested"), ("1.10.0", 0, "is supported"), ("1.9.9", 1, "not supported")],
+)
 def test_other_version_is_reported(
     cli: CommandLine, monkeypatch: pytest.MonkeyPatch, version: str, code: int, text: str
 ) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from importlib import metadata
@@ -30,6 +29,7 @@ from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.gateway import InfrahubGateway, open_gateway
 from ledger.infrahub.reader import InfrahubReader
+from ledger.infrahub.versions import NEWEST_TESTED_SERIES, format_series, parse_series, require_supported_version
 from ledger.lifecycle.approval_rules import validate_approval_kinds
 from ledger.lifecycle.scopes import list_unknown_entries
 from ledger.ownership.precedence import resolve_precedence
@@ -45,10 +45,6 @@ from producers.planner.outdated import advise_loading
 from producers.scaffold.report import MappingReport
 from producers.sources.context import SourceContext
 from producers.sources.rest import LoggedSource
-
-TESTED_SERIES = (1, 11)
-OLDEST_SERIES = (1, 5)
-"""Earlier versions do not tell the status of a branch."""
 
 _MAX_FINDINGS = 10
 
@@ -144,7 +140,7 @@ async def _check_destination(context: Context, destination: DestinationSettings)
 
 
 async def _check_server(context: Context, gateway: InfrahubGateway, destination: DestinationSettings) -> Results:
-    yield _check_version(await server.read_version(gateway))
+    yield _check_version(await server.read_version(gateway), destination.binding.url)
     branch = await BranchClient(gateway).read_own()
     if branch.status != "OPEN":
         yield _fail(
@@ -171,14 +167,13 @@ async def _check_server(context: Context, gateway: InfrahubGateway, destination:
                 )
 
 
-def _check_version(version: str) -> CheckResult:
-    series = tuple(int(number) for number in re.findall(r"\d+", version)[:2])
-    tested = ".".join(map(str, TESTED_SERIES))
-    if series == TESTED_SERIES:
+def _check_version(version: str, url: str) -> CheckResult:
+    require_supported_version(version, url)
+    series = parse_series(version)
+    if series is not None and series <= NEWEST_TESTED_SERIES:
         return _ok(f"Infrahub {version} is supported.")
-    if OLDEST_SERIES <= series < (2,):
-        return _warn(f"Infrahub {version} has not been tested.", f"Try plans on a branch first, or use {tested}.")
-    return _fail(f"Infrahub {version} is not supported.", f"Use Infrahub {tested}.")
+    tested = format_series(NEWEST_TESTED_SERIES)
+    return _warn(f"Infrahub {version} has not been tested.", f"Try plans on a branch first, or use {tested}.")
 
 
 async def _check_sync(context: Context, source: Source, *, in_depth: bool = False) -> Results:

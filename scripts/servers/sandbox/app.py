@@ -38,7 +38,7 @@ class Sandbox:
         self.faults = SandboxFaults()
         self.journal = Journal()
         self._auth = Authenticator(token, reader_token)
-        self._version = version
+        self.version = version
         endpoint = GraphQLEndpoint(Engine(store), self._auth, self.faults, self.journal)
         admin = AdminRoutes(self._auth, self.faults, self.journal)
         starlette = Starlette(
@@ -72,7 +72,7 @@ class Sandbox:
         return None if branch in self.store.branches else build_error_response(400, f"Branch: {branch} not found.")
 
     async def _get_info(self, _request: Request) -> Response:
-        return JSONResponse({"deployment_id": self.store.deployment_id, "version": self._version})
+        return JSONResponse({"deployment_id": self.store.deployment_id, "version": self.version})
 
 
 def create_app(
