@@ -87,13 +87,13 @@ class LeaseKeeper:
         self.head: KnownHead | None = None
         self._store = store
         self._store_lock = asyncio.Lock()
-        self._deadline = claim_sent_at + settings.lease_ttl
+        self._deadline = claim_sent_at + settings.lease_seconds
         self._settle_until = read_clock() + lease.settle_for
         self._renewal: asyncio.Task[None] | None = None
         self._lost: LeaseLostError | None = None
 
     async def __aenter__(self) -> Self:
-        """Start renewing the lease three times per TTL."""
+        """Start renewing the lease in the background."""
         self._renewal = asyncio.create_task(self._keep_renewing(), name="lease renewal")
         return self
 
@@ -170,9 +170,8 @@ class LeaseKeeper:
         """
         # With a TTL of 60 s and a budget of 35 s, a request may start in the first 25 s. This renews after 12.5 s.
         budget = self.settings.request_budget
-        start_window = self.settings.lease_ttl - budget
         left_to_start = self.seconds_left - budget
-        if self._lost is None and left_to_start < start_window / 2:
+        if self._lost is None and left_to_start < self.settings.start_window / 2:
             try:
                 await self._renew()
             except LedgerUnavailableError as error:
@@ -190,10 +189,11 @@ class LeaseKeeper:
             sent_at = read_clock()
             with self._mark_lost_if_fenced():
                 await self._store.renew(self.lease)
-            self._deadline = sent_at + self.settings.lease_ttl
+            self._deadline = sent_at + self.settings.lease_seconds
 
     async def _keep_renewing(self) -> None:
-        interval = self.settings.lease_ttl / 3
+        # A request can follow another at any moment, as the read after a delete does, so the window must never close.
+        interval = self.settings.start_window / 3
         delay = interval
         while self._lost is None:
             await asyncio.sleep(delay)

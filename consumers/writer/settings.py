@@ -21,6 +21,9 @@ from ledger.plan.remote import ObjectStore
 MAX_SECONDS = 86_400.0
 """The longest lease or settle period that the database accepts."""
 
+_DEFAULT_START_WINDOW = 25.0
+_MIN_START_WINDOW = 5.0
+
 POLICY_SETTINGS = frozenset(
     {"precedence", "max_deletes", "require_approval", "deliver", "scopes", "require_scope", "require_authentication"}
 )
@@ -31,7 +34,7 @@ class WriterTimeouts(BaseModel):
     """The ``[writer]`` section of the settings file.
 
     Attributes:
-        lease_ttl: How long a lease lasts without renewal. It is renewed after a third of this time.
+        lease_ttl: How long a lease should last without renewal. None follows the timeout. See :attr:`lease_seconds`.
         request_timeout: Timeout of one request to the destination.
         margin: Safety margin for clock steps and scheduling delays, added to the request timeout.
         settle_seconds: How long writes pause after a lost response, in case the server is still processing the request.
@@ -39,7 +42,7 @@ class WriterTimeouts(BaseModel):
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    lease_ttl: float = Field(default=60.0, gt=0, le=MAX_SECONDS)
+    lease_ttl: float | None = Field(default=None, gt=0, le=MAX_SECONDS)
     request_timeout: float = Field(default=30.0, gt=0)
     margin: float = Field(default=5.0, ge=0)
     settle_seconds: float = Field(default=30.0, ge=0, le=MAX_SECONDS)
@@ -49,13 +52,30 @@ class WriterTimeouts(BaseModel):
         """The time that must be left on the lease when a request starts."""
         return self.request_timeout + self.margin
 
+    @property
+    def start_window(self) -> float:
+        """The time after a renewal in which a request may start. The next renewal must succeed within it."""
+        if self.lease_ttl is None:
+            return _DEFAULT_START_WINDOW
+        # A lease that leaves no time to renew it is lengthened. That only delays a takeover, so it is safe (G2).
+        shortest = min(_MIN_START_WINDOW, self.request_timeout)
+        return max(self.lease_ttl - self.request_budget, shortest)
+
+    @property
+    def lease_seconds(self) -> float:
+        """The time for which the database grants the lease."""
+        return self.request_budget + self.start_window
+
     @model_validator(mode="after")
     def _validate_lease_ttl(self) -> Self:
         """Reject a lease that a request could outlive, because two writers could then overlap (G2)."""
-        if self.lease_ttl <= self.request_budget:
+        if self.lease_ttl is not None and self.lease_ttl <= self.request_budget:
             raise ValueError(
                 f"lease_ttl ({self.lease_ttl} s) must be longer than request_timeout + margin ({self.request_budget} s)"
+                ", or be left out"
             )
+        if self.lease_seconds > MAX_SECONDS:
+            raise ValueError(f"request_timeout + margin must leave time to renew a lease of {MAX_SECONDS:.0f} s")
         return self
 
 

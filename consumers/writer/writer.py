@@ -73,7 +73,7 @@ class BindingWriter:
         """
         settings = self.settings
         # A call that loses its connection must give up before another process can hold the lease.
-        retry_for = settings.lease_ttl / 2
+        retry_for = settings.lease_seconds / 2
         async with (
             await Ledger.open(self._dsn, retry_for=retry_for, allow_unsafe_fsync=settings.allow_unsafe_fsync) as ledger,
             await WriterStore.open(
@@ -89,7 +89,7 @@ class BindingWriter:
                 binding_id,
                 owner=uuid.uuid4().hex,  # A restarted process must count as a different writer.
                 host=socket.gethostname(),
-                ttl=settings.lease_ttl,
+                ttl=settings.lease_seconds,
                 settle=settings.settle_seconds,
             )
             self.hooks.on_failpoint(Failpoint.AFTER_CLAIM)

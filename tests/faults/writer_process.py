@@ -127,7 +127,7 @@ class _Trigger:
             return
         os.kill(os.getpid(), signal.SIGKILL if fault.action == "kill" else signal.SIGSTOP)
         if fault.action == "suspend":
-            clock, ttl = time.clock_gettime, self._task.settings.lease_ttl
+            clock, ttl = time.clock_gettime, self._task.settings.lease_seconds
             patch.object(vars(lease)["time"], "clock_gettime", lambda clock_id: clock(clock_id) + ttl).start()
 
 

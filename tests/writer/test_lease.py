@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from consumers.writer.lease import LeaseExpiringError, LeaseGuard, LeaseLostError, run_to_completion
-from consumers.writer.settings import Failpoint
+from consumers.writer.settings import Failpoint, WriterTimeouts
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
 from ledger.database.errors import (
@@ -147,6 +148,34 @@ async def test_fenced_close_of_a_command_loses_the_lease(harness: Harness, monke
             await session.keeper.close_command(1)
         with pytest.raises(LeaseLostError):
             session.keeper.raise_if_lost()
+
+
+@pytest.mark.parametrize(("timeout", "ttl", "seconds"), [(30, None, 60), (150, None, 180), (50, 70, 70), (50, 56, 60)])
+def test_lease_follows_the_timeout_unless_it_is_set(timeout: float, ttl: float | None, seconds: float) -> None:
+    assert WriterTimeouts(request_timeout=timeout, lease_ttl=ttl).lease_seconds == seconds
+
+
+@pytest.mark.parametrize("ttl", [None, 250.001, 300.0])
+async def test_request_may_start_just_before_each_renewal(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, ttl: float | None
+) -> None:
+    harness.changes["lease_ttl"] = ttl
+    sleeps: asyncio.Queue[float] = asyncio.Queue()
+    wake = asyncio.Semaphore(0)
+
+    async def sleep(seconds: float) -> None:
+        sleeps.put_nowait(seconds)
+        await wake.acquire()
+
+    now = 0.0
+    monkeypatch.setattr("consumers.writer.lease.asyncio", SimpleNamespace(**vars(asyncio) | {"sleep": sleep}))
+    for module in ("lease", "writer"):
+        monkeypatch.setattr(f"consumers.writer.{module}.read_clock", lambda: now)
+    async with harness.create_writer().claim() as session:
+        for _ in range(4):
+            now += await sleeps.get() + 1  # A renewal takes time too.
+            LeaseGuard(session.keeper).before_send(write=False)
+            wake.release()
 
 
 def test_lease_must_be_longer_than_a_request(harness: Harness) -> None:

@@ -69,7 +69,7 @@ class Scheduler:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._ttl = min(context.settings.writer.lease_ttl, MAX_LEASE_TTL)  # Seconds for which a pass is leased.
+        self._ttl = min(context.settings.writer.lease_seconds, MAX_LEASE_TTL)  # Seconds for which a pass is leased.
 
     def build_tasks(self) -> dict[str, Callable[[asyncio.Event], Coroutine[None, None, None]]]:
         """Return the scheduler's tasks by name. Each runs until the event that it receives is set."""
