@@ -1,5 +1,5 @@
 # Written by `apply-ledger init`. It adds what the source has and the schema lacks, and removes nothing.
-# Load it before the first sync, with `infrahubctl schema load FILE`, and keep it with your schema.
+# Load it before the first sync, with `infrahubctl schema load FILE --wait 60`, and keep it with your schema.
 version: "1.0"
 
 nodes:

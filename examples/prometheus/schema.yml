@@ -1,4 +1,4 @@
-# The schema for config.yml. Load it with: infrahubctl schema load schema.yml
+# The schema for config.yml. Load it with: infrahubctl schema load schema.yml --wait 60
 version: "1.0"
 nodes:
   - name: Host

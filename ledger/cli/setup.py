@@ -36,6 +36,7 @@ from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text, format_count
 from producers.config.generated import DEFAULT_CONFIG_FILE, get_lock_path
+from producers.planner.outdated import build_load_command
 from producers.scaffold.pairing import Pair
 from producers.scaffold.pipeline import Scaffold
 from producers.scaffold.report import format_counts
@@ -137,7 +138,7 @@ def _update(context: typer.Context, options: InitOptions) -> None:
 
     branch = _list_branch_options(result.binding, options)
     if result.extension_file is not None:
-        print_next(shlex.join(["infrahubctl", "schema", "load", str(result.extension_file), *branch]))
+        print_next(shlex.join([*build_load_command(str(result.extension_file)), *branch]))
     if result.diff or result.extension_file is not None:
         print_next(shlex.join([*_build_sync_command(config_file), *branch]))
 
@@ -257,7 +258,7 @@ def _print_next_steps(result: InitResult, options: InitOptions) -> None:
         print_line(f"Created {config_file} and {result.extension_file}. Review both.", "bold")
         if not result.is_checked:
             print_warning(_NOT_CHECKED)
-        print_next(shlex.join([*address, "infrahubctl", "schema", "load", str(result.extension_file), *branch]))
+        print_next(shlex.join([*address, *build_load_command(str(result.extension_file)), *branch]))
     flags = ["--continue-on-error"] if result.scaffold.report.has_invalid_rows else []
     print_next(shlex.join([*address, *_build_sync_command(config_file), *branch, *flags]))
 

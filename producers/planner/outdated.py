@@ -31,8 +31,13 @@ def advise_loading(loaded: LoadedConfiguration, schema: DestinationSchema, branc
     if is_extension_loaded(extension_file, schema):
         return None
     options = [] if branch == DEFAULT_BRANCH else ["--branch", branch]
-    command = shlex.join(["infrahubctl", "schema", "load", _shorten(extension_file), *options])
+    command = shlex.join([*build_load_command(_shorten(extension_file)), *options])
     return f"load the schema extension with `{command}`, and try again"
+
+
+def build_load_command(schema_file: str) -> list[str]:
+    """Return the command that loads a schema file. Without ``--wait``, some API workers lack it when that ends."""
+    return ["infrahubctl", "schema", "load", schema_file, "--wait", "60"]
 
 
 def advise_updating(loaded: LoadedConfiguration) -> str | None:

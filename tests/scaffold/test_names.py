@@ -59,9 +59,9 @@ def test_further_sync_gets_its_own_files_and_no_ledger_is_created(trial: Trial) 
     first = {name: trial.read(name) for name in ("config.yml", "schema-extension.yml", "config.init.lock")}
     output = init(trial, "wan", "name,weight\nx,1\n")
 
-    assert "schema load wan.schema-extension.yml\nnext: apply-ledger sync --config-file wan.yml\n" in output
+    assert "schema load wan.schema-extension.yml --wait 60\nnext: apply-ledger sync --config-file wan.yml\n" in output
     (trial.folder / "wan/tags.csv").write_text("name,weight,owner\nx,1,me\n")
-    assert "schema load wan.schema-extension.yml" in trial.run("init", "--update", "--config-file", "wan.yml")
+    assert "schema load wan.schema-extension.yml --wait 60" in trial.run("init", "--update", "--config-file", "wan.yml")
     assert "owner" in trial.read("wan.schema-extension.yml")
     assert {name: trial.read(name) for name in first} == first
     assert not (trial.folder / "ledger").exists()

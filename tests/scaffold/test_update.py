@@ -95,7 +95,7 @@ def test_update_adds_what_is_new_once_and_keeps_edits(trial: Trial, is_loaded: b
 
     assert "+      - {name: owner, mapping: custom_fields.owner}" in output
     assert "--- schema-extension.yml" in output
-    assert "next: infrahubctl schema load schema-extension.yml" in output
+    assert "next: infrahubctl schema load schema-extension.yml --wait 60" in output
     assert "  # Ask Kim first.\n  - name: AcmeDevice\n" in trial.read()
     assert "mapping: site.name, reference: AcmeSite}  # By name.\n" in trial.read()
     require_no_change(trial)
@@ -191,7 +191,7 @@ def test_extension_that_is_not_loaded_is_one_error(trial: Trial, cli_database: P
 def test_plan_names_each_next_step(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     update = "`apply-ledger init --update --config-file config.yml`"
-    load = "`infrahubctl schema load schema-extension.yml`"
+    load = "`infrahubctl schema load schema-extension.yml --wait 60`"
 
     def plan(code: int) -> str:
         return " ".join(trial.run(*PLAN, code=code).split())
