@@ -53,13 +53,14 @@ _CORE_DATA_KINDS = frozenset(
         "CoreIPPool",
         "CoreIPPrefixPool",
         "CoreNumberPool",
+        "CoreNumberPoolRange",
         "CoreResourcePool",
         # What Infrahub derives from an object, and which must not keep a source from deleting that.
         "CoreArtifact",
         "CoreGeneratorInstance",
     }
 )
-"""The kinds of Infrahub 1.11 that are not administrative. Listing these protects the kinds of later versions too."""
+"""The kinds of Infrahub 1.12 that are not administrative. Listing these protects the kinds of later versions too."""
 
 
 def is_administrative(kind: str, schema: DestinationSchema) -> bool:

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from ledger.core.schema import DestinationSchema, Kind, Relationship, parse_schema
-from ledger.lifecycle.scopes import Scope
+from ledger.lifecycle.scopes import Scope, is_administrative
 from ledger.plan.changes import join_records
 from ledger.plan.model import PlannedOperation, RelationshipReference, RemovedObject
 from scripts.paths import ROOT
@@ -88,3 +88,7 @@ def test_delete_needs_the_kinds_that_lose_their_peer() -> None:
         id="1", kind="LabHost", identity=NAME, values={}, links={"ports": {"2": "LabPort"}}, secrets=[]
     )
     assert list_refused(LAB, ["LabHost"], executed_delete(host)) == ["LabPort"]
+
+
+def test_range_of_a_number_pool_is_not_administrative() -> None:
+    assert not is_administrative("CoreNumberPoolRange", DestinationSchema({}))
