@@ -32,7 +32,7 @@ def test_planner_names_an_old_server(
 ) -> None:
     monkeypatch.setattr(cli.sandbox.app, "version", "1.4.3")
     if not has_branch_status:
-        monkeypatch.setattr("ledger.infrahub.branches._BY_NAME", "{ Branch { absent } }")
+        monkeypatch.setattr("ledger.infrahub.branches._BY_NAME", "query Branch { Branch { absent } }")
     (cli.folder / "tags.yml").write_text('{"@type": "upsert", "object": "BuiltinTag", "value": {"a": {"name": "a"}}}')
     for command in (["plan"], ["sync", "--yes"]):
         assert "Infrahub 1.4.3" in cli.expect(1, *command, "--document", "tags.yml", "--name", "tags")
