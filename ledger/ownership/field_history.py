@@ -73,6 +73,15 @@ class FieldHistory:
                     names[prefix + old_name] = prefix + new_name
         return KindRenames(names)
 
+    def find_present_path(self, path: str, schema: DestinationSchema, kinds: KindRenames) -> str:
+        """Return a recorded ``Kind`` or ``Kind.field`` with the names of a schema, whose renamed kinds are given."""
+        old_kind, dot, name = path.partition(".")
+        new_kind = kinds.translate(old_kind)
+        if old_kind in self.kind_ids and new_kind in schema.kinds:
+            field_id = self.kinds[self.kind_ids[old_kind]].last_id_by_name.get(name, "")
+            name = schema.kinds[new_kind].field_names.get(field_id, name)
+        return new_kind + dot + name
+
     def find_changes(
         self, schema: DestinationSchema, new_kinds: Iterable[str] = (), *, is_branch: bool = False
     ) -> list[SchemaRecorded]:

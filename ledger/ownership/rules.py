@@ -521,11 +521,15 @@ class Ownership:
         for change in self.field_history.find_changes(schema):
             if change.renamed:
                 fields.update(dict.fromkeys(self.field_history.list_kind_names(change.kind_id), change.renamed))
-        if not fields and not kinds.names:
-            return self
+        # A source's policies have the names of its last run, even after the log has recorded a rename.
+        policies = {}
+        for source, by_path in self.drift_policies.items():
+            policies[source] = {
+                self.field_history.find_present_path(path, schema, kinds): policy for path, policy in by_path.items()
+            }
         return dataclasses.replace(
             self,
-            objects=RenamedObjects(self.objects, kinds, fields),
-            drift_policies={source: kinds.translate_paths(paths) for source, paths in self.drift_policies.items()},
+            objects=RenamedObjects(self.objects, kinds, fields) if fields or kinds.names else self.objects,
+            drift_policies=policies,
             field_history=FieldHistory(),  # A second call must not rename anything again.
         )

@@ -81,3 +81,14 @@ async def test_writer_refuses_to_overwrite_a_renamed_field(lab: Lab) -> None:
 
     assert await lab.apply(run) is not ExitCode.DONE
     assert lab.find("a").read("community") is None
+
+
+@pytest.mark.slow
+async def test_edit_that_another_source_keeps_stays_in_a_renamed_field(lab: Lab) -> None:
+    await lab.sync("inventory", {"Host": {"a": {"note": "x"}}}, config={"on_drift": "keep"})
+    await lab.sync("second", {"Host": {"a": {"note": "x"}}})
+    change_schema(lab, community="1", mtu="2")
+    lab.edit("a", community="by hand")
+
+    await lab.sync("second", {"Host": {"a": {"community": "x"}}})
+    assert lab.find("a").read("community") == "by hand"
