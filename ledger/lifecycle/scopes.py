@@ -54,12 +54,13 @@ _CORE_DATA_KINDS = frozenset(
         "CoreIPPool",
         "CoreIPPrefixPool",
         "CoreNumberPool",
+        "CoreNumberPoolRange",
         "CoreResourcePool",
         # What Infrahub derives from an object.
         *DERIVED_KINDS,
     }
 )
-"""The kinds of Infrahub 1.11 that are not administrative. Listing these protects the kinds of later versions too."""
+"""The kinds of Infrahub 1.12 that are not administrative. Listing these protects the kinds of later versions too."""
 
 
 def is_administrative(kind: str, schema: DestinationSchema) -> bool:

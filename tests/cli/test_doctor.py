@@ -166,7 +166,10 @@ def test_missing_permission_to_delete_fails_only_a_sync_that_prunes(
     assert check_schedule(cli, code, sync=sync) == ["The account may not delete BuiltinTag on the default branch."]
 
 
-@pytest.mark.parametrize(("version", "code", "text"), [("1.12.0", 0, "not been tested"), ("1.0.9", 1, "not supported")])
+@pytest.mark.parametrize(
+    ("version", "code", "text"),
+    [("1.12.0", 0, "not been tested"), ("1.10.0", 0, "is supported"), ("1.9.9", 1, "not supported")],
+)
 def test_other_version_is_reported(
     cli: CommandLine, monkeypatch: pytest.MonkeyPatch, version: str, code: int, text: str
 ) -> None:
