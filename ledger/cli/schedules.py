@@ -26,6 +26,8 @@ from ledger.cli.output import (
     write_rows,
 )
 from ledger.core.text import format_count
+from ledger.review.grace import print_grace_summary
+from ledger.review.printer import Printer
 from ledger.store.syncs import SyncStatus
 
 if TYPE_CHECKING:
@@ -80,6 +82,9 @@ def show_status(context: typer.Context, output: OutputOption = OutputFormat.TABL
             problems = format_count(len(status.problems), "open problem")
             tasks.append(f"{status.name}: {problems}. See `apply-ledger syncs {status.name}`.")
         notes += [f"{status.name}: {note}" for note in _list_notes(status)]
+        if status.grace.count:
+            objects = format_count(status.grace.count, "object")
+            notes.append(f"{status.name}: {objects} in a grace period. See `apply-ledger syncs {status.name}`.")
     _print_section("Waiting for a person:" if tasks else "Nothing waits for a person.", tasks)
     if notes:
         _print_section("Notes:", notes)
@@ -104,6 +109,9 @@ def show(context: typer.Context, name: NameArgument, output: OutputOption = Outp
     _print_statuses([status])
     for note in [*_list_tasks(settings, status), *_list_notes(status)]:
         print_line(note)
+    printer = Printer(get_stdout_console())
+    print_grace_summary(printer, status.grace)
+    printer.flush()
     for problem in status.problems:
         print_problem(problem, label=f"problem since {_format_value(problem.since)}", console=get_stdout_console())
 

@@ -46,6 +46,7 @@ from ledger.events.run_state import RunState
 from ledger.lifecycle.proposals import Backlog
 from ledger.lifecycle.run import Run
 from ledger.plan.holds import bypasses_proposal
+from ledger.review.grace import print_grace_summary
 from ledger.review.printer import Printer
 from ledger.review.summary import print_selected, print_unmatched_rows
 from producers.planner.result import Plan
@@ -155,7 +156,7 @@ class _Dialogue:
         runs = {run.run_id: run for run in (*result.earlier_runs, result.run, result.held_run) if run is not None}
         if is_table:
             if plan.run not in self._previewed:
-                _print_unmatched_rows(plan)
+                _print_omissions(plan)
             print_unclaimed(plan)
             for run in runs.values():
                 print_run(run, verbose=self._view.verbose)
@@ -193,8 +194,9 @@ class _Dialogue:
             stderr.print("With --continue-on-error, `sync` skips such a write and applies the rest.")
 
 
-def _print_unmatched_rows(plan: Plan) -> None:
+def _print_omissions(plan: Plan) -> None:
     printer = Printer(get_stdout_console())
+    print_grace_summary(printer, plan.omissions.grace)
     print_unmatched_rows(printer, plan.unmatched_examples, total=plan.omissions.unmatched_rows, detail=False)
     printer.flush()
 
@@ -214,13 +216,19 @@ def _print_rejections(plan: Plan) -> None:
 
 
 def _print_unchanged(plan: Plan) -> None:
-    labels = {"none": "unchanged", "skip": "skipped", "remove": "not in the source"}
-    counts = [f"{plan.counts[action]:,} {label}" for action, label in labels.items() if plan.counts.get(action)]
+    in_grace = plan.omissions.grace.count
+    totals = {
+        "unchanged": plan.counts["none"],
+        "skipped": plan.counts["skip"] - in_grace,
+        "in a grace period": in_grace,
+        "not in the source": plan.counts["remove"],
+    }
+    counts = [f"{total:,} {label}" for label, total in totals.items() if total]
     print_line(f"Nothing to apply: {', '.join(counts) or 'no objects match'}.")
     if count := plan.conflicts.get("overruled"):
         subject = "value is" if count == 1 else "values are"
         print_line(f"{count:,} {subject} overruled by a source with precedence.")
     if plan.omissions.unmatched_rows > len(plan.unmatched_examples):
         print_next(f"apply-ledger show {plan.run} --detail")
-    elif plan.conflicts or plan.counts.get("skip"):
+    elif plan.conflicts or totals["skipped"]:
         print_next(f"apply-ledger show {plan.run}")

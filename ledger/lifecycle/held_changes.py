@@ -182,6 +182,9 @@ class HeldClaim:
     @property
     def hold(self) -> Hold | None:
         """The hold of its request that doubts its loss, if there is one."""
+        for hold in self.approval.request.holds:
+            if hold.cause == "source_changed" and self.change.starts_grace_period:
+                return hold
         cause = self.change.loss.cause if self.change.loss else None
         return next((hold for hold in self.approval.request.holds if hold.cause == cause), None)
 

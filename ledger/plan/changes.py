@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from ledger.plan.canonical import Identity, canonical_json_bytes
 from ledger.plan.claims import ClaimChange, HeldLoss
-from ledger.plan.coverage import CoverageLine
+from ledger.plan.coverage import AFTER_RELEASE, CoverageLine
 from ledger.plan.holds import HOLD_CAUSES, Hold, HoldCause
 from ledger.plan.ids import TargetId, get_node_target
 from ledger.plan.model import Action, PlannedOperation, RemovedObject, group_steps, merge_steps
@@ -34,7 +34,7 @@ class Change:
         operation: The main operation. None if only the claim changes.
         steps: Further updates of the object, before or after the main operation.
         line: Its line in the coverage report, if the plan has a report. A change without an operation has one only if
-            it forces a conflict, or if the plan records a delete of the object.
+            it forces a conflict, or if the plan records or postpones a delete of the object.
         claim: The source's new claim, if that differs from the one in the ledger.
         needs: The changes without which this one cannot be applied.
         holds: Every reason why it waits for a person. A saved plan keeps only :attr:`hold_cause`.
@@ -93,6 +93,11 @@ class Change:
     def loss(self) -> HeldLoss | None:
         """What the change gives up without a write, if it is held for that."""
         return self.claim.loss if self.claim else None
+
+    @property
+    def starts_grace_period(self) -> bool:
+        """Whether the change is a release that a pruning sync makes in place of a delete."""
+        return self.line is not None and self.line.due_at == AFTER_RELEASE
 
     @property
     def operation_line(self) -> CoverageLine | None:
@@ -232,9 +237,11 @@ def join_records(
 def _find_claim_target(line: CoverageLine) -> TargetId | None:
     """Return the target of the claim that a line without a write goes with, if any.
 
-    A recorded delete goes with the release of its object. A claim can also force a value that the node already has.
-    Its line then has no operation, but names the peers of a link, which the claim has only by id.
+    A recorded or postponed delete goes with the release of its object. A claim can also force a value that the node
+    already has. Its line then has no operation, but names the peers of a link, which the claim has only by id.
     """
+    if line.destination_id and line.due_at == AFTER_RELEASE:
+        return get_node_target(line.destination_id)
     forced = [conflict for conflict in line.conflicts if conflict.status == "forced"]
     if line.destination_id and forced and all(conflict.peer is None for conflict in forced):
         return get_node_target(line.destination_id)

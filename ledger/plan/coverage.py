@@ -14,10 +14,11 @@ import json
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime, timedelta
 from itertools import pairwise
-from typing import Any, ClassVar, Literal, Self, get_args
+from typing import Annotated, Any, ClassVar, Literal, Self, get_args
 
-from pydantic import Field, ValidationInfo, model_validator
+from pydantic import AfterValidator, Field, ValidationInfo, model_validator
 
 from ledger.core.errors import Finding
 from ledger.plan.canonical import (
@@ -57,6 +58,15 @@ _LINE_PREFIXES = {action: f'{{"action":"{action}"'.encode() for action in COVERA
 
 ConflictStatus = Literal["open", "overruled", "prevails", "forced", "changed"]
 OnConflict = Literal["skip", "fail"]
+
+AFTER_RELEASE = "after_release"
+"""The ``due_at`` of an object whose grace period has yet to start. It sorts after every date."""
+
+
+def _require_due_date(text: str) -> str:
+    if text != AFTER_RELEASE and datetime.fromisoformat(text).utcoffset() != timedelta(0):
+        raise ValueError(f"must be a time in UTC, or {AFTER_RELEASE}")
+    return text
 
 
 class Difference(StrictModel):
@@ -143,6 +153,7 @@ class CoverageLine(StrictModel):
         reason: Why the resource was skipped, or a note for the reviewer.
         needs: The targets of the changes without which this one cannot be applied. See ``changes.py``.
         blocker: What keeps the object from being deleted, if the skipped change is a delete.
+        due_at: When a delete that waits for a grace period is due: ``2027-01-05T09:00:00Z``, or ``AFTER_RELEASE``.
         problem: The key of the problem for which the resource was skipped, if it was skipped for one.
         hold: The rule or guard that holds this change. None if it waits only because it needs another held change.
     """
@@ -170,6 +181,7 @@ class CoverageLine(StrictModel):
     reason: str | None = None
     needs: list[TargetIdText] = Field(default_factory=list)
     blocker: str | None = None
+    due_at: Annotated[str, AfterValidator(_require_due_date)] | None = None
     problem: str | None = None
     hold: HoldCause | None = None
 
@@ -202,6 +214,8 @@ class CoverageLine(StrictModel):
     def _check_details(self) -> Iterator[str]:
         if self.action == "skip" and not (self.reason or "").strip():
             yield "action skip requires a reason"
+        if self.due_at is not None and (self.action != "skip" or self.destination_id is None):
+            yield "due_at requires action skip and a destination_id"
         if self.action == "update" and not self.differences:
             yield "action update requires at least one difference"
         if self.action == "none" and self.differences:

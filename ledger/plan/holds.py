@@ -74,7 +74,7 @@ HOLD_CAUSES: Mapping[HoldCause, CauseTraits] = {
     # Only plans of version 0.3.0 have this cause.
     "ledger_behind": CauseTraits(rank=2, waiver=None, scope="plan"),
     "destination_changed": CauseTraits(rank=2, waiver=None, scope="plan"),
-    # It holds only deletes, but applying any part of its plan confirms the changed settings.
+    # It holds only deletes and releases, but applying any part of its plan confirms the changed settings.
     "source_changed": CauseTraits(rank=2, waiver=None, scope="plan"),
     "approval_rule": CauseTraits(rank=3, waiver=None, scope=_WRITES),
     # It ranks highest, because the next pass must recognise its rejection to match the row by key.

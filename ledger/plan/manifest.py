@@ -35,6 +35,9 @@ DriftPolicy = Literal["overwrite", "keep", "hold"]
 DriftPolicies = dict[str, DriftPolicy]
 """A source's ``on_drift`` by ``Kind.field``, and by ``Kind`` for deleted objects. ``overwrite`` is left out."""
 
+MAX_PRUNE_AFTER = 3650 * 86400
+"""The longest grace period, in seconds."""
+
 PruneMode = Literal["created", "adopted"]
 ConfigVersion = Annotated[str, Field(pattern=r"^[\x20-\x7e]+$")]
 
@@ -159,6 +162,7 @@ class PlanHeader(StrictModel):
         server: None for a revert, or if the ledger was not consulted.
         partial_updates: An identity field of an update changes only if the coverage report says so.
         prune: The objects that the plan was allowed to prune.
+        prune_after: The sync's grace period in seconds. Other sources learn from it when its objects are due.
         only: The kinds and objects to which the plan was narrowed. Such a *partial* plan is no baseline for later
             ones, and says nothing about the state of the whole sync.
         source_fingerprints: The fingerprints of the settings that decide which rows the source returns.
@@ -185,6 +189,7 @@ class PlanHeader(StrictModel):
     lineage: Lineage | None = None
     partial_updates: bool = False
     prune: PruneMode | None = None
+    prune_after: int | None = Field(default=None, gt=0, le=MAX_PRUNE_AFTER)
     only: list[str] | None = None
     source_fingerprints: dict[str, str] | None = None
     on_drift: DriftPolicies | None = None

@@ -12,6 +12,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.core.errors import Finding, SafeText
 from ledger.core.text import format_count
+from ledger.plan.grace import GraceSummary
 
 MAX_EXAMPLES = 3
 FAILED_WRITE_PREFIX = "failed_write:"
@@ -77,6 +78,7 @@ class Omissions(BaseModel):
     kept_edits: int = Field(default=0, description="The fields in which `on_drift` keeps a manual edit.")
     unclaimed: int = Field(default=0, description="The objects that no source claims, unless the plan lists them.")
     unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")
+    grace: GraceSummary = Field(default=GraceSummary(), description="The objects that wait for `prune_after`.")
 
 
 def list_occurrences(findings: Iterable[Finding]) -> list[Finding]:

@@ -179,6 +179,16 @@ class Resource:
         return (self.line.blocker or "") if self.line else ""
 
     @property
+    def due_at(self) -> str | None:
+        """When the object is due, if its delete waits for a grace period. See ``CoverageLine``."""
+        return self.line.due_at if self.line else None
+
+    @property
+    def is_skipped_delete(self) -> bool:
+        """Whether the object's delete is blocked or postponed. A review has sections for those."""
+        return bool(self.blocker or self.due_at)
+
+    @property
     def has_problem(self) -> bool:
         """Whether the object is skipped for one of the plan's problems."""
         return self.line is not None and self.line.problem is not None

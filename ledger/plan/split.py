@@ -165,6 +165,7 @@ def _mark_skipped(line: CoverageLine, reason: str) -> CoverageLine:
         "reason": reason,
         "operation_id": None,
         "needs": [],
+        "due_at": None,  # A skipped release starts no grace period.
         "differences": {},
         "peer_ids": {},
         "inherited": [],

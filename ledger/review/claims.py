@@ -38,16 +38,20 @@ def add_forced_claims(
 def add_held_losses(resources: Sequence[Resource], claims: Iterable[ClaimChange]) -> list[Resource]:
     """Return ``resources``, and one more for each held loss. That takes the place of the object's recorded delete."""
     losses: dict[str, Resource] = {}
+    in_grace: set[str | None] = {resource.destination_id for resource in resources if resource.due_at}
     for change in claims:
         if change.loss is None:
             continue
         lost = ", ".join(change.loss.fields) or "this object"
         reason = f"The source releases {lost}, which other sources may then overwrite."
+        if change.node in in_grace:
+            reason = "The source releases this object, and prunes it after the grace period."
         line = _build_line(change, change.loss.identity, reason=reason)
         losses[change.node] = Resource(line, Change(change.node, change.kind, claim=change))
     others = []
     for resource in resources:
-        is_replaced = resource.recorded_delete is not None and resource.destination_id in losses
+        is_dropped = resource.recorded_delete is not None or resource.due_at is not None
+        is_replaced = is_dropped and resource.destination_id in losses
         if resource.conflicts or not is_replaced:
             others.append(resource)
     return [*others, *losses.values()]

@@ -107,6 +107,8 @@ def _build_resource(resource: Resource) -> dict[str, Any]:
         record["cascade"] = [_build_removed_object(item) for item in resource.cascade]
     if resource.blocker:
         record["delete_blocked"] = resource.blocker
+    if resource.due_at:
+        record["due_at"] = resource.due_at
     if resource.steps:
         record["writes"] = [
             {

@@ -17,6 +17,7 @@ from rich.text import Text
 from ledger.plan.saved import SavedPlan
 from ledger.review.claims import add_forced_claims
 from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
+from ledger.review.grace import print_grace
 from ledger.review.printer import Printer
 from ledger.review.resources import (
     print_blocked_deletes,
@@ -72,6 +73,7 @@ def render_changes(
     print_writes(printer, resources, detail=detail)
     print_deletes(printer, resources, detail=detail)
     print_objects_without_row(printer, resources, detail=detail)
+    print_grace(printer, saved, resources, detail=detail)
     print_released(printer, saved, kind=None)
     print_unmatched_rows(printer, origin.unmatched_rows if origin else (), detail=detail)
 
@@ -136,6 +138,7 @@ def render_review(
     print_recorded_deletes(printer, saved, resources, detail=detail)
     print_blocked_deletes(printer, resources, detail=detail)
     print_executed_deletes(printer, resources, detail=detail)
+    print_grace(printer, saved, resources, detail=detail)
     print_released(printer, saved, kind)
     print_unmatched_rows(printer, origin.unmatched_rows if origin else (), detail=detail)
     print_problems(printer, problems)
@@ -193,12 +196,13 @@ def render_markdown(
         print_executed_deletes(printer, resources, detail=detail)
         print_blocked_deletes(printer, resources, detail=True)
         print_recorded_deletes(printer, saved, resources, detail=detail)
+        print_grace(printer, saved, resources, detail=detail)
         print_released(printer, saved, kind)
     with _capture(sections, "Conflicts") as printer:
         print_conflicts(printer, add_forced_claims(resources, saved.claims, kind), detail=detail)
     for title, action in {"Updates": "update", "Creates": "create", "Skipped": "skip"}.items():
         with _capture(sections, title) as printer:
-            listed = [item for item in resources if item.action == action and not item.blocker]
+            listed = [item for item in resources if item.action == action and not item.is_skipped_delete]
             print_changes(printer, listed[:_MAX_RESOURCES], detail=True)
     text = f"## {saved.summary.line}\n"
     for index, (title, body) in enumerate(sections.items(), start=1):

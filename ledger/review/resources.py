@@ -106,7 +106,7 @@ def print_skipped(printer: Printer, resources: Sequence[Resource], *, detail: bo
     lines = []
     for resource in resources:
         is_counted_in_problem = resource.has_problem and not detail
-        is_explained = is_counted_in_problem or resource.blocker or resource.conflicts
+        is_explained = is_counted_in_problem or resource.is_skipped_delete or resource.conflicts
         if resource.action == "skip" and not is_explained:
             reason = shorten_text(resource.reason or "no reason is recorded", _MAX_REASON_LENGTH)
             lines.append(f"{format_object(resource.kind, resource.identity)}: {reason}")
@@ -148,7 +148,7 @@ def _print_excerpt(printer: Printer, lines: Sequence[str], *, indent: int) -> No
 
 def print_changes(printer: Printer, resources: Iterable[Resource], *, detail: bool) -> None:
     """Print all resources except deletes, by tier and kind."""
-    listed = [resource for resource in resources if resource.action != "remove" and not resource.blocker]
+    listed = [resource for resource in resources if resource.action != "remove" and not resource.is_skipped_delete]
     listed.sort(key=lambda item: (item.tier, item.kind, COVERAGE_ACTIONS.index(item.action), _get_name_order(item)))
     for (tier, kind), members in groupby(listed, key=lambda item: (item.tier, item.kind)):
         group = list(members)

@@ -238,11 +238,13 @@ def print_withdrawals(printer: Printer, saved: SavedPlan) -> None:
 def describe_totals(saved: SavedPlan) -> str:
     """Return a sentence such as "Plan for http://infrahub [main]: 3 to create, 1 to update, 40 unchanged."."""
     summary, manifest = saved.summary, saved.manifest
+    in_grace = sum(1 for line in saved.coverage or () if line.due_at)
     counts = {
         "to create": summary.counts["create"],
         "to update": summary.counts["update"],
         "to delete": summary.removed,
-        "skipped": summary.counts["skip"],
+        "skipped": summary.counts["skip"] - in_grace,
+        "in a grace period": in_grace,
         "not in the source": summary.recorded_deletes,
         "unchanged": summary.counts["none"],
     }
@@ -263,7 +265,7 @@ def _describe_scope(saved: SavedPlan, resources: Sequence[Resource]) -> str | No
             "Deletes were not computed (for example, because of SKIP_UNMATCHED_DST in diffsync_flags), "
             "so objects that exist only at the destination are not listed."
         )
-    has_deletes = summary.counts["remove"] > 0 or any(item.blocker for item in resources)
+    has_deletes = summary.counts["remove"] > 0 or any(item.is_skipped_delete for item in resources)
     if has_deletes or saved.manifest.reverts:
         return None
     found = "this plan has none" if saved.manifest.claims else "no object exists only at the destination"

@@ -6,6 +6,7 @@ import asyncio
 import json
 import time
 from collections.abc import Collection, Mapping, Sequence
+from datetime import datetime
 from itertools import groupby
 from typing import Any, NamedTuple
 
@@ -68,6 +69,13 @@ class RunOwnership(NamedTuple):
     changed: set[str]
 
 
+class Release(NamedTuple):
+    """The last source that mapped a node, and the time of the event since which none does."""
+
+    source: str
+    at: datetime
+
+
 class OwnershipQueries(Projector, BindingQueries):
     """The ownership methods of ``Ledger``.
 
@@ -122,6 +130,16 @@ class OwnershipQueries(Projector, BindingQueries):
         for source, recipient in await self._session.fetch_all("transfers", binding_id):
             policies.setdefault(recipient, policies.get(source, {}))
         return policies
+
+    async def read_releases(self, binding_id: int) -> dict[str, Release]:
+        """Return the release of each node that no source maps any more, apart from those that a branch inherits."""
+        rows = await self._session.fetch_all("release_times", binding_id)
+        return {row["node_id"]: Release(row["orphan_of"], row["released_at"]) for row in rows}
+
+    async def read_time(self) -> datetime:
+        """Return the present time by the clock that dates the events."""
+        now: datetime = await self._session.fetch_value("ledger_time")
+        return now
 
     async def find_runs_without_claims(self, binding_id: int) -> set[str]:
         """Return the ids of the runs whose plans have no claims, such as those of other tools."""

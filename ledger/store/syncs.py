@@ -19,6 +19,7 @@ from ledger.events.run_state import RUN_STATES, RunState
 from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.retries import MIN_REPEATS, Attempts, FailedWrite, UnstableWrite, build_repeat_key
 from ledger.lifecycle.run import Run
+from ledger.plan.grace import GraceSummary
 from ledger.plan.report import Omissions, Problem
 from ledger.projections.plan_lines import parse_operation
 from ledger.projections.run_tables import decode_run, encode_runs
@@ -117,6 +118,7 @@ class SyncStatus(BaseModel):
     )
     kept_edits: int = Field(default=0, description="The fields in which `on_drift` keeps a manual edit.")
     unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")
+    grace: GraceSummary = Field(default=GraceSummary(), description="The objects that wait for `prune_after`.")
     last_plan: SafeText | None = Field(default=None, description="The plan of the last pass, committed or not.")
     error: SafeText | None = None
     problems: tuple[OpenProblem, ...] = Field(
@@ -136,6 +138,7 @@ class SyncStatus(BaseModel):
         texts = {
             "error": self.error and "The last pass failed.",
             "problems": tuple(problem.redact() for problem in self.problems),
+            "grace": self.grace.redact(),
             "warnings": ("The last pass had warnings.",) if self.warnings else (),
         }
         return self.model_copy(update=texts)
@@ -193,6 +196,7 @@ class SyncQueries(RunQueries, ProposalQueries):
                 "problems": _parse_problems(row["problems"]),
                 "kept_edits": summary.kept_edits,
                 "unmatched_rows": summary.unmatched_rows,
+                "grace": summary.grace,
                 "last_plan": summary.plan,
             }
             if row["pauser"] is not None:

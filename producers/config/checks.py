@@ -41,6 +41,7 @@ INEFFECTIVE_FLAGS = {
 PROTECTIVE_KEYS = {
     "diffsync_flags": "at the top of the file",
     "on_drift": "at the top of the file or on a field",
+    "prune_after": "at the top of the file",
     "update_only": "on an entry of schema_mapping",
     "filters": "on an entry of schema_mapping",
     "create_only": "on a field",

@@ -6,6 +6,7 @@ and ``static: 0`` are valid constants.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -14,7 +15,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, StringConstraints, field_validator
 
 from ledger.events.commit import SourceName
-from ledger.plan.manifest import DriftPolicy
+from ledger.plan.manifest import MAX_PRUNE_AFTER, DriftPolicy
 from producers.config.spellings import MatchRule
 
 if TYPE_CHECKING:
@@ -47,6 +48,7 @@ FULL_RESYNC_EVERY = 10
 INTERPRETER_SETTING = "python"
 """The source setting that names the interpreter of an infrahub-sync adapter."""
 _UPDATE_ONLY_FLAGS = frozenset({"SKIP_UNMATCHED_SRC", "SKIP_UNMATCHED_BOTH"})
+_SECONDS_PER_UNIT = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
 
 
 class ConfigTable(BaseModel):
@@ -154,6 +156,19 @@ class SyncConfiguration(ConfigTable):
     on_drift: DriftPolicy = "overwrite"
     track_renames: bool | None = None
     incremental: IncrementalTable | None = None
+    prune_after: int = 0
+    """The grace period in seconds. The file gives it with a unit."""
+
+    @field_validator("prune_after", mode="before")
+    @classmethod
+    def _parse_period(cls, value: Any) -> int:
+        match = re.fullmatch(r"([0-9]{1,12}) ?([smhdw])", value) if isinstance(value, str) else None
+        if match is None:
+            raise ValueError("it needs a whole number and s, m (minutes), h, d or w, such as 7d")
+        seconds = int(match[1]) * _SECONDS_PER_UNIT[match[2]]
+        if seconds > MAX_PRUNE_AFTER:
+            raise ValueError(f"it must be at most {MAX_PRUNE_AFTER // 86400}d")
+        return seconds
 
     @field_validator("order", "diffsync_flags", mode="before")
     @classmethod

@@ -9,8 +9,10 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
+from ledger.core.text import format_duration
 from ledger.plan.canonical import canonical_value
 from ledger.plan.coverage import (
+    AFTER_RELEASE,
     CoverageLine,
     Difference,
     FieldConflict,
@@ -63,6 +65,7 @@ def build_coverage(
     for operation in ordered.delete_plan.operations:
         lines.append(cover_delete(final[operation.operation_id], context.providers, orphan_of=context.source))
     lines += cover_blocked_deletes(ordered.delete_plan, context.providers)
+    lines += _cover_postponed_deletes(context, ordered.delete_plan)
     if context.records_deletes:
         lines += builder.cover_unmatched_nodes(diff.matches)
     return lines, unchanged
@@ -98,8 +101,24 @@ def cover_blocked_deletes(plan: DeletePlan, providers: Providers) -> list[Covera
     ]
 
 
+def _cover_postponed_deletes(context: PlanningContext, plan: DeletePlan) -> Iterator[CoverageLine]:
+    undated = f"{format_duration(context.sync.prune_after or 0)} after the release"
+    for node_id, due_at in plan.postponed.items():
+        node = context.destination.nodes[node_id]
+        when = undated if due_at == AFTER_RELEASE else f"at {due_at}"
+        yield CoverageLine(
+            kind=node.kind,
+            identity=node.identity,
+            action="skip",
+            destination_id=NodeId(node_id),
+            reason=f"its delete waits for a grace period, which ends {when}",
+            due_at=due_at,
+            providers=context.providers,
+        )
+
+
 class _LineBuilder:
-    """Builds the lines that belong to a mapping entry, which are all but those of executed and blocked deletes."""
+    """Builds the lines that belong to a mapping entry, which are all but those of a ``DeletePlan``."""
 
     def __init__(self, context: PlanningContext, problems: Problems) -> None:
         self._context = context

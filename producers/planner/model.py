@@ -62,6 +62,7 @@ class SyncContext:
         track_renames: Match rows by their ids, and record the ids in the claims.
         ignore_unclaimed: Record deletes only for the objects that this source has dropped.
         on_drift: What to do about manual edits of the fields that have no policy of their own.
+        prune_after: The grace period of dropped objects, in seconds.
         fingerprints: Hashes of the current settings that decide which rows are read.
         issuer: A hash of the source's address, which is recorded with the row ids.
         incomplete_read: Why rows may be missing although the source was read without an error.
@@ -74,6 +75,7 @@ class SyncContext:
     track_renames: bool = False
     ignore_unclaimed: bool = False
     on_drift: DriftPolicy = "overwrite"
+    prune_after: int | None = None
     fingerprints: Mapping[str, str] | None = None
     issuer: str = ""
     incomplete_read: str | None = None

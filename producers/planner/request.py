@@ -105,6 +105,21 @@ class PastWrites:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Releases:
+    """What decides whether dropped objects are due. All times are by the ledger's clock.
+
+    Attributes:
+        times: When each node that no source maps any more was released, by node id.
+        periods: The ``prune_after`` of the other sources that have released any of them, in seconds.
+        read_at: The present time, which no plan may contain. None if nothing is released.
+    """
+
+    times: Mapping[str, datetime] = field(default_factory=dict)
+    periods: Mapping[str, int] = field(default_factory=dict)
+    read_at: datetime | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class LedgerState:
     """What the ledger knows about a source and its destination. The defaults stand for an empty ledger.
 
@@ -119,6 +134,7 @@ class LedgerState:
         fingerprints: Those of the source's last applied plan, which are the confirmed ones. Empty if it has none.
             None if they are not compared, as in a revert.
         ownership: The claims of all sources.
+        releases: Since when the objects that they have dropped are without a claim.
         server: The server that answers, as the manifest records it.
         destination_change: How the server or the log was replaced or restored, until the source has applied a repair.
         past_writes: None unless the destination is a default branch.
@@ -148,6 +164,7 @@ class LedgerState:
     revision: SourceRevision | None = None
     fingerprints: Mapping[str, str] | None = None
     ownership: Ownership = field(default_factory=Ownership)
+    releases: Releases = field(default_factory=Releases)
     server: ServerRecord | None = None
     destination_change: str | None = None
     past_writes: PastWrites | None = None

@@ -136,6 +136,7 @@ async def _plan(run: PlanningRun, loaded: LoadedConfiguration, source: Source, e
         config_version=loaded.config_version,
         source_snapshot=source_snapshot,
         prune=options.prune_mode,
+        prune_after=context.sync.prune_after,
         on_drift=collect_drift_policies(context) or None,
         mapped_fields=collect_mapped_fields(context) or None,
     )
@@ -184,6 +185,7 @@ async def _build_context(
         track_renames=config.is_tracking_renames,
         ignore_unclaimed=config.ignore_unclaimed or run.request.options.ignore_unclaimed,
         on_drift=config.on_drift,
+        prune_after=config.prune_after or None,
         fingerprints=fingerprints,
         issuer=compute_issuer(run.details.source_location or fingerprints["address"], mapping),
         incomplete_read=extracted.incomplete_read,

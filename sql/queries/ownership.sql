@@ -201,3 +201,24 @@ last_change as (
     order by f.key, v.number desc
 )
 select field from last_change where coalesce(loser -> 'values' -> field, loser -> 'links' -> field) is not null;
+
+-- name: release_times
+-- The nodes of binding $1 that no source maps any more, with the last one that did and the time of their release.
+-- Later versions, as after a transfer or an enriching source's update, continue an orphaned one and do not count.
+select o.node_id, o.orphan_of,
+       (select recorded_at from ledger.event where binding_id = $1 and position = released.from_position) as released_at
+from ledger.ownership o
+cross join lateral (
+    select v.from_position
+    from ledger.ownership v
+    where v.binding_id = $1 and v.node_id = o.node_id
+      and (select previous.orphan_of is not null and previous.to_position = v.from_position
+           from ledger.ownership previous
+           where previous.binding_id = $1 and previous.node_id = v.node_id and previous.from_position < v.from_position
+           order by previous.node_id desc, previous.from_position desc limit 1) is not true
+    order by v.node_id desc, v.from_position desc limit 1
+) released
+where o.binding_id = $1 and o.to_position is null and o.orphan_of is not null;
+
+-- name: ledger_time
+select clock_timestamp();

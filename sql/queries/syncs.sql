@@ -87,7 +87,8 @@ select s.source, wanted.role, to_jsonb(r) - 'details' - 'is_stored' || r.details
              and (plan.body::json ->> 'is_split' = 'true' or exists (
                  select from ledger.plan_coverage c
                  where c.plan_checksum = a.plan_checksum
-                   and c.operation_id is null and starts_with(c.line, '{"action":"skip"')))
+                   and c.operation_id is null and starts_with(c.line, '{"action":"skip"')
+                   and strpos(c.line, '"due_at":') = 0))
        ) as has_unexplained_skips
 from unnest($3::text[]) as s (source)
 join ledger.binding b on b.id = $2

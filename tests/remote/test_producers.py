@@ -96,6 +96,16 @@ def test_passes_create_rename_and_then_have_nothing_to_do(producer: CommandLine)
     assert producer.mutations() == 4
 
 
+def test_grace_period_is_dated_by_the_server(remote: CommandLine) -> None:
+    remote.sync()
+    remote.source(*make_tags("ab"))
+    configuration = remote.folder / "config.yml"
+    configuration.write_text(configuration.read_text() + "prune_after: 7d")
+    assert "Due 7 d after this plan is applied" in remote.expect(0, *SYNC, "--prune")
+    assert "Due at 2" in remote.expect(0, *SYNC, "--prune")
+    assert remote.mutations() == 3
+
+
 @pytest.mark.rules("G7")
 def test_plan_is_checked_committed_and_applied_once(producer: CommandLine) -> None:
     planned = producer.plan()

@@ -29,6 +29,7 @@ from tests.schedules.month.servers import run_servers
 from tests.schedules.month.simulation import Clock, Month
 from tests.schedules.month.stories import STORIES
 from tests.support.harness.cli import CommandLine, accept_test_cluster
+from tests.support.ledgers.clock import LedgerClock
 from tests.support.servers.sessions import close_sessions, keep_sessions
 
 SEEDS_VARIABLE = "MONTH_SEEDS"
@@ -76,7 +77,9 @@ async def test_month_harms_no_object_and_ends_equal_to_the_model(
                 person = Person(context, SecretStr(token.text), model, log)
                 delivery = Delivery(context, private_dsns["admin"], monkeypatch)
                 month_class = Month if deliver == "direct" else MonthWithProposals
-                month = month_class(rng, model, servers, delivery, person, History(model), clock, log)
+                month = month_class(
+                    rng, model, servers, delivery, person, History(model), clock, LedgerClock(monkeypatch), log
+                )
                 keep_sessions([private_dsns["admin"]])  # Every run has a new writer.
                 try:
                     await month.run(STORIES)

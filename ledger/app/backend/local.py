@@ -169,7 +169,7 @@ class LocalBackend:
             return bool(operation_ids)
         if manifest.source_fingerprints != previous.source_fingerprints:  # The pass has confirmed new ones.
             return True
-        if manifest.mapped_fields != previous.mapped_fields:
+        if manifest.mapped_fields != previous.mapped_fields or manifest.prune_after != previous.prune_after:
             return True
         if not operation_ids:
             return False

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 
 from consumers.writer.server import require_single_log
@@ -20,10 +20,10 @@ from ledger.infrahub.settings import InfrahubSettings
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.ownership.rules import Ownership
-from ledger.plan.manifest import SourceRevision
+from ledger.plan.manifest import PlanManifest, SourceRevision
 from ledger.store.ledger import Ledger
 from ledger.store.syncs import SyncTarget
-from producers.planner.request import LedgerState
+from producers.planner.request import LedgerState, Releases
 
 
 async def read_state(
@@ -51,12 +51,14 @@ async def read_state(
     # This comes first, so that a write during any of the later reads makes the plan stale.
     revision = await ledger.get_source_revision(row.id, source) if row else SourceRevision()
     ownership = await read_ownership(context, binding, base=base, apply_here=apply_here)
+    baseline = await _read_baseline(ledger, (row, base), source)
     state = LedgerState(
         ledger_id=await ledger.read_id(),
         position=0 if row is None else row.head_position,
         revision=revision,
         ownership=ownership,
-        fingerprints=await _read_fingerprints(ledger, (row, base), source),
+        releases=await _read_releases(ledger, row, base, source, ownership),
+        fingerprints=(baseline.source_fingerprints or {}) if baseline else {},
         approval=policy.get_approval_policy(source),
         max_deletes=policy.max_deletes,
         scopes=policy.scopes,
@@ -71,13 +73,32 @@ async def read_state(
     )
 
 
-async def _read_fingerprints(ledger: Ledger, rows: Sequence[BindingRow | None], source: str) -> Mapping[str, str]:
-    """Return the fingerprints of the first binding that has a baseline. A new branch has the default branch's."""
+async def _read_baseline(ledger: Ledger, rows: Sequence[BindingRow | None], source: str) -> PlanManifest | None:
+    """Return a source's last applied plan in the first binding that has one. A new branch has the default branch's."""
     for row in rows:
         baseline = None if row is None else await ledger.get_baseline_manifest(row.id, source)
         if baseline is not None:
-            return baseline.source_fingerprints or {}
-    return {}
+            return baseline
+    return None
+
+
+async def _read_releases(
+    ledger: Ledger, row: BindingRow | None, base: BindingRow | None, source: str, ownership: Ownership
+) -> Releases:
+    releases = await ledger.read_releases(base.id) if base else {}
+    if row is not None:
+        for node_id, release in (await ledger.read_releases(row.id)).items():
+            if node_id not in ownership.inherited:  # Otherwise it is that of an earlier branch with the same name.
+                releases[node_id] = release
+    if not releases:
+        return Releases()
+    periods = {}
+    for other in sorted({release.source for release in releases.values()} - {source}):
+        baseline = await _read_baseline(ledger, (row, base), other)
+        if baseline is not None and baseline.prune_after:
+            periods[other] = baseline.prune_after
+    times = {node_id: release.at for node_id, release in releases.items()}
+    return Releases(times=times, periods=periods, read_at=await ledger.read_time())
 
 
 async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow, source: str) -> LedgerState:

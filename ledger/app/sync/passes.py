@@ -61,6 +61,7 @@ from ledger.lifecycle.held_changes import fingerprint_plan
 from ledger.lifecycle.retries import RetryPolicy
 from ledger.lifecycle.run import Run
 from ledger.plan import SavedPlan
+from ledger.plan.grace import GraceSummary, compute_due_date
 from ledger.plan.read import load_plan_artifact
 from ledger.store.syncs import PassSummary
 from producers.errors import SyncBusyError
@@ -174,6 +175,15 @@ class _Round:
         """Return whether the safe or the held part of the plan has become a run."""
         return any(run is not None and run.run_id == part.run_id for run in (*self.runs, self.held_run))
 
+    def summarise_grace(self) -> GraceSummary:
+        """Return the objects in a grace period. Those that the safe plan has released have a date by now."""
+        grace = self.plan.omissions.grace
+        period = self.plan.manifest.prune_after if grace.count and self.runs else None
+        for run in self.runs:
+            if period and run.run_id == self.plan.run_id and run.state is RunState.APPLIED and run.ended_at:
+                return grace.fill_dates(compute_due_date(run.ended_at, period))
+        return grace
+
     @property
     def held_run_id(self) -> str | None:
         """The run that has the held changes, be it one that waits or the approved one that was resumed."""
@@ -229,7 +239,7 @@ class _Report:
         is_request_missing = last.plan.held_part is not None and last.held_run is None
         is_proposed = any(run.proposal is not None for run in last.runs)
         return PassSummary(
-            **dict(last.plan.omissions),
+            **dict(last.plan.omissions, grace=last.summarise_grace()),
             plan=last.plan.run,
             needs_next_pass=last.is_cut_short or is_request_missing or is_proposed or last.plan.needs_second_pass,
             held_run=last.held_run_id,

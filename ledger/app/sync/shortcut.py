@@ -222,9 +222,8 @@ class Shortcut:
         ledger = await self.context.get_ledger()
         if await has_unrecorded_endings(ledger, reader.branches):  # Planning records them.
             return "a proposal or a branch has ended"
-        # A write that is skipped is always a problem, so a plan without problems saves these queries.
-        if saved.plan.findings and saved.skipped_retries != await self._list_skipped_retries():
-            return "a retry is due"
+        if reason := await self._find_due_work(saved):
+            return reason
         if self.may_release and saved.plan.held_part is not None:
             return "changes are held"
         if not any(part.run_dir.is_dir() for part in saved.plan.parts):
@@ -232,6 +231,16 @@ class Shortcut:
         await reader.watch_kinds(saved.destination.kinds)  # This adds them to ``watch.revision``.
         if watch.revision != saved.destination or revisions.deployment_id != saved.revisions.deployment_id:
             return "the destination has changed"
+        return None
+
+    async def _find_due_work(self, saved: _SavedPass) -> str | None:
+        ledger = await self.context.get_ledger()
+        due_at = saved.plan.omissions.grace.next_due_at
+        if due_at is not None and due_at <= await ledger.read_time():
+            return "a grace period has ended"
+        # A write that is skipped is always a problem, so a plan without problems saves these queries.
+        if saved.plan.findings and saved.skipped_retries != await self._list_skipped_retries():
+            return "a retry is due"
         return None
 
     async def _has_ledger_changed(self, saved: _SavedPass, revisions: _Revisions) -> bool:

@@ -27,6 +27,7 @@ from producers.planner.match.renames import rests_on_doubted_id
 from producers.planner.model import Draft, Matches, Need, PlanningContext, Row, StageHolds
 from producers.planner.order.deletes import DeletePlan
 from producers.planner.order.dependencies import Dependencies, find_dependencies
+from producers.planner.order.grace import iter_release_needs
 from producers.planner.order.graph import Ordering, order_operations
 from producers.planner.order.needs import list_referrer_needs
 from producers.planner.order.prune import Prune, hold_replacements, plan_prune, prepare_prune
@@ -47,7 +48,7 @@ class OrderedChanges:
         operations: All writes, steps and deletes, with their final tiers.
         drafts: The drafts that are not skipped.
         recorded: The deletes that are only recorded.
-        delete_plan: The deletes that are executed or blocked.
+        delete_plan: The deletes that are executed, blocked or postponed.
         needs: Which operations cannot be applied without which others.
         untouched: The nodes that stay as they are, claims included, because a change to them is skipped.
         holds: Those of the deletes that make room for a write.
@@ -106,8 +107,9 @@ def order_changes(
     """
     context.progress("ordering operations", 0, len(diff.drafts))
     prune = prepare_prune(context, diff, blocked_replacements, problems)
-    # The deletes of the candidates are executed or blocked. The others are only recorded.
-    recorded = [delete for delete in diff.deletes if delete.node.id not in prune.candidates]
+    # The deletes of pruned nodes are executed, blocked or postponed. The others are only recorded.
+    pruned = {*prune.candidates, *prune.not_due}
+    recorded = [delete for delete in diff.deletes if delete.node.id not in pruned]
 
     # All drafts are checked once. If a write or a delete is skipped later, so is whatever waits for it.
     assumed_gone = _find_assumed_gone(context, diff, prune, problems)
@@ -134,7 +136,7 @@ def order_changes(
         drafts=diff.list_planned_drafts(problems),
         recorded=[delete for delete in recorded if delete.node.id not in untouched],
         delete_plan=attempt.delete_plan,
-        needs=ordering.needs,
+        needs=[*ordering.needs, *iter_release_needs(context, attempt.delete_plan.postponed)],
         untouched=untouched,
         holds=hold_replacements(context, prune, dependencies),
         blocked_replacements=blocked_replacements | newly_blocked,

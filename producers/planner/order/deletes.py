@@ -48,6 +48,7 @@ class DeletePlan:
         outer_causes: The result of :func:`find_outer_causes` for the blocked roots.
         needs: The prerequisites, as needs between changes.
         blockers: For each blocked root, the objects that stay although they are in its cascade or refer to it.
+        postponed: The due date of each node whose delete only waits for a grace period. It is not ``blocked``.
     """
 
     objects: Mapping[str, RemovedObject] = field(default_factory=dict)
@@ -58,6 +59,7 @@ class DeletePlan:
     outer_causes: Mapping[str, RootCause] = field(default_factory=dict)
     needs: Sequence[Need] = ()
     blockers: Mapping[str, Set[str]] = field(default_factory=dict)
+    postponed: Mapping[str, str] = field(default_factory=dict)
 
 
 def plan_deletes(

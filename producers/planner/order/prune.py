@@ -15,6 +15,8 @@ children of this source. A person must confirm that delete.
 An *adopted* node existed before any source mapped it. Without ``--prune-adopted``, it is deleted only if it is
 replaced, and a person must then confirm that. Otherwise it stays, and blocks any delete that cascades to it.
 
+With ``prune_after``, a dropped node that is not replaced becomes a candidate only when it is due (see ``grace``).
+
 :func:`prepare_prune` chooses the candidates, and reads what their deletes would affect. :func:`plan_prune` turns them
 into deletes. It can be called again when more rows have been skipped, which can only take deletes away.
 """
@@ -22,7 +24,7 @@ into deletes. It can be called again when more rows have been skipped, which can
 from __future__ import annotations
 
 from collections.abc import Sequence, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 
 from ledger.infrahub.cascades import DeleteGraph, Link
 from ledger.infrahub.nodes import PeerPointer
@@ -30,8 +32,9 @@ from ledger.plan.holds import Hold
 from producers.planner.diff import Diff, is_removable
 from producers.planner.extract.records import SourceRecord
 from producers.planner.model import Draft, PlanningContext, ReadCascades, StageHolds
-from producers.planner.order.deletes import DeletePlan, plan_deletes
+from producers.planner.order.deletes import DeletePlan, ExplainKept, plan_deletes
 from producers.planner.order.dependencies import Dependencies, find_dependencies
+from producers.planner.order.grace import DueDates, find_due_dates, inherit_due_dates
 from producers.planner.problems import Problems
 from producers.planner.skipped import find_skipped_nodes
 
@@ -47,13 +50,17 @@ class Prune:
         graph: The candidates with their cascades and links, as they were read.
         dropped: All nodes that the source has dropped. A cascade may include one that is not a candidate itself.
         replaced: The nodes that must make room for a write, with the dropped nodes that must go along with them.
-        candidates: The replaced nodes and, with ``--prune``, the dropped ones that are not protected as adopted.
+        candidates: The replaced nodes and, with ``--prune``, the dropped ones that are due and not protected.
+        not_due: The nodes that will be candidates when their grace period ends.
+        in_grace: The nodes of any source that are in their grace period, and in the way of a candidate.
     """
 
     graph: DeleteGraph
     dropped: Set[str] = frozenset()
     replaced: Set[str] = frozenset()
     candidates: Set[str] = frozenset()
+    not_due: DueDates = field(default_factory=dict)
+    in_grace: DueDates = field(default_factory=dict)
 
 
 def prepare_prune(
@@ -81,18 +88,21 @@ def prepare_prune(
     drafts += [draft for draft in diff.drafts if draft.record in blocked_replacements]
     replaced = _find_replaced(context, read_cascades, diff, drafts, dropped)
 
-    candidates = set(replaced)
+    pruned = set()
     if context.options.prune_mode:
-        candidates.update(node_id for node_id in own if not is_protected_as_adopted(context, node_id))
+        pruned = {node_id for node_id in own if not is_protected_as_adopted(context, node_id)}
+    not_due = find_due_dates(context, pruned - replaced)
+    candidates = replaced | pruned.difference(not_due)
     if not candidates:
-        return nothing
+        return replace(nothing, not_due=not_due)
     graph = _read_graph(context, read_cascades, candidates)
-    return Prune(graph, dropped, replaced, candidates)
+    in_grace = _find_blockers_in_grace(context, diff, graph, replaced, not_due)
+    return Prune(graph, dropped, replaced, candidates, not_due, in_grace)
 
 
 def plan_prune(context: PlanningContext, diff: Diff, prune: Prune, problems: Problems) -> DeletePlan:
-    """Return the executed and the blocked deletes, given the rows that are skipped by now."""
-    if not prune.candidates:
+    """Return the executed, blocked and postponed deletes, given the rows that are skipped by now."""
+    if not prune.candidates and not prune.not_due:
         return DeletePlan()
     skipped = find_skipped_nodes(context, diff.matches, problems)
 
@@ -105,12 +115,18 @@ def plan_prune(context: PlanningContext, diff: Diff, prune: Prune, problems: Pro
             return "may still be in the source"
         if is_protected_as_adopted(context, node_id) and node_id not in prune.replaced:
             return "was adopted (see --prune-adopted)"
+        if node_id in prune.in_grace:
+            return "is in its grace period"
         return None
 
     # A node that a skipped row may describe stays, and needs no mention unless it is displaced. That one remains a
     # root, so that ``explain_kept`` blocks its delete and the plan says why the rename is skipped.
     roots = (prune.candidates - skipped) | (prune.replaced & diff.matches.displaced)
-    return plan_deletes(context, prune.graph, roots, explain_kept, diff.list_planned_drafts(problems))
+    drafts = diff.list_planned_drafts(problems)
+    postponed = {node_id: due_at for node_id, due_at in prune.not_due.items() if node_id not in skipped}
+    postponed |= _find_blocked_by_grace(context, prune, roots, explain_kept, drafts)
+    plan = plan_deletes(context, prune.graph, roots - postponed.keys(), explain_kept, drafts)
+    return replace(plan, postponed=postponed)
 
 
 def hold_replacements(context: PlanningContext, prune: Prune, dependencies: Dependencies) -> StageHolds:
@@ -177,6 +193,45 @@ def _include_attached(
         unread = referrers.union(graph.objects).intersection(dropped) - found
         found |= unread
     return found
+
+
+# Grace periods
+
+
+def _find_blockers_in_grace(
+    context: PlanningContext, diff: Diff, graph: DeleteGraph, replaced: Set[str], not_due: DueDates
+) -> DueDates:
+    """Return the dates of the nodes that are in a cascade or refer to one, and whose grace period has yet to end."""
+    affected = {*graph.objects, *(link.holder.id for link in graph.find_references(graph.objects))}
+    for node_id in replaced:
+        affected.difference_update(graph.get_cascade(node_id))
+
+    leaving = []
+    for node_id in affected:
+        node = context.destination.nodes.get(node_id)
+        is_mapped = node is not None and node.kind in context.mapping.kinds
+        is_judged = is_mapped and _is_own(context, node_id)  # ``not_due`` has it if it is in its grace period.
+        if node_id in not_due or not (is_judged or diff.matches.get_row(node_id)):
+            leaving.append(node_id)
+    return find_due_dates(context, leaving)
+
+
+def _find_blocked_by_grace(
+    context: PlanningContext, prune: Prune, roots: Set[str], explain_kept: ExplainKept, drafts: Sequence[Draft]
+) -> DueDates:
+    """Return the dates of the roots that are blocked now, but not once the nodes in a grace period are gone.
+
+    A replaced node is never among them. A write is skipped with its delete, and that remains a problem.
+    """
+    if not prune.in_grace:
+        return {}
+    later_graph = prune.graph.copy()
+    for node_id in prune.in_grace:
+        later_graph.remove_links(later_graph.links[node_id])
+    now = plan_deletes(context, prune.graph, roots, explain_kept, drafts)
+    later = plan_deletes(context, later_graph, roots, explain_kept, drafts)
+    dates = inherit_due_dates(prune.graph, now, prune.in_grace)
+    return {root: due_at for root, due_at in dates.items() if root not in later.blocked and root not in prune.replaced}
 
 
 # Cascades

@@ -18,11 +18,12 @@ from ledger.lifecycle.approval_rules import AGNOSTIC_HOLD, find_agnostic_targets
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.plan.changes import PlanContent
 from ledger.plan.describe import format_object
+from ledger.plan.grace import GraceSummary, summarise_grace
 from ledger.plan.holds import HOLD_CAUSES, Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
 from ledger.plan.report import Omissions, Problem
-from ledger.plan.split import find_dependants, skip_with_dependants, split_at_holds
+from ledger.plan.split import find_dependants, find_held, skip_with_dependants, split_at_holds
 from producers.errors import PlanningError
 from producers.planner.diff import count_unclaimed
 from producers.planner.model import ComputedPlan, PlanningContext
@@ -118,9 +119,16 @@ def triage_changes(
         kept_edits=computed.kept_edits,
         unclaimed=count_unclaimed(context, computed.matches),
         unmatched_rows=len(computed.matches.unmatched_rows),
+        grace=_summarise_grace(report.ready),
     )
     parts = [_record_waivers(part, waived) for part in divide_changes(wanted, report, earlier)]
     return Triage(parts, problems, report.warnings, omissions, postpones_deletes)
+
+
+def _summarise_grace(content: PlanContent) -> GraceSummary:
+    """Return the objects that are in a grace period after the safe plan. A held release starts none."""
+    held = find_held(content.changes)
+    return summarise_grace(line for line in content.lines if line.destination_id not in held)
 
 
 def _find_outdated_proposed(wanted: WantedPlan, selection: Selection | None) -> list[HeldChange]:

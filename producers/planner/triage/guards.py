@@ -24,6 +24,10 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
     if deletes:
         for hold in _doubt_all_deletes(context):
             holds += [(delete.target, hold) for delete in deletes]
+    if changed_settings := describe_changed_settings(context):
+        hold = Hold(cause="source_changed", reason=f"{changed_settings}, so missing rows may only be hidden")
+        # The start of a grace period is held too. Before its end, another approval could confirm the new settings.
+        holds += [(change.target, hold) for change in content.changes if change.cascade or change.starts_grace_period]
     for delete in deletes:
         for member in delete.cascade or ():
             if other := context.ledger.requested_claims.get(member.id):  # Its claim waits with its update.
@@ -40,5 +44,3 @@ def _doubt_all_deletes(context: PlanningContext) -> Iterator[Hold]:
         yield Hold(cause="unconfirmed_delete", reason="it deletes without --prune")
     if context.sync.incomplete_read:
         yield Hold(cause="incomplete_source", reason=f"{context.sync.incomplete_read}, so missing rows may still exist")
-    if change := describe_changed_settings(context):
-        yield Hold(cause="source_changed", reason=f"{change}, so missing rows may only be hidden")

@@ -158,6 +158,8 @@ def _doubt_losses(
     pruned_kinds = set()
     if context.is_sync and context.options.prune_mode:
         pruned_kinds = {kind for delete in content.deletes for kind in delete.affected_kinds}
+        # By their due date, the new rows of a wrong export would have made up for the objects that are released now.
+        pruned_kinds.update(change.kind for change in content.changes if change.starts_grace_period)
     doubts = {}
     for (kind, field), lost in lost_nodes.items():
         is_prune = field is None and kind in pruned_kinds

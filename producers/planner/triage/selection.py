@@ -75,6 +75,8 @@ class Selection:
     def narrow_changes(self, full: PlanContent) -> PlanContent:
         """Return the selected changes with those that they need, and the lines of the other selected objects."""
         selected = {change.target for change in full.changes if self.selects(change)}
+        releases = [change for change in full.changes if change.starts_grace_period]
+        selected.update(find_dependants(releases, selected))  # They stand for the cascade of a selected delete.
         skipped = self._find_skipped(full, selected)
         content = skip_changes(full, skipped)
         included = find_needed(content.changes, selected - skipped.keys())

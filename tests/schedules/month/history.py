@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from itertools import product
 from typing import Any, NamedTuple, Protocol
 
+from tests.schedules.month.grace import GraceHistory
 from tests.schedules.month.model import ASSETS, PARENT_FIELDS, SOURCES, TAGS, Identity, Item, Model
 from tests.schedules.month.nodes import Node, Nodes
 from tests.schedules.month.sheet import SheetHistory
@@ -137,6 +138,7 @@ class Outcome:
     has_problems: bool
     unmatched_rows: int
     held_for_edits: Set[str]
+    postponed: Set[str]  # The nodes whose deletes are said to wait for a grace period.
     report: Report
 
 
@@ -146,6 +148,7 @@ class History:
     def __init__(self, model: Model) -> None:
         self.model = model
         self.sheet = SheetHistory(model)
+        self.grace = GraceHistory(model)
         # By source, object and field: all values that its rows have had.
         self._said: dict[tuple[str, Identity, str], set[Any]] = defaultdict(set)
         # By node id: the sources that have had a row for it, those that ever synced it, and its names and objects.
@@ -207,6 +210,8 @@ class History:
             described = {node.id for node in self.sheet.matches.certain.values()}
             self._forget_sheet_owner([key for key in self._owners if key[0] not in described])
             return
+        if self.model.sources[source].has_grace_period:
+            self.grace.note_rows(source, nodes)
         rows = {item.identity: item for item in self.model.export(source)}
         for identity, item in rows.items():
             for field, value in item.exported_values.items():
@@ -274,6 +279,8 @@ class History:
         if outcome.source == ASSETS:
             self._note_sheet_outcome(outcome)
             return
+        if self.model.sources[outcome.source].has_grace_period:
+            self.grace.note_outcome(outcome.state, outcome.postponed)
         left = self._left[outcome.source] = set()
         if self.model.sources[outcome.source].prune and outcome.state in ("in_sync", "problems"):
             for node in outcome.nodes.values():

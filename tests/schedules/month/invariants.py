@@ -80,6 +80,14 @@ def a_delete_has_consent(history: History, writes: Writes) -> Violations:
                 yield f"{node} was deleted without approval."
 
 
+def nothing_is_deleted_early(history: History, writes: Writes) -> Violations:
+    """A source with a grace period deletes a node only that long after its row has gone, unless that makes room."""
+    if history.model.sources[writes.source].has_grace_period:
+        for node in writes.deleted:
+            if not history.grace.may_be_due(node) and not history.grace.makes_room(node, writes.before):
+                yield f"{node} was deleted in its grace period."
+
+
 def a_held_change_waits(history: History, writes: Writes) -> Violations:
     """A change that is held or rejected runs only after its approval."""
     for change in writes.unapproved:
@@ -152,6 +160,7 @@ ON_WRITES = (
     an_existing_object_keeps_its_node,
     an_object_gets_one_node,
     a_delete_has_consent,
+    nothing_is_deleted_early,
     a_held_change_waits,
     what_people_make_stays,
     a_protected_edit_stays,
@@ -221,7 +230,7 @@ def a_pass_completes(history: History, outcome: Outcome) -> Violations:
 
 
 def no_difference_is_silent(history: History, outcome: Outcome) -> Violations:
-    """Each difference is held, rejected, proposed or a listed problem, unless a setting leaves it alone."""
+    """Each difference is held, rejected, proposed, postponed or a listed problem, unless a setting leaves it alone."""
     for difference in history.list_differences(outcome.source, outcome.nodes):
         if not outcome.report.explains(difference):
             yield f"{difference}, but {outcome.source} does not say why. {outcome.report.quote(difference)}"
@@ -231,7 +240,16 @@ def in_sync_is_true(history: History, outcome: Outcome) -> Violations:
     """A sync is ``in_sync`` only if Infrahub has all that it asks for, apart from what a setting leaves alone."""
     if outcome.state == "in_sync":
         for difference in history.list_differences(outcome.source, outcome.nodes):
-            yield f"{outcome.source} is in_sync, although {difference}."
+            is_postponed = difference.item is None and difference.node and difference.node.id in outcome.postponed
+            if not is_postponed:
+                yield f"{outcome.source} is in_sync, although {difference}."
+
+
+def a_grace_period_ends(history: History, outcome: Outcome) -> Violations:
+    """A delete is postponed only for the period of its node or of a blocker. Then the two invariants above want it."""
+    for node in outcome.nodes.values():
+        if node.id in outcome.postponed and not history.grace.may_wait(node, outcome.nodes):
+            yield f"{node} is due, but {outcome.source} still postpones its delete."
 
 
 def only_people_make_manual_edits(history: History, outcome: Outcome) -> Violations:
@@ -275,6 +293,7 @@ AFTER_A_PASS = (
     a_pass_completes,
     no_difference_is_silent,
     in_sync_is_true,
+    a_grace_period_ends,
     only_people_make_manual_edits,
     no_value_of_the_sheet_is_lost,
     duplicate_rows_are_a_problem,

@@ -32,6 +32,9 @@ PARENT_FIELDS = {RACK: "site", CABINET: "site", PORT: "device"}
 TAGS = ("red", "green", "blue", "personal")
 """The peers in a device's list. Each counts as a field of its own, which is True or None. No source uses the last."""
 
+GRACE_DAYS = 3
+"""How many days after its release an object is due, in the one source that has a grace period."""
+
 OnDrift = Literal["overwrite", "keep", "hold"]
 _POLICIES: list[tuple[OnDrift, ...]] = [
     ("overwrite", "overwrite", "keep", "hold", "overwrite"),
@@ -188,6 +191,7 @@ class Source:
     token: str = "token-0"
     wrong_export: list[Item] | None = None
     former_on_drift: OnDrift | None = None
+    has_grace_period: bool = False
 
     @property
     def policies(self) -> set[OnDrift]:
@@ -218,6 +222,8 @@ class Model:
         with_rule, without_prune = rng.sample([name for name in SOURCES if name != ASSETS], 2)
         for name, on_drift in zip(SOURCES, _POLICIES[seed % len(_POLICIES)], strict=True):
             self.sources[name] = Source(name, name, on_drift, name == with_rule, name != without_prune)
+        pruning = [name for name in (FACILITIES, *DEVICE_SOURCES) if name != without_prune]
+        self.sources[pruning[seed % len(pruning)]].has_grace_period = True
 
         sites = [self.add(SITE, FACILITIES) for _ in range(3)]
         for kind, site in zip((RACK, RACK, CABINET), sites, strict=True):

@@ -120,7 +120,8 @@ class Explanations:
         if node is None:
             return False
         if item is None:
-            return self._may_have_bad_row(node) or self._waits_with_parent(node)
+            is_postponed = any(line.due_at for line in self._find_lines(difference))
+            return is_postponed or self._may_have_bad_row(node) or self._waits_with_parent(node)
         is_about_parent = difference.field == PARENT_FIELDS.get(item.kind)
         return is_about_parent and self._has_contested_parent(item, node)
 

@@ -24,6 +24,7 @@ from tests.schedules.month.model import (
     DEVICE_SOURCES,
     ENDPOINTS,
     FACILITIES,
+    GRACE_DAYS,
     MONITORING,
     PARENT_FIELDS,
     PORT,
@@ -150,7 +151,10 @@ def _build_configuration(source: Source, api: RestServer | None) -> dict[str, An
     else:  # Files allow the shortcut. They have no token, so a filter stands for it.
         settings = {"directory": source.name}
         entries[0]["filters"].append({"field": "kind", "operation": "!=", "value": source.token})
+    # The period ends half a day early, so that it does not matter how long the steps of a day take.
+    grace = {"prune_after": f"{GRACE_DAYS * 24 - 12}h"} if source.has_grace_period else {}
     return {
+        **grace,
         "name": source.sync_name,
         "source": {"name": "netbox" if api else "jsonl", "settings": settings},
         "track_renames": True,

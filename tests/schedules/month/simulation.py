@@ -24,7 +24,7 @@ from tests.schedules.month.invariants import (
     ON_WRITES,
     require,
 )
-from tests.schedules.month.model import ASSETS, DEVICE_SOURCES, SOURCES, Model
+from tests.schedules.month.model import ASSETS, DEVICE_SOURCES, GRACE_DAYS, SOURCES, Model
 from tests.schedules.month.nodes import Nodes, find_pinned
 from tests.schedules.month.person import Held, Person, describe_change, group_by_request
 from tests.schedules.month.reports import (
@@ -35,6 +35,7 @@ from tests.schedules.month.reports import (
     find_unwritten_renames,
 )
 from tests.schedules.month.servers import Servers
+from tests.support.ledgers.clock import LedgerClock
 
 DAYS = 30
 MAX_CLOSING_ROUNDS = 6
@@ -69,6 +70,7 @@ class Month:
     person: Person
     history: History
     clock: Clock
+    ledger_clock: LedgerClock
     log: list[str]
     counts: Counter[str] = field(default_factory=Counter)
     reports: dict[str, PassReport] = field(default_factory=dict)  # The last one of each source.
@@ -84,11 +86,16 @@ class Month:
         pending = self.rng.sample(stories, len(stories))
         for day in range(1, DAYS + 1):
             self.clock.time += timedelta(days=1)
+            self._advance_grace_periods(days=1)
             self.log.append(f"Day {day}")
             if day % 2 == 0 or not await self._tell_one(pending):
                 await self.run_day(self.rng.choices(SOURCES, _SOURCE_WEIGHTS)[0])
         self.log.append("The end of the month")
         await self._close()
+
+    def _advance_grace_periods(self, *, days: int) -> None:
+        self.ledger_clock.advance(days=days)
+        self.history.grace.today += days
 
     def note(self, event: Event | None) -> None:
         if event is not None:
@@ -142,6 +149,7 @@ class Month:
                     self._free_taken_keys(source)
                     await self.person.lift_mixed_rejections(source, self.servers.read_nodes())
                 await self._settle(source)
+                await self._wait_out_grace_period(source)
                 is_equal = not any(any(rule(self.history, self.servers.read_nodes())) for rule in AT_THE_END)
                 if is_equal and len(self.reports) == len(SOURCES) and all(map(self._is_settled, SOURCES)):
                     return
@@ -154,6 +162,12 @@ class Month:
         await self.person.trigger(source)
         await self.run_pass(source)
         await self.review(source)
+
+    async def _wait_out_grace_period(self, source: str) -> None:
+        if any(line.due_at for line in self.reports[source].coverage):
+            self.log.append(f"  {GRACE_DAYS} days pass")
+            self._advance_grace_periods(days=GRACE_DAYS)
+            await self._settle(source)
 
     async def _force_lasting_conflicts(self, source: str) -> None:
         """Follow the advice on a conflict that cannot end by itself, if both sources mean the same object.
@@ -220,6 +234,7 @@ class Month:
             has_problems=bool(status.problems),
             unmatched_rows=status.unmatched_rows,
             held_for_edits=find_held_for_edits(held),
+            postponed={line.destination_id for line in report.coverage if line.destination_id and line.due_at},
             report=Explanations(source, report, held, self.history, nodes, self.servers.list_open_runs()),
         )
         require(AFTER_A_PASS, self.history, outcome)
@@ -257,6 +272,7 @@ class Month:
         self.counts["pass_without_prune"] += not self.model.sources[source].prune
         self.counts["pass_with_conflict"] += any(line.conflicts for line in report.coverage)
         self.counts["pass_with_blocked_delete"] += any(line.blocker for line in report.coverage)
+        self.counts["pass_with_postponed_delete"] += any(line.due_at for line in report.coverage)
         if source == ASSETS:
             self.counts["pass_with_duplicate_rows"] += bool(self.history.sheet.matches.disputed)
             self.counts["pass_with_lagging_row"] += bool(self.history.sheet.matches.lagging)

@@ -1,0 +1,33 @@
+"""Letting days pass for a grace period. PostgreSQL's clock cannot be set, so the times that it gives are shifted."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from ledger.store.ownership import OwnershipQueries, Release
+
+
+class LedgerClock:
+    """The ledger's clock as this process sees it. A release keeps the time that it showed at that moment."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self._jumps: list[tuple[datetime, int]] = []
+        read_time, read_releases = OwnershipQueries.read_time, OwnershipQueries.read_releases
+
+        async def read_shifted_time(ledger: OwnershipQueries) -> datetime:
+            return self._shift(await read_time(ledger))
+
+        async def read_shifted_releases(ledger: OwnershipQueries, binding_id: int) -> dict[str, Release]:
+            releases = await read_releases(ledger, binding_id)
+            return {node_id: Release(source, self._shift(at)) for node_id, (source, at) in releases.items()}
+
+        monkeypatch.setattr(OwnershipQueries, "read_time", read_shifted_time)
+        monkeypatch.setattr(OwnershipQueries, "read_releases", read_shifted_releases)
+
+    def advance(self, *, days: int) -> None:
+        self._jumps.append((datetime.now(UTC), days))
+
+    def _shift(self, time: datetime) -> datetime:
+        return time + timedelta(days=sum(days for jumped_at, days in self._jumps if jumped_at <= time))
