@@ -208,6 +208,7 @@ def _build_invalid_error(path: Path, findings: Sequence[Finding]) -> PlanRefused
 def _build_finding(location: Sequence[int | str], message: str, unknown: Sequence[UnknownKey]) -> Finding:
     table = ".".join(map(str, location[:-1]))
     key = ".".join(map(str, location))
+    message = message.removeprefix("Value error, ")  # pydantic adds this to the message of a validator.
     return Finding(
         code=ConfigurationError.code,
         message=f"The configuration key {key} is invalid: {message}{format_unknown_keys(unknown, table)}.",

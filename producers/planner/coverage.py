@@ -108,7 +108,7 @@ def _cover_postponed_deletes(context: PlanningContext, plan: DeletePlan) -> Iter
         when = undated if due_at == AFTER_RELEASE else f"at {due_at}"
         yield CoverageLine(
             kind=node.kind,
-            identity=node.identity,
+            identity=node.identity or {DESTINATION_ID: node_id},
             action="skip",
             destination_id=NodeId(node_id),
             reason=f"its delete waits for a grace period, which ends {when}",

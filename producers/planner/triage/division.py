@@ -128,7 +128,8 @@ def triage_changes(
 def _summarise_grace(content: PlanContent) -> GraceSummary:
     """Return the objects that are in a grace period after the safe plan. A held release starts none."""
     held = find_held(content.changes)
-    return summarise_grace(line for line in content.lines if line.destination_id not in held)
+    safe_changes = [change for change in content.changes if change.target not in held]
+    return summarise_grace(replace(content, changes=safe_changes).lines)
 
 
 def _find_outdated_proposed(wanted: WantedPlan, selection: Selection | None) -> list[HeldChange]:
