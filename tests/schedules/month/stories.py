@@ -295,6 +295,19 @@ async def lagging_sheet(month: Month) -> bool:
     return True
 
 
+async def passes_in_grace_period(month: Month) -> bool:
+    """The source with a grace period retires an object, and runs again on the same day with her full attention."""
+    [source] = [name for name, settings in month.model.sources.items() if settings.has_grace_period]
+    event = retire(month.build_scene(source))
+    if event is None:
+        return False
+    month.note(event)
+    for _ in range(2):
+        await month.deliver(source)
+        await month.review(source)
+    return True
+
+
 STORIES: tuple[Story, ...] = (
     twin_with_ports,
     failed_replacement,
@@ -309,4 +322,5 @@ STORIES: tuple[Story, ...] = (
     reverted_mistake,
     late_revert,
     lagging_sheet,
+    passes_in_grace_period,
 )
