@@ -22,6 +22,7 @@ class GraceHistory:
         self._earliest_release: dict[str, int] = {}
         self._latest_release: dict[str, int] = {}
         self._described: set[str] = set()  # The nodes that certainly have a row in the last pass.
+        self._missed: set[str] = set()  # Those whose object has been without a row.
         self._in_the_way: set[str] = set()  # Those whose key another row has asked for.
 
     def note_rows(self, source: str, nodes: Nodes) -> None:
@@ -36,8 +37,12 @@ class GraceHistory:
                 self._latest_release.pop(node.id, None)
             if namesakes == [node.identity] and node_counts[node.identity] == 1:
                 self._described.add(node.id)
+                if node.id not in self._missed:  # Its row only had another key, and the node has followed.
+                    self._earliest_release.pop(node.id, None)
                 continue
             self._earliest_release.setdefault(node.id, self.today)
+            if node.identity not in identities:
+                self._missed.add(node.id)
             if namesakes:
                 self._in_the_way.add(node.id)
 
@@ -48,6 +53,7 @@ class GraceHistory:
                 self._latest_release.setdefault(node_id, self.today)
         if state == "in_sync":
             self._in_the_way -= self._described
+            self._missed -= self._described
             for node_id in self._described:
                 self._earliest_release.pop(node_id, None)
 
