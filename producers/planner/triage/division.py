@@ -18,10 +18,11 @@ from ledger.lifecycle.delete_limit import check_delete_limit
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.plan.changes import PlanContent
 from ledger.plan.describe import format_object
+from ledger.plan.grace import GraceSummary, summarise_grace
 from ledger.plan.holds import HOLD_CAUSES, Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.report import Omissions, Problem
-from ledger.plan.split import find_dependants, skip_with_dependants, split_at_holds
+from ledger.plan.split import find_dependants, find_held, skip_with_dependants, split_at_holds
 from producers.planner.diff import count_unclaimed
 from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.problem_report import Occurrence, group_occurrences
@@ -116,9 +117,17 @@ def triage_changes(
         kept_edits=computed.kept_edits,
         unclaimed=count_unclaimed(context, computed.matches),
         unmatched_rows=len(computed.matches.unmatched_rows),
+        grace=_summarise_grace(report.ready),
     )
     parts = [_record_waivers(part, waived) for part in divide_changes(wanted, report, earlier)]
     return Triage(parts, problems, report.warnings, omissions, postpones_deletes)
+
+
+def _summarise_grace(content: PlanContent) -> GraceSummary:
+    """Return the objects that are in a grace period after the safe plan. A held release starts none."""
+    held = find_held(content.changes)
+    safe_changes = [change for change in content.changes if change.target not in held]
+    return summarise_grace(replace(content, changes=safe_changes).lines)
 
 
 def _find_outdated_proposed(wanted: WantedPlan, selection: Selection | None) -> list[HeldChange]:
