@@ -42,7 +42,7 @@ from ledger.cli.output import (
     write_records,
     write_result,
 )
-from ledger.cli.runs import suggest_decision, suggest_target
+from ledger.cli.runs import suggest_decision, suggest_successor, suggest_target
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count
@@ -387,7 +387,9 @@ def _suggest_next_step(review: Review) -> None:
     saved = review.plan
     binding = saved.manifest.destination_binding
     target = suggest_target(binding.url) if binding else Target()
-    if review.ledger.committed:
+    if review.ledger.successor is not None:
+        print_next(suggest_successor(review.ledger.successor))
+    elif review.ledger.committed:
         decision = suggest_decision(review.ledger.approval, format_run_arguments(review.run, target))
         print_next(decision or f"apply-ledger runs show {review.run}")
     elif review.needs_replan:

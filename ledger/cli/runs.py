@@ -298,6 +298,11 @@ def _format_selection(name: str, target: Target) -> str:
     return format_run_arguments(name, Target(target.url, target.branch))
 
 
+def suggest_successor(successor: str) -> str:
+    """Return the command that shows the run which now stands for a superseded one."""
+    return f"apply-ledger show {successor}   (the successor of this superseded run)"
+
+
 def suggest_decision(approval: Approval | None, name: str) -> str | None:
     """Return the command that moves a waiting, narrowed or rejected plan on, or None in other states."""
     if approval is None:
@@ -334,7 +339,9 @@ def suggest_commands(
     if run.state is RunState.PROPOSED:
         return [f"review and merge {run.proposal.url}"] if run.proposal and run.proposal.is_open else []
     if run.duplicate_of:
-        return [f"apply-ledger runs show {run.duplicate_of}"]
+        return [f"apply-ledger runs show {run.successor or run.duplicate_of}"]
+    if run.successor:
+        return [suggest_successor(run.successor)]
     decision = suggest_decision(run.approval, selection)
     if decision is not None:
         return [f"open {page}/review" if page else decision]

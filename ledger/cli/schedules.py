@@ -135,9 +135,11 @@ def _list_tasks(settings: Settings, status: SyncStatus) -> list[str]:
         tasks.append(f"Paused by {status.pauser}. {status.pause_reason}")
     if status.error:
         tasks.append(status.error)
-    if status.binding_id and status.waiting_run:
-        url = settings.build_review_url(status.binding_id, status.waiting_run)
-        tasks.append(f"Changes wait for a decision. See `apply-ledger show {status.waiting_run}` or {url}")
+    if status.binding_id:
+        for run_id in status.waiting_runs:
+            subject = "Changes" if run_id == status.waiting_run else "Later changes"
+            url = settings.build_review_url(status.binding_id, run_id)
+            tasks.append(f"{subject} wait for a decision. See `apply-ledger show {run_id}` or {url}")
     if status.proposal:
         tasks.append(f"Changes wait for a merge: {status.proposal.url}")
     tasks += [describe_rejected_run(run_id) for run_id in status.rejected_runs]

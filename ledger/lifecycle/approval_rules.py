@@ -22,6 +22,7 @@ def match_approval_rules(
     changes: Sequence[Change],
     schema: DestinationSchema | None,
     required: ApprovalPolicy,
+    postponed: Sequence[Change] = (),
 ) -> dict[str, set[TargetId]]:
     """Return each reason why a verified plan needs an approval, with the targets of the changes that it covers.
 
@@ -31,17 +32,19 @@ def match_approval_rules(
         changes: All changes of the plan.
         schema: The destination's schema. Without it, ``kinds`` matches neither generics nor the far ends of links.
         required: The destination's setting.
+        postponed: The changes that the planner leaves to a later plan. They count towards ``more_than``, so that no
+            part of a bulk change is applied only because the rest has to wait.
     """
     matches = {}
     if required == "always" and writes_or_forces(changes):
         matches["the destination requires it for every change"] = {change.target for change in changes}
     if isinstance(required, ApprovalRules):
-        matches.update(_match_rules(changes, schema, required))
+        matches.update(_match_rules(changes, schema, required, postponed))
     return matches
 
 
 def _match_rules(
-    changes: Sequence[Change], schema: DestinationSchema | None, rules: ApprovalRules
+    changes: Sequence[Change], schema: DestinationSchema | None, rules: ApprovalRules, postponed: Sequence[Change]
 ) -> Iterator[tuple[str, set[TargetId]]]:
     removed = {item.id for change in changes for item in change.cascade}
     if rules.deletes and removed:
@@ -53,9 +56,8 @@ def _match_rules(
         forcing = {change.target for change in changes if change.forced}
         yield f"it forces {format_count(len(forced), 'conflict')}", forcing
 
-    if rules.more_than is not None:
-        written = {change.target for change in changes if change.action in ("create", "update")}
-        total = len(written | removed)
+    if rules.more_than is not None and any(change.operation for change in changes):
+        total = _count_objects([*changes, *postponed])
         if total > rules.more_than:
             all_targets = {change.target for change in changes}
             yield f"it changes {format_count(total, 'object')}, more than {rules.more_than:,}", all_targets
@@ -72,6 +74,12 @@ def _match_rules(
                 targets.add(change.target)
         if changed:
             yield f"it changes {', '.join(sorted(changed))}", targets
+
+
+def _count_objects(changes: Sequence[Change]) -> int:
+    written = {change.target for change in changes if change.action in ("create", "update")}
+    removed = {item.id for change in changes for item in change.cascade}
+    return len(written | removed)
 
 
 def _collect_changed_kinds(change: Change, schema: DestinationSchema | None) -> set[str]:

@@ -100,6 +100,11 @@ class Approval(BaseModel):
         return self.admission is None
 
     @property
+    def seniority(self) -> tuple[datetime, int]:
+        """The key that sorts a source's requests, oldest first. A remainder is as old as the run that it narrows."""
+        return datetime.fromisoformat(self.request.created_at), self.requested_position
+
+    @property
     def grant(self) -> Decision | None:
         """The decision that lets the run start, if there is one."""
         return self.decision if self.state == "approved" else None

@@ -104,14 +104,16 @@ class HeldChange:
     def forbids(self, later: Change) -> bool:
         """Return whether the rejection of this change covers the later one."""
         if self.change.action == "create":  # Other values may be the correction that the approver asked for.
-            return self.overlaps(later) and self.is_contained_in(later)
+            later_values = omit_blanks(later.merge_operations().field_values)
+            return self.overlaps(later) and same_bytes(later_values, omit_blanks(self.operation.field_values))
         return self.overlaps(later)
 
     def is_contained_in(self, later: Change) -> bool:
         """Return whether a later change that overlaps this one does all that this one does."""
         if self.change.action == "create":
             later_values = omit_blanks(later.merge_operations().field_values)
-            return same_bytes(later_values, omit_blanks(self.operation.field_values))
+            values = omit_blanks(self.operation.field_values)
+            return all(same_bytes(value, later_values.get(name)) for name, value in values.items() if value != [])
         if self.change.action == "update":
             return len(self.find_repeated_fields(later.merge_operations(), later.observed)) == len(self.change.observed)
         return {item.id for item in self.change.cascade} <= {item.id for item in later.cascade}

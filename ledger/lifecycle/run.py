@@ -245,6 +245,9 @@ class Run(View):
     replaced_by: str | None = Field(
         default=None, description="If the run has ended early, the later run that has applied its source's next plan."
     )
+    successor: str | None = Field(
+        default=None, description="If the run is superseded, the run that now stands for it. Null in a list."
+    )
     applied_operations: list[str] | None = Field(default=None, description="Their IDs, in order. Null in a list.")
     skipped_delete_operations: list[str] | None = None
     review_url: str | None = Field(default=None, description="The review that the run waits for. Null over HTTP.")

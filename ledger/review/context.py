@@ -25,6 +25,7 @@ class ReviewContext:
         approval: The run's request for approval, if it has one.
         rejected: The targets of the changes whose rejection still holds.
         outdated: A warning that the source may no longer ask for the waiting changes.
+        successor: The run that now stands for this one, if its request is superseded.
     """
 
     stale: Sequence[Finding] = ()
@@ -33,6 +34,7 @@ class ReviewContext:
     rejected: Set[str] = frozenset()
     outdated: str | None = None
     position: int | None = None
+    successor: str | None = None
 
 
 NO_LEDGER = ReviewContext()

@@ -411,7 +411,7 @@ def print_holds(
     printer.add_line(Text(_describe_wait(holds, approval), style="bold yellow"))
     if ledger.outdated:
         printer.add_line(Text(f"!! {ledger.outdated}", style="yellow"), 2)
-    for line in _describe_request(approval) if approval else ():
+    for line in _describe_request(approval, ledger.successor) if approval else ():
         printer.add_line(Text(shorten_text(line, _MAX_HOLD_TEXT_LENGTH)), 2)
     for heading, changes in _group_by_cause(holds, resources):
         printer.add_line(Text(shorten_text(heading, _MAX_HOLD_TEXT_LENGTH), style="bold"), 2)
@@ -454,7 +454,7 @@ def _describe_wait(holds: Sequence[Hold], approval: Approval | None) -> str:
     return f"This plan waits for {who}." if approval.state == "waiting" else f"This plan waited for {who}."
 
 
-def _describe_request(approval: Approval) -> Iterator[str]:
+def _describe_request(approval: Approval, successor: str | None) -> Iterator[str]:
     if approval.request.narrows:
         yield f"It has the remaining changes of run {escape_name(approval.request.narrows)}."
     for warning in approval.request.warnings:
@@ -467,9 +467,9 @@ def _describe_request(approval: Approval) -> Iterator[str]:
         yield f"The rejection was lifted by {approval.lifted.principal}: {approval.lifted.reason}"
     if approval.state == "withdrawn":
         yield "The rejection has ended, because the source no longer asks for these changes."
-    if approval.superseded_by:
-        yield f"Superseded by run {escape_name(approval.superseded_by)}."
-    if approval.remainder:
+    if successor is not None:
+        yield f"Superseded by run {escape_name(successor)}."
+    elif approval.remainder:
         yield f"The other changes moved to run {escape_name(approval.remainder)}."
 
 

@@ -99,13 +99,14 @@ class ApprovalQueries(PlanQueries):
             waiting += await asyncio.to_thread(list_held_claims, approval, artifact)
         return waiting
 
-    async def find_waiting_targets(self, binding_id: int, source: str) -> set[TargetId]:
-        """Return the targets of all changes in a source's pending requests, even of those that need no decision."""
-        targets: set[TargetId] = set()
+    async def find_waiting_targets(self, binding_id: int, source: str) -> dict[str, list[TargetId]]:
+        """Return the targets of all changes in a source's pending requests by run id, even if they need no decision."""
+        by_run = {}
         for approval in await self.list_pending_approvals(binding_id, source):
             artifact = await self.read_plan(binding_id, approval.run_id)
-            targets.update(await asyncio.to_thread(attrgetter("content.targets"), artifact))  # This parses the plan.
-        return targets
+            targets = await asyncio.to_thread(attrgetter("content.targets"), artifact)  # This parses the plan.
+            by_run[approval.run_id] = sorted(targets)
+        return by_run
 
     async def list_rejected_changes(self, binding_id: int, source: str) -> list[HeldChange]:
         """Return the changes that a source may not repeat, oldest rejection first."""

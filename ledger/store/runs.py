@@ -116,7 +116,15 @@ class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries):
         runs = await self.list_runs(RunFilter(binding_id, run_ids=[run_id]), limit=1)
         if not runs:
             return None
-        return await self._add_operation_ids(runs[0]) if with_operation_ids else runs[0]
+        run = runs[0]
+        if run.state is RunState.SUPERSEDED:
+            run = run.model_copy(update={"successor": await self.find_successor(binding_id, run_id)})
+        return await self._add_operation_ids(run) if with_operation_ids else run
+
+    async def find_successor(self, binding_id: int, run_id: str) -> str | None:
+        """Return the run that now stands for a superseded one, however often that was superseded in turn."""
+        successor: str | None = await self._session.fetch_value("successor", binding_id, run_id)
+        return successor
 
     async def list_runs(
         self, filters: RunFilter = RunFilter(), *, before: RunKey | None = None, limit: int | None = 50

@@ -29,7 +29,7 @@ SyncState = Literal["paused", "failing", "syncing", "waiting", "proposed", "prob
 SyncAction = Literal["trigger", "retry", "pause", "unpause", "forget"]
 
 _MAX_WARNINGS = 20
-_MAX_REJECTED_RUNS = 100
+_MAX_LISTED_RUNS = 100
 _MAX_PROBLEMS = 100
 
 
@@ -109,7 +109,8 @@ class SyncStatus(BaseModel):
     last_change: datetime | None = None
     last_change_run: str | None = None
     last_run: str | None = None
-    waiting_run: str | None = None
+    waiting_run: str | None = Field(default=None, description="The first of `waiting_runs`.")
+    waiting_runs: tuple[str, ...] = Field(default=(), description="The runs that wait for a decision, oldest first.")
     proposal: Proposal | None = Field(default=None, description="The open Proposed Change.")
     rejected_runs: tuple[str, ...] = Field(
         default=(),
@@ -152,7 +153,7 @@ class _NotableRuns:
         success: A run without ``--only`` that was applied or proposed, or that passed admission and asked for approval.
             It does not count if its pass has left a write failed.
         held: The run with the held changes of the last pass.
-        waiting: A run that waits for approval.
+        waiting: The runs that wait for approval.
         rejected: The latest rejected runs, newest first.
         proposal: The open proposal.
         has_unexplained_skips: Whether ``latest_whole`` skips objects or leaves some to a second plan, and no pass has
@@ -164,7 +165,7 @@ class _NotableRuns:
     change: Run | None = None
     success: Run | None = None
     held: Run | None = None
-    waiting: Run | None = None
+    waiting: list[Run] = field(default_factory=list)
     rejected: list[Run] = field(default_factory=list)
     proposal: Proposal | None = None
     has_unexplained_skips: bool = False
@@ -205,11 +206,11 @@ class SyncQueries(RunQueries, ProposalQueries):
     async def _find_notable_runs(self, binding_id: int, sources: set[str]) -> dict[str, _NotableRuns]:
         recent = encode_runs(await self._fold_recent_events(binding_id))
         by_source = {source: _NotableRuns() for source in sources}
-        for row in await self._session.fetch_all("notable_runs", recent, binding_id, list(sources), _MAX_REJECTED_RUNS):
+        for row in await self._session.fetch_all("notable_runs", recent, binding_id, list(sources), _MAX_LISTED_RUNS):
             runs = by_source[row["source"]]
             runs.has_unexplained_skips |= row["has_unexplained_skips"]
-            if row["role"] == "rejected":
-                runs.rejected.append(decode_run(row["run"]))
+            if row["role"] in ("waiting", "rejected"):
+                getattr(runs, row["role"]).append(decode_run(row["run"]))
             else:
                 setattr(runs, row["role"], decode_run(row["run"]))
         for proposal in await self.list_proposals(binding_id):
@@ -353,8 +354,9 @@ def _add_runs(status: SyncStatus, runs: _NotableRuns, summary: PassSummary, idle
         facts.update(last_change=changed_at, last_change_run=runs.change.run_id)
     if runs.success is not None:
         facts["last_success"] = max(runs.success.committed_at, status.last_success or runs.success.committed_at)
-    if runs.waiting is not None:
-        facts["waiting_run"] = runs.waiting.run_id
+    requests = sorted((run.approval for run in runs.waiting if run.approval), key=lambda request: request.seniority)
+    if requests:
+        facts.update(waiting_run=requests[0].run_id, waiting_runs=[request.run_id for request in requests])
     facts["rejected_runs"] = [run.run_id for run in runs.rejected if _keeps_changes_out(run, summary)]
 
     decisive = [run for run in (runs.latest_whole, runs.held) if run is not None and _is_decisive(run, idle_at)]

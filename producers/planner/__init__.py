@@ -98,6 +98,8 @@ rejected, refused
 request, withdraw
     A committed held plan, which asks for an approval. A pass withdraws a waiting or rejected change that the source no
     longer asks for.
+standing request, postponed
+    The oldest request that is still valid, which no pass replaces. A later change that depends on it is postponed.
 proposal
     A safe or approved plan that waits in Infrahub as a Proposed Change.
 """

@@ -77,6 +77,7 @@ class DecidedPlan:
         needs_second_pass: Whether there may be more to plan once Infrahub has copied a template, or once
             links are restored.
         wants_changes: Whether the source asks for any change, even one that triage has skipped.
+        waits_for: The run of the standing request, if some changes wait in it or behind it.
     """
 
     parts: Sequence[PlanPart]
@@ -88,6 +89,7 @@ class DecidedPlan:
     warnings: Sequence[str]
     needs_second_pass: bool
     wants_changes: bool
+    waits_for: str | None
 
 
 async def decide_plan(
@@ -149,7 +151,7 @@ async def decide_plan(
         triage = await in_thread(triage_changes, context, computed, wanted, request, selection)
     selected = []
     if selection is not None:
-        selected = await in_thread(explain_selection, context, computed, selection, triage.parts)
+        selected = await in_thread(explain_selection, context, computed, selection, triage.parts, triage.standing)
 
     warnings = [*triage.warnings, *computed.warnings]
     if not is_revert:  # A revert is planned without the policy.
@@ -170,6 +172,7 @@ async def decide_plan(
         warnings=warnings,
         needs_second_pass=computed.needs_second_pass or triage.needs_second_pass,
         wants_changes=bool(wanted.changes),
+        waits_for=triage.standing.run_id if triage.standing else None,
     )
 
 

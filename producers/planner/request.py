@@ -124,7 +124,7 @@ class LedgerState:
         past_writes: None unless the destination is a default branch.
         waiting: The source's changes that wait for a decision, oldest request first.
         waiting_claims: Those of them that change only the owners of an object.
-        waiting_targets: The objects that those requests write or claim, even if the claim needs no decision.
+        waiting_targets: The objects that each request writes or claims, even if that needs no decision, by run id.
         rejected: Its changes that a person has rejected.
         rejected_claims: Its releases that a person has rejected.
         rejected_matches: Its rows whose reassigned ids a person has rejected, oldest request first.
@@ -153,7 +153,7 @@ class LedgerState:
     past_writes: PastWrites | None = None
     waiting: Sequence[HeldChange] = ()
     waiting_claims: Sequence[HeldClaim] = ()
-    waiting_targets: Sequence[str] = ()
+    waiting_targets: Mapping[str, Sequence[str]] = field(default_factory=dict)
     rejected: Sequence[HeldChange] = ()
     rejected_claims: Sequence[HeldClaim] = ()
     rejected_matches: Sequence[RejectedMatch] = ()

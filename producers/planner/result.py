@@ -42,6 +42,7 @@ class Plan(BaseModel):
             is no second plan, and this one has the ``holds``.
         is_repeatable: False for a document that must not be planned twice: it creates or destroys, or is a stream.
         duplicate_of: A run that already waits with the changes of this held plan, so that it need not be committed.
+        waits_for: The source's oldest request, if some of the pass's changes wait in it or for its decision.
         backlog: The source's open proposal, and the number of changes that wait for a later one.
         selected: The result for each object that ``PlanOptions.only`` names, in this plan or the held one.
     """
@@ -72,6 +73,7 @@ class Plan(BaseModel):
     needs_second_pass: bool = False
     held: Plan | None = None
     duplicate_of: str | None = None
+    waits_for: str | None = None
     backlog: Backlog = Backlog()
     selected: tuple[SelectedObject, ...] = ()
 
@@ -89,6 +91,11 @@ class Plan(BaseModel):
     def held_part(self) -> Plan | None:
         """The plan with the changes that wait for a person: this one, ``held``, or None if nothing is held."""
         return self if self.holds else self.held
+
+    @property
+    def repeated_request(self) -> str | None:
+        """The run that already has the held changes, if the pass has any and needs no new request for them."""
+        return self.waits_for if self.held_part is None else self.held_part.duplicate_of
 
     @property
     def has_changes(self) -> bool:

@@ -182,7 +182,7 @@ class PlanningRun:
         """Write the parts of a plan as they are. ``header`` has the fields of ``PlanHeader`` that only callers know.
 
         Raises:
-            FullReadRequiredError: The plan executes deletes, but a side was read incrementally. Nothing was written.
+            FullReadRequiredError: The plan has new deletes, but a side was read incrementally. Nothing was written.
         """
         self._require_full_read_for_deletes(decided.parts)
         self.warnings += decided.warnings
@@ -239,7 +239,8 @@ class PlanningRun:
     def _require_full_read_for_deletes(self, parts: Sequence[PlanPart]) -> None:
         # A cache can miss a change. The next full read repairs a wrong update, but not a wrong delete.
         is_incremental = "incremental" in (self.source_mode, self.destination_cache.mode)
-        if is_incremental and any(part.content.deletes for part in parts):
+        new_parts = [part for part in parts if part.duplicate_of is None]  # A full read preceded the others' request.
+        if is_incremental and any(part.content.deletes for part in new_parts):
             raise FullReadRequiredError("the plan deletes objects")
 
     def _write_plans(self, mapping: CompiledMapping, decided: DecidedPlan, header: PlanHeader) -> Plan:
@@ -250,7 +251,11 @@ class PlanningRun:
         first_header = self._mark_repair(header, parts[0], decided)
         first = self._write_plan(self.directory, first_header, parts[0], created_at, decided)
         first = first.model_copy(
-            update={"needs_second_pass": decided.needs_second_pass, "omissions": decided.omissions}
+            update={
+                "needs_second_pass": decided.needs_second_pass,
+                "omissions": decided.omissions,
+                "waits_for": decided.waits_for,
+            }
         )
         if len(parts) == 1:
             return first

@@ -33,6 +33,38 @@ where binding_id = $1 and run_id = any($2::text[])
                'delivery.started', 'proposal.ended')
 order by array_position($2, run_id), position;
 
+-- name: successor
+-- The run that now stands for the superseded run $2, or null. Each step leads to the rest of a narrowed request, or
+-- else to the run that superseded it. If that is the safe plan of a pass, it leads to the held plan of the same pass,
+-- which has the same creation time.
+with recursive chain (run_id, steps) as (
+    select $2::text, 0
+    union all
+    select coalesce(ending.remainder, held.run_id, ending.superseded_by), chain.steps + 1
+    from chain
+    cross join lateral (
+        select max(body::jsonb ->> 'remainder') as remainder, max(body::jsonb ->> 'superseded_by') as superseded_by,
+               max(position) as position
+        from ledger.event
+        where binding_id = $1 and run_id = chain.run_id and kind in ('plan.narrowed', 'plan.superseded')
+    ) ending
+    left join lateral (
+        select request.run_id
+        from ledger.artifact a,
+        -- Only the requests of other sources can come between the two plans of a pass.
+        lateral (select run_id, position, body::jsonb as body from ledger.event
+                 where binding_id = $1 and kind = 'approval.requested' and position > ending.position
+                 order by position limit 20) request
+        where (a.binding_id, a.run_id) = ($1, ending.superseded_by)
+          and request.body ->> 'source' = convert_from(a.manifest, 'UTF8')::json ->> 'source'
+          and request.body ->> 'created_at' = convert_from(a.manifest, 'UTF8')::json ->> 'created_at'
+        order by request.position limit 1
+    ) held on true
+    -- The limit ends a cycle, which only a damaged log can have.
+    where coalesce(ending.remainder, ending.superseded_by) is not null and chain.steps < 10000
+)
+select (select run_id from chain where steps > 0 order by steps desc limit 1);
+
 -- name: decide_plan
 -- action: record the decision
 -- Record a decision. $6 is an approver's whole token, or null.

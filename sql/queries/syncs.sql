@@ -78,7 +78,7 @@ select name from ledger.schedule where source = $1 and url = $2 and branch = $3 
 
 -- name: notable_runs
 -- The runs that determine the status of the sources $3 of binding $2, newest first. The roles are the fields of
--- _NotableRuns, and $4 limits the rejected runs. $1 has the runs that replace stored ones, as in find_runs.
+-- _NotableRuns, and $4 limits those that are lists. $1 has the runs that replace stored ones, as in find_runs.
 with recent as (select * from jsonb_populate_recordset(null::ledger.run, $1))
 select s.source, wanted.role, to_jsonb(r) - 'details' - 'is_stored' || r.details as run,
        wanted.role = 'latest_whole' and r.committed_at > coalesce(p.checked_at, '-infinity') and exists (
@@ -92,8 +92,8 @@ select s.source, wanted.role, to_jsonb(r) - 'details' - 'is_stored' || r.details
 from unnest($3::text[]) as s (source)
 join ledger.binding b on b.id = $2
 left join ledger.last_pass p on (p.source, p.url, p.branch) = (s.source, b.url, b.branch) and not p.forgotten
-cross join (values ('latest', 1), ('latest_whole', 1), ('change', 1), ('success', 1), ('waiting', 1), ('held', 1),
-                   ('rejected', $4::integer)) as wanted (role, max_runs)
+cross join (values ('latest', 1), ('latest_whole', 1), ('change', 1), ('success', 1), ('held', 1),
+                   ('waiting', $4::integer), ('rejected', $4::integer)) as wanted (role, max_runs)
 cross join lateral (
     select * from (select *, true as is_stored from ledger.run union all select *, false from recent) r
     where r.binding_id = $2 and r.source = s.source

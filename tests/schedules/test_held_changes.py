@@ -440,18 +440,6 @@ async def test_rejection_ends_only_when_a_pass_sees_the_row_again(site: Installa
 
 
 @pytest.mark.slow
-async def test_further_held_change_joins_the_request(site: Installation) -> None:
-    site.write("abcde")
-    await site.sync()
-    for names in ("abcd", "abc"):
-        site.write(names)
-        await site.sync()
-    assert len(await list_waiting(site)) == 2
-    await decide(site, approve=True)
-    assert sorted(site.read()) == ["a", "b", "c"]
-
-
-@pytest.mark.slow
 async def test_waiting_swap_is_replaced_if_its_rows_get_names_that_cannot_be_written(site: Installation) -> None:
     for names in ("abcde", "bacde"):
         write_tracked(site, *make_tags(names))

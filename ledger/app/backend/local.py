@@ -88,6 +88,8 @@ class LocalBackend:
         approval = await ledger.get_approval(row.id, manifest.run_id) if committed else None
         if approval is None:
             return review
+        if approval.state == "superseded":
+            review = replace(review, successor=await ledger.find_successor(row.id, manifest.run_id))
         return replace(
             review,
             approval=approval,

@@ -100,7 +100,7 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
         # A revert waits under the name of the source, whose passes say nothing about it.
         waiting=[change for change in waiting if change.approval.request.reverts is None],
         waiting_claims=[claim for claim in waiting_claims if claim.approval.request.reverts is None],
-        waiting_targets=sorted(await ledger.find_waiting_targets(row.id, source)),
+        waiting_targets=await ledger.find_waiting_targets(row.id, source),
         rejected=rejected,
         rejected_claims=rejected_claims,
         rejected_matches=await ledger.list_rejected_matches(row.id, [*rejected, *rejected_claims]),

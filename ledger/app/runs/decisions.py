@@ -18,7 +18,13 @@ from ledger.app.lookup import (
 )
 from ledger.app.runs.branches import try_noticing_endings
 from ledger.app.runs.execution import write_or_follow
-from ledger.app.runs.submit import parse_checksum, select_run_binding, validate_reason
+from ledger.app.runs.submit import (
+    naming_successor,
+    parse_checksum,
+    refuse_if_superseded,
+    select_run_binding,
+    validate_reason,
+)
 from ledger.app.tokens import parse_token_id
 from ledger.core.errors import ConflictError, UnavailableError, UsageError
 from ledger.core.principal import Principal
@@ -80,7 +86,8 @@ async def approve_plan(
     # The database refuses to approve a rejected run, also one that is rejected after this check.
     kind = EventKind.REJECTION_LIFTED if is_lift else EventKind.PLAN_APPROVED
     checksum = _select_checksum(approval, expected_checksum)
-    await ledger.decide_plan(row.id, run_id, kind, checksum, reason=reason, by=_get_decider(context, token))
+    async with naming_successor(ledger, row.id, run_id):
+        await ledger.decide_plan(row.id, run_id, kind, checksum, reason=reason, by=_get_decider(context, token))
     return await _get_approval(ledger, row, run_id)
 
 
@@ -108,9 +115,10 @@ async def reject_plan(
     targets = _resolve_names(only, await ledger.read_plan(row.id, run_id), run) if only else []
     checksum = _select_checksum(approval, expected_checksum)
     decider = _get_decider(context, token)
-    await ledger.decide_plan(
-        row.id, run_id, EventKind.PLAN_REJECTED, checksum, reason=reason, by=decider, targets=targets
-    )
+    async with naming_successor(ledger, row.id, run_id):
+        await ledger.decide_plan(
+            row.id, run_id, EventKind.PLAN_REJECTED, checksum, reason=reason, by=decider, targets=targets
+        )
     # Splitting off the changes that go on waiting needs the writer's role. A committer's login leaves it to a worker.
     if targets and not ledger.is_committer:
         await narrow_rejected(ledger, row.id, run_id)
@@ -133,6 +141,7 @@ def _validate_decision_reason(context: Context, reason: str) -> None:
 async def _get_approval(ledger: Ledger, row: BindingRow, run_id: str) -> Approval:
     approval = await ledger.get_approval(row.id, run_id)
     if approval is None:
+        await refuse_if_superseded(ledger, row.id, run_id)  # A duplicate has no request of its own.
         raise ConflictError(
             f"Run {run_id} is not waiting for approval on {row.binding}.",
             next_action="list the waiting runs with `apply-ledger runs`",

@@ -16,6 +16,7 @@ from ledger.app.context import Context
 from ledger.app.destinations import build_infrahub_settings, get_schema_cache
 from ledger.app.policy import predict_policy
 from ledger.app.runs.branches import notice_endings
+from ledger.app.runs.submit import refuse_if_superseded
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError
@@ -70,6 +71,7 @@ async def check_commit(
         commit = commit.attribute_to(Principal(name=login.name, proof="database_login", via=login.name))
     row = await ledger.get_binding(destination.binding)
     binding_id = UNREGISTERED_ID if row is None else row.id
+    await refuse_if_superseded(ledger, binding_id, commit.run_id)
     history = await read_history(commit.run_id, ledger.iter_events(binding_id, run_id=commit.run_id))
     opener = InfrahubOpener(lambda _: build_infrahub_settings(settings, destination), schema_cache=get_schema_cache())
     findings, reasons = [], []

@@ -160,5 +160,5 @@ async def load_run(context: Context, row: BindingRow, run_id: str) -> Run:
 def _add_review_url(context: Context, run: Run) -> Run:
     if run.state is not RunState.WAITING and not run.duplicate_of:
         return run
-    url = context.settings.build_review_url(run.binding_id, run.duplicate_of or run.run_id)
+    url = context.settings.build_review_url(run.binding_id, run.successor or run.duplicate_of or run.run_id)
     return run.model_copy(update={"review_url": url})

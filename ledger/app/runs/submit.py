@@ -7,7 +7,8 @@ to the database. Submitting the same command twice is safe (G7).
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from uuid import UUID
@@ -25,6 +26,7 @@ from ledger.app.tokens import TOKEN_PATTERN
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.core.errors import ConfigurationError, ConflictError, NotFoundError, RefusalError, UsageError
 from ledger.core.models import View
+from ledger.database.errors import CommandRefusedError
 from ledger.database.log import BindingRow
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.plan.errors import DeletesNotAllowedError
@@ -100,9 +102,10 @@ async def resume_run(
     await require_single_binding(ledger, destination.binding, destination.alias_bindings)
     commit = await ledger.get_run_commit(row.id, run_id)  # If there is none, the inbox refuses the command.
     merged = policy.apply_to(Policy() if commit is None else commit.policy)
-    stored = await ledger.submit_resume(
-        row.id, run_id=run_id, principal=context.principal, reason=reason, policy=merged, command_id=command_id
-    )
+    async with naming_successor(ledger, row.id, run_id):
+        stored = await ledger.submit_resume(
+            row.id, run_id=run_id, principal=context.principal, reason=reason, policy=merged, command_id=command_id
+        )
     body = {"actor": context.principal.name, "reason": reason, "policy": merged.model_dump(mode="json")}
     await _check_repeat(context, row, stored, command_id, body)
     return await build_receipt(ledger, row, run_id, stored)
@@ -116,11 +119,35 @@ async def stop_run(
     run_id = parse_run_id(run)
     row = await select_run_binding(context, run_id, target)
     ledger = await context.get_ledger()
-    stored = await ledger.submit_stop(
-        row.id, run_id=run_id, principal=context.principal, reason=reason, command_id=command_id
-    )
+    async with naming_successor(ledger, row.id, run_id):
+        stored = await ledger.submit_stop(
+            row.id, run_id=run_id, principal=context.principal, reason=reason, command_id=command_id
+        )
     await _check_repeat(context, row, stored, command_id, {"actor": context.principal.name, "reason": reason})
     return await build_receipt(ledger, row, run_id, stored)
+
+
+@asynccontextmanager
+async def naming_successor(ledger: Ledger, binding_id: int, run_id: str) -> AsyncIterator[None]:
+    """Name the successor in the error, if the database refuses a command in the block and the run is superseded."""
+    try:
+        yield
+    except CommandRefusedError:
+        await refuse_if_superseded(ledger, binding_id, run_id)
+        raise
+
+
+async def refuse_if_superseded(ledger: Ledger, binding_id: int, run_id: str) -> None:
+    """Raise ``CommandRefusedError`` with the name of a run's successor, if it has one."""
+    run = await ledger.get_run(binding_id, run_id)
+    if run is not None and run.successor is not None:
+        raise CommandRefusedError(
+            f"Run {run_id} is already superseded by run {run.successor}.",
+            checked=f"the state of run {run_id}",
+            expected="a run that can still start",
+            found="superseded",
+            next_action=f"review its successor with `apply-ledger show {run.successor}`",
+        )
 
 
 def validate_reason(context: Context, reason: str) -> None:

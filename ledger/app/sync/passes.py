@@ -83,7 +83,8 @@ class SyncResult(BaseModel):
         plan: The last plan of the pass. Its ``findings`` are the open problems.
         run: The approved run that the pass has resumed after its last plan, or else the run of that plan's safe
             changes, or else ``held_run``, or else the last of ``earlier_runs``, or else that of the open proposal.
-        held_run: The run of the held changes, which may be from an earlier pass.
+        held_run: The run of the held changes, which may be from an earlier pass. If two requests wait, this is the
+            further one, and ``plan.waits_for`` names the oldest.
         earlier_runs: The runs after which the pass planned again or resumed an approved run, oldest first. Together
             with ``run`` and ``held_run``, these are all runs of the pass.
         exit_code: The exit status of ``sync``. Check it, because a failed run raises no error.
@@ -327,9 +328,9 @@ class Pass:
     async def _repeat_plan(self, plan: Plan) -> _Round:
         self.context.reporter.info(f"Nothing has changed since plan {plan.run_id}, so no rows were read.")
         report_warnings(self.context, self.source, plan.warnings)
-        if plan.held_part is None or plan.held_part.duplicate_of is None:
+        if plan.repeated_request is None:
             return _Round(plan)
-        return _Round(plan, held_run=await self._backend.get_run(plan.held_part.duplicate_of))
+        return _Round(plan, held_run=await self._backend.get_run(plan.repeated_request))
 
     async def _run_rounds(self, watch: Watch | None) -> list[_Round]:
         """Take the six steps. ``watch`` is for the shortcut, which can only save the first plan."""
@@ -432,19 +433,34 @@ class Pass:
         """Commit the held plan unless its changes already wait, and let the person at the terminal release them."""
         held_plan = current.plan.held_part
         has_failed = any(not run.state.is_complete for run in current.runs)
-        if held_plan is None or current.is_cut_short or has_failed:  # The held changes may need the safe ones.
+        if current.is_cut_short or has_failed:  # The held changes may need the safe ones.
             return current
+        if held_plan is None:
+            return await self._add_standing_request(current)
         review = await review_plan(self.context, held_plan.run)
         if held_plan.duplicate_of is not None:
-            run = await self._backend.get_run(held_plan.duplicate_of)
-            if run.is_pending:  # It has been approved, and may need this process as its writer.
-                run = await wait_for_run(self.context, run.run_id, self.wait)
+            run = await self._follow_request(held_plan.duplicate_of)
         elif await self._may_commit():
             self._preview(review)
             run = await self._commit(held_plan)
         else:
             return replace(current, is_cut_short=True)
-        return replace(current, held_run=await self._offer_release(run, held_plan, review))
+        run = await self._offer_release(run, held_plan, review)
+        if run.state.is_complete and current.plan.waits_for not in (None, run.run_id):
+            return await self._add_standing_request(replace(current, runs=(*current.runs, run)))
+        return replace(current, held_run=run)
+
+    async def _add_standing_request(self, current: _Round) -> _Round:
+        """Make the source's oldest request the held run of a round that leaves no further one waiting."""
+        if current.plan.waits_for is None:
+            return current
+        return replace(current, held_run=await self._follow_request(current.plan.waits_for))
+
+    async def _follow_request(self, run_id: str) -> Run:
+        run = await self._backend.get_run(run_id)
+        if run.is_pending:  # It has been approved, and may need this process as its writer.
+            return await wait_for_run(self.context, run_id, self.wait)
+        return run
 
     async def _offer_release(self, run: Run, held_plan: Plan, review: Review) -> Run:
         """Ask whether to apply a run that waits with the changes of a held plan. Return the run as it is afterwards."""
@@ -519,7 +535,7 @@ class Pass:
             raise
 
     async def _report_other_requests(self, held_run: Run | None) -> None:
-        """Mention the waiting changes that this pass did not ask for, such as the deletes of an earlier prune."""
+        """Mention the source's other requests, such as its oldest one, or that of an earlier prune."""
         status = await self._backend.read_source(self._binding, self.source.name)
         for run_id in status.waiting_runs:
             if held_run is None or run_id != held_run.run_id:

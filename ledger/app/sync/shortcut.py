@@ -250,9 +250,9 @@ class Shortcut:
 
     async def _has_request_ended(self, plan: Plan) -> bool:
         """Return whether the run that has a plan's held changes no longer waits for a decision."""
-        if plan.held_part is None or plan.held_part.duplicate_of is None:
+        if plan.repeated_request is None:
             return False
-        run = await get_run(self.context, plan.held_part.duplicate_of)
+        run = await get_run(self.context, plan.repeated_request)
         return run.state is not RunState.WAITING or run.is_pending
 
     async def _list_skipped_retries(self) -> list[int]:

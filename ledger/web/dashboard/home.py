@@ -160,7 +160,9 @@ def _describe_needs(sync: SyncStatus) -> dict[str, str]:
     phrases = {}
     if sync.error:
         phrases["failing"] = "its last pass or run failed"
-    if sync.waiting_run:
+    if len(sync.waiting_runs) > 1:
+        phrases["waiting"] = f"{len(sync.waiting_runs)} requests wait for a decision"
+    elif sync.waiting_run:
         phrases["waiting"] = "changes wait for a decision"
     if sync.proposal:
         phrases["proposed"] = "changes wait for a merge"

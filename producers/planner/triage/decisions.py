@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence, Set
+from itertools import chain
 from typing import Literal, NamedTuple
 
 from ledger.lifecycle.approvals import Approval
@@ -43,6 +44,13 @@ class EarlierChanges(NamedTuple):
     forbidden: Sequence[HeldChange] = ()
     doubted_renames: Sequence[HeldChange] = ()
     rejected_claims: Sequence[HeldClaim] = ()
+
+    def without_request(self, run_id: str) -> EarlierChanges:
+        """Return these changes without those that wait in one run."""
+        return self._replace(
+            waiting=[change for change in self.waiting if change.approval.run_id != run_id],
+            waiting_claims=[claim for claim in self.waiting_claims if claim.approval.run_id != run_id],
+        )
 
 
 class Withdrawals(NamedTuple):
@@ -120,8 +128,13 @@ def find_lasting_holds(
 # Withdrawals. To withdraw a waiting change closes its request. The changes that do not need it wait as a new run.
 
 
-def find_withdrawals(wanted: WantedPlan, earlier: EarlierChanges, safe: PlanContent, held: PlanContent) -> Withdrawals:
-    """Return what a pass withdraws: its safe plan the items that have ended, and its held plan those it replaces."""
+def find_withdrawals(
+    wanted: WantedPlan, earlier: EarlierChanges, safe: PlanContent, held: PlanContent, repeated_run: str | None
+) -> Withdrawals:
+    """Return what a pass withdraws: its safe plan the items that have ended, and its held plan those it replaces.
+
+    ``repeated_run`` is the standing request, if the held plan only repeats that.
+    """
     safe_targets, held_targets = safe.targets, held.targets
     by_fate: dict[_Fate, list[HeldItem]] = defaultdict(list)
     for change in [*earlier.waiting, *earlier.forbidden]:
@@ -137,7 +150,8 @@ def find_withdrawals(wanted: WantedPlan, earlier: EarlierChanges, safe: PlanCont
         by_fate[_judge_doubted_rename(wanted, rename, unsettled)].append(rename)
     ended, replaced = by_fate["ended"], by_fate["replaced"]  # What is kept needs no mention in a plan.
 
-    if duplicate_of := _find_duplicate(wanted, earlier, held, ended):  # It replaces nothing, so no hold can be lost.
+    duplicate_of = repeated_run or _find_duplicate(wanted, earlier, held, ended)
+    if duplicate_of is not None:  # It replaces nothing, so no hold can be lost.
         return Withdrawals(by_safe_plan=ended, duplicate_of=duplicate_of)
     return _withdraw_without_losing_holds(ended, replaced)
 
@@ -241,7 +255,7 @@ def _find_duplicate(
 
 
 def _has_unrequested_first_claim(context: PlanningContext, held: PlanContent) -> bool:
-    requested = set(context.ledger.waiting_targets)
+    requested = set(chain.from_iterable(context.ledger.waiting_targets.values()))
     for change in held.changes:
         claim = change.claim.claim if change.claim else None
         is_first = claim is not None and claim.identity is not None and not context.claims.is_mapped(change.target)

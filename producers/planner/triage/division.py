@@ -9,14 +9,15 @@ applied now, the delete is held, and the update is skipped as a problem. Whateve
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
 from ledger.core.errors import Finding
+from ledger.core.text import format_count
 from ledger.lifecycle.approval_rules import AGNOSTIC_HOLD, find_agnostic_targets, match_approval_rules
 from ledger.lifecycle.held_changes import HeldChange
-from ledger.plan.changes import PlanContent
+from ledger.plan.changes import Change, PlanContent
 from ledger.plan.describe import format_object
 from ledger.plan.holds import HOLD_CAUSES, Hold
 from ledger.plan.ids import TargetId
@@ -43,6 +44,7 @@ from producers.planner.triage.relinks import restore_links, restore_links_before
 from producers.planner.triage.repairs import record_unrepaired_values
 from producers.planner.triage.retries import RetryVerdicts, find_retries, keep_new_row_ids, order_retries_last
 from producers.planner.triage.selection import Selection
+from producers.planner.triage.standing import StandingRequest, find_standing_request
 from producers.planner.triage.wanted import WantedPlan
 
 _Holds = Mapping[TargetId, list[Hold]]
@@ -55,6 +57,7 @@ class Triage(NamedTuple):
         parts: A safe plan, a held plan, or both in that order.
         problems: Those of the changes that the pass cannot apply.
         needs_second_pass: Whether the next plan can hold what this one has to skip.
+        standing: The earlier request for whose decision some of the changes wait.
     """
 
     parts: list[PlanPart]
@@ -62,6 +65,7 @@ class Triage(NamedTuple):
     warnings: list[str]
     omissions: Omissions = Omissions()
     needs_second_pass: bool = False
+    standing: StandingRequest | None = None
 
 
 class _Judgement(NamedTuple):
@@ -72,6 +76,7 @@ class _Judgement(NamedTuple):
         retries: The verdicts on those.
         waived: The holds that an option has waived.
         postpones_deletes: Whether held deletes are skipped until their links are restored.
+        standing: The request that the pass leaves as it is.
     """
 
     content: PlanContent
@@ -79,6 +84,7 @@ class _Judgement(NamedTuple):
     retries: RetryVerdicts
     waived: _Holds
     postpones_deletes: bool
+    standing: StandingRequest | None
 
 
 def triage_changes(
@@ -95,13 +101,24 @@ def triage_changes(
 
     # Guards and rules judge the full plan first, so that --only and max_deletes get nothing past them. For example, the
     # creates of a wrong export stay held although its deletes are skipped.
-    content, attempted, retries, waived, postpones_deletes = _judge_full_plan(
+    content, attempted, retries, waived, postpones_deletes, standing = _judge_full_plan(
         wanted, earlier, queue, request, selection
     )
     rejections = count_rejected(wanted, earlier)
     if selection is not None:
         content = selection.narrow_changes(content)
         earlier = selection.select_earlier_changes(content)  # It may withdraw only these.
+
+    if standing is not None and standing.targets.isdisjoint(content.targets):
+        standing = None
+    warnings, repeated_run = [], None
+    if standing is not None:
+        earlier = earlier.without_request(standing.run_id)  # So nothing of it is withdrawn or replaced.
+        warnings = _warn_about_postponed(content, standing)
+        if standing.is_all_that_waits(content):
+            repeated_run = standing.run_id
+        else:  # The held plan is for the further request.
+            content = standing.skip_waiting(content)
 
     excess = _find_excess_deletes(context, content)
     excess_problems = _group_problems(content, excess.values(), excess)
@@ -119,8 +136,16 @@ def triage_changes(
         unclaimed=count_unclaimed(context, computed.matches),
         unmatched_rows=len(computed.matches.unmatched_rows),
     )
-    parts = [_record_waivers(part, waived) for part in divide_changes(wanted, report, earlier)]
-    return Triage(parts, problems, report.warnings, omissions, postpones_deletes)
+    parts = [_record_waivers(part, waived) for part in divide_changes(wanted, report, earlier, repeated_run)]
+    return Triage(parts, problems, [*warnings, *report.warnings], omissions, postpones_deletes, standing)
+
+
+def _warn_about_postponed(content: PlanContent, standing: StandingRequest) -> list[str]:
+    count = len(content.written_targets.intersection(standing.postponed))
+    if not count:
+        return []
+    changes = format_count(count, "later change")
+    return [f"Run {standing.run_id} holds back {changes}, which the first pass after its decision will plan."]
 
 
 def _find_outdated_proposed(wanted: WantedPlan, selection: Selection | None) -> list[HeldChange]:
@@ -170,18 +195,29 @@ def _judge_full_plan(
     if relinked is not None:
         content = relinked
         holds, waived = _find_holds(wanted, earlier, content)
+    standing = find_standing_request(wanted, _add_holds(content, holds))
+    if standing is not None:
+        holds, waived = _find_holds(wanted, earlier, content, standing)
     if retries.skipped and not request.retry_policy.only_relinks:  # Their nodes still get the new ids of their rows.
         content = keep_new_row_ids(wanted.context, content, attempted, holds.keys())
-    changes = [replace(change, holds=holds.get(change.target, ())) for change in content.changes]
-    changes = [record_held_loss(wanted.context, change, wanted.losses) for change in changes]
+    content = _add_holds(content, holds)
+    changes = [record_held_loss(wanted.context, change, wanted.losses) for change in content.changes]
     content = replace(content, changes=changes)
-    return _Judgement(content, attempted, retries, waived, postpones_deletes=relinked is not None)
+    return _Judgement(content, attempted, retries, waived, postpones_deletes=relinked is not None, standing=standing)
 
 
 # What is held
 
 
-def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanContent) -> tuple[_Holds, _Holds]:
+def _add_holds(content: PlanContent, holds: _Holds) -> PlanContent:
+    if not holds:
+        return content
+    return replace(content, changes=[replace(change, holds=holds.get(change.target, ())) for change in content.changes])
+
+
+def _find_holds(
+    wanted: WantedPlan, earlier: EarlierChanges, content: PlanContent, standing: StandingRequest | None = None
+) -> tuple[_Holds, _Holds]:
     """Return the holds in force, and those that an option waives. Some are of changes that are already skipped."""
     context = wanted.context
     stage_holds = list(_collect_stage_holds(wanted.computed))
@@ -189,7 +225,7 @@ def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanConten
         *hold_mass_losses(context, wanted.computed.matches, content, wanted.losses),
         *find_guard_holds(context, content),
         *stage_holds,
-        *_find_rule_holds(context, content),
+        *_find_rule_holds(context, content, standing),
     ]
     if context.ledger.deliver == "proposed_change":
         agnostic = find_agnostic_targets(content.changes, context.schema)
@@ -233,9 +269,24 @@ def _collect_stage_holds(computed: ComputedPlan) -> list[tuple[TargetId, Hold]]:
     return list(holds.items())
 
 
-def _find_rule_holds(context: PlanningContext, content: PlanContent) -> list[tuple[TargetId, Hold]]:
+def _find_rule_holds(
+    context: PlanningContext, content: PlanContent, standing: StandingRequest | None
+) -> list[tuple[TargetId, Hold]]:
+    """Judge the changes of a standing request apart from the later ones, as the writer judges their plans."""
+    if standing is None:
+        return _match_rules(context, content.changes)
+    waiting = standing.targets
+    requested = [change for change in content.changes if change.target in standing.requested]
+    postponed = [change for change in content.changes if change.target in standing.postponed]
+    others = [change for change in content.changes if change.target not in waiting]
+    return [*_match_rules(context, requested), *_match_rules(context, others, postponed)]
+
+
+def _match_rules(
+    context: PlanningContext, changes: Sequence[Change], postponed: Sequence[Change] = ()
+) -> list[tuple[TargetId, Hold]]:
     holds = []
-    for reason, targets in match_approval_rules(content.changes, context.schema, context.ledger.approval).items():
+    for reason, targets in match_approval_rules(changes, context.schema, context.ledger.approval, postponed).items():
         hold = Hold(cause="approval_rule", reason=reason)
         holds += [(target, hold) for target in targets]
     return holds

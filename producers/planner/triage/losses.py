@@ -14,6 +14,7 @@ from collections.abc import Iterator, Mapping, Set
 from dataclasses import replace
 from typing import Any, NamedTuple
 
+from ledger.lifecycle.held_changes import HeldItem
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.claims import Claim, HeldLoss
 from ledger.plan.holds import Hold
@@ -137,6 +138,12 @@ def hold_mass_losses(
     for change in content.changes:
         for loss in losses.get(change.target, ()):
             lost_nodes[loss.kind, loss.field].add(loss.node_id)
+    # A part of a lost column may have been postponed behind a request. It stays in doubt if the rest was rejected.
+    rejected: list[HeldItem] = [*context.ledger.rejected, *context.ledger.rejected_claims]
+    for item in rejected:
+        for loss in losses.get(item.target, ()):
+            if loss.field is not None and (loss.kind, loss.field) in lost_nodes:
+                lost_nodes[loss.kind, loss.field].add(loss.node_id)
     doubts = _doubt_losses(context, matches, content, lost_nodes)
 
     holds = []

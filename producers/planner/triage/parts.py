@@ -46,16 +46,18 @@ class PlanPart:
     backlog: Backlog = field(default_factory=Backlog)
 
 
-def divide_changes(wanted: WantedPlan, queue: QueueReport, withdrawable: EarlierChanges) -> list[PlanPart]:
+def divide_changes(
+    wanted: WantedPlan, queue: QueueReport, withdrawable: EarlierChanges, repeated_run: str | None
+) -> list[PlanPart]:
     """Divide ``queue.ready`` into the safe plan, the held plan, or both in that order.
 
-    The first also lists what does not change.
+    The first also lists what does not change. ``repeated_run`` is the standing request, if nothing else waits.
     """
     context, matches = wanted.context, wanted.computed.matches
     content = queue.ready
     holds = {hold for change in content.changes for hold in change.holds}
     safe_content, held_content = split_at_holds(content)
-    withdrawals = find_withdrawals(wanted, withdrawable, safe_content, held_content)
+    withdrawals = find_withdrawals(wanted, withdrawable, safe_content, held_content, repeated_run)
     if queue.backlog.proposal is None and queue.backlog.approved_run is None:  # Nothing may overtake those.
         safe_content = _replace_distrusted_ids(context, safe_content, held_content)
 

@@ -19,20 +19,26 @@ from producers.planner.model import ComputedPlan, Matches, PlanningContext
 from producers.planner.triage.named_objects import NamedObject, get_line_key, iter_objects
 from producers.planner.triage.parts import PlanPart
 from producers.planner.triage.selection import Selection
+from producers.planner.triage.standing import StandingRequest
 
 _Verdict = tuple[SelectedOutcome, str]
 """What happens to an object, and the reason."""
 
 
 def explain_selection(
-    context: PlanningContext, computed: ComputedPlan, selection: Selection, parts: Sequence[PlanPart]
+    context: PlanningContext,
+    computed: ComputedPlan,
+    selection: Selection,
+    parts: Sequence[PlanPart],
+    standing: StandingRequest | None,
 ) -> list[SelectedObject]:
     """Return the result for each named object, given the full plan and the ``parts`` that are saved."""
+    left_waiting = {*selection.left_waiting, *(standing.targets if standing else ())}
     verdicts = _judge_cascades(computed, parts)  # By line key, which for an existing object is its node id.
     for part in parts:
         for line in build_records(part.content).coverage:  # As they are saved, with the causes of their holds.
             key = get_line_key(line)
-            is_left_waiting = key in selection.left_waiting and line.action == "skip"
+            is_left_waiting = key in left_waiting and line.action == "skip"
             verdicts[key] = ("held", line.reason or "") if is_left_waiting else _judge_line(line, part.holds)
 
     results = []

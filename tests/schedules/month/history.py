@@ -127,7 +127,10 @@ class Reversal:
 
 @dataclass(frozen=True)
 class Outcome:
-    """The end of a pass. ``had_fault`` says that Infrahub has failed a write of this very pass."""
+    """The end of a pass. ``had_fault`` says that Infrahub has failed a write of this very pass.
+
+    The requests are those that wait for a decision before and after it, oldest first.
+    """
 
     source: str
     nodes: Nodes
@@ -138,6 +141,17 @@ class Outcome:
     unmatched_rows: int
     held_for_edits: Set[str]
     report: Report
+    earlier_requests: Sequence[Request]
+    requests: Sequence[Request]
+
+
+@dataclass(frozen=True)
+class Request:
+    """A run that waits. ``changes`` has a text for each of its changes, which is the same only for the same change."""
+
+    run_id: str
+    changes: Set[str]
+    causes: Set[str]
 
 
 class History:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from itertools import combinations
 from typing import Any, TypeVar
 
 from tests.schedules.month.history import Difference, History, Outcome, Reversal, Writes
@@ -241,6 +242,31 @@ def only_people_make_manual_edits(history: History, outcome: Outcome) -> Violati
             yield f"The update of {outcome.nodes.get(node_id)} is held for a manual edit that nobody has made."
 
 
+def the_oldest_request_stays(history: History, outcome: Outcome) -> Violations:
+    """A pass does not cancel the oldest request only to ask for all of its changes again.
+
+    It may if it doubts which objects they are about: after a restore, or if row ids seem to be reassigned.
+    """
+    if not outcome.earlier_requests:
+        return
+    oldest = outcome.earlier_requests[0]
+    waiting: set[str] = set()
+    for request in outcome.requests:
+        if request.run_id == oldest.run_id:
+            return
+        if request.causes.isdisjoint({"destination_changed", "reassigned_ids"}):
+            waiting.update(request.changes)
+    if oldest.changes <= waiting:
+        yield f"Run {oldest.run_id} was superseded, although {outcome.source} still asks for all of its changes."
+
+
+def no_change_waits_twice(history: History, outcome: Outcome) -> Violations:
+    """A further request has none of the changes of an earlier one."""
+    for first, second in combinations(outcome.requests, 2):
+        if not first.changes.isdisjoint(second.changes):
+            yield f"The runs {first.run_id} and {second.run_id} wait with the same change."
+
+
 def no_value_of_the_sheet_is_lost(history: History, outcome: Outcome) -> Violations:
     """A row's value is on its node, and its blank has cleared its own tag. Otherwise the sync says why not."""
     for row, matched in history.sheet.matches.certain.items() if outcome.source == ASSETS else ():
@@ -276,6 +302,8 @@ AFTER_A_PASS = (
     no_difference_is_silent,
     in_sync_is_true,
     only_people_make_manual_edits,
+    the_oldest_request_stays,
+    no_change_waits_twice,
     no_value_of_the_sheet_is_lost,
     duplicate_rows_are_a_problem,
     rows_without_an_object_are_counted,

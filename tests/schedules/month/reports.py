@@ -13,7 +13,7 @@ from ledger.plan.report import Problem
 from producers.errors import PlanningError
 from producers.planner.problems import RootCause, get_blocked_delete_cause
 from tests.schedules.month.delivery import PassReport
-from tests.schedules.month.history import Difference, History, Writes
+from tests.schedules.month.history import Difference, History, Request, Writes
 from tests.schedules.month.model import (
     ALL_ATTRIBUTES,
     ATTRIBUTES,
@@ -27,7 +27,7 @@ from tests.schedules.month.model import (
     Item,
 )
 from tests.schedules.month.nodes import Node, Nodes
-from tests.schedules.month.person import Held, describe_change
+from tests.schedules.month.person import Held, describe_change, group_by_request
 
 _WAITING_REASONS = ("the next proposal", "the open proposal", "must be merged first", "is approved in run")
 """How a plan says that a change waits for a proposal. That counts only while one is open."""
@@ -64,6 +64,17 @@ def find_unwritten_renames(changes: Sequence[Held]) -> dict[str, str]:
         if isinstance(held, HeldClaim) and held.is_doubted_rename and claim and claim.identity:
             names[str(held.target)] = str(claim.identity["name"])
     return names
+
+
+def list_requests(held: Sequence[Held]) -> list[Request]:
+    """Return the requests of some changes that nobody has decided on, oldest first."""
+    undecided = [item for item in held if item.approval.state == "waiting"]
+    undecided.sort(key=lambda item: item.approval.request.created_at)
+    requests = []
+    for run_id, items in group_by_request(undecided).items():
+        changes = {item.change.fingerprint if item.change.operation else repr(item.change.claim) for item in items}
+        requests.append(Request(run_id, changes, {hold.cause for hold in items[0].approval.request.holds}))
+    return requests
 
 
 def find_held_for_edits(held: Sequence[Held]) -> set[str]:
@@ -174,6 +185,9 @@ class Explanations:
             return True
         name = format_object(line.kind, line.identity)
         if any(name in problem.examples or _counts_without_naming(problem, line) for problem in self._problems):
+            return True
+        pending = {change.approval.run_id for change in self._held if change.approval.is_pending}
+        if any(f"until run {run_id} is decided" in line.reason for run_id in pending):
             return True
         rejections = [change.approval.run_id for change in self._held if change.approval.rejection is not None]
         return any(run_id in line.reason for run_id in rejections)

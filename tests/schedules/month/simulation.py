@@ -33,6 +33,7 @@ from tests.schedules.month.reports import (
     find_held_for_edits,
     find_leaving,
     find_unwritten_renames,
+    list_requests,
 )
 from tests.schedules.month.servers import Servers
 
@@ -199,6 +200,7 @@ class Month:
             self.counts["avoided_mistakable_name"] += 1
         self.servers.publish(self.model, source)
         self.history.note_rows(source, self.servers.read_nodes())
+        earlier_requests = list_requests(await self.person.list_waiting(source))
         async with self._checking_writes(source):
             if self.delivery.outage is not None:  # Its writes are judged, and so is the result of the next pass.
                 await self._run_pass_into_outage(source)
@@ -221,6 +223,8 @@ class Month:
             unmatched_rows=status.unmatched_rows,
             held_for_edits=find_held_for_edits(held),
             report=Explanations(source, report, held, self.history, nodes, self.servers.list_open_runs()),
+            earlier_requests=earlier_requests,
+            requests=list_requests(held),
         )
         require(AFTER_A_PASS, self.history, outcome)
         self.history.note_outcome(outcome)
@@ -254,6 +258,7 @@ class Month:
         self.log += [f"    problem: {problem.message} {problem.extent}" for problem in status.problems]
         self.counts["pass"] += 1
         self.counts["pass_by_shortcut"] += report.took_shortcut
+        self.counts["pass_with_further_request"] += len(status.waiting_runs) > 1
         self.counts["pass_without_prune"] += not self.model.sources[source].prune
         self.counts["pass_with_conflict"] += any(line.conflicts for line in report.coverage)
         self.counts["pass_with_blocked_delete"] += any(line.blocker for line in report.coverage)

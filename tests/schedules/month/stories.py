@@ -63,6 +63,17 @@ async def twin_with_ports(month: Month) -> bool:
     return True
 
 
+async def retirement_during_review(month: Month) -> bool:
+    """Something is retired, and before anybody has approved that, something else is."""
+    for source, settings in month.model.sources.items():
+        if source in (*DEVICE_SOURCES, FACILITIES) and settings.prune and settings.approve_deletes:
+            for _ in range(2):
+                month.note(retire(month.build_scene(source)))
+                await month.run_pass(source)
+            return True
+    return False
+
+
 async def failed_replacement(month: Month) -> bool:
     """A place gets the wrong kind. Its sensor is unlinked, its delete is denied, and the row is corrected."""
     scene = month.build_scene(FACILITIES)
@@ -297,6 +308,7 @@ async def lagging_sheet(month: Month) -> bool:
 
 STORIES: tuple[Story, ...] = (
     twin_with_ports,
+    retirement_during_review,
     failed_replacement,
     empty_export_of_shared_devices,
     edit_of_shared_field,
