@@ -38,7 +38,7 @@ order by array_position($2, run_id), position;
 -- else to the run that superseded it. If that is the safe plan of a pass, it leads to the held plan of the same pass,
 -- which has the same creation time.
 with recursive chain (run_id, steps) as (
-    select $2::text, 0
+    select $2::text collate "C", 0
     union all
     select coalesce(ending.remainder, held.run_id, ending.superseded_by), chain.steps + 1
     from chain
