@@ -4,8 +4,8 @@ Suppose that a request waits with the new site ams and 60 updates, one of them t
 reviews it, the source goes on changing. The next plan then has three groups of changes:
 
 * The *requested* ones, which are ams and the updates as they were. They stay in the request.
-* The *postponed* ones, such as a new device in ams, or a new description of sw1. They need the request, or would make
-  it stale, so they are skipped until it is decided.
+* The *postponed* ones, such as a new device in ams, or a new description of sw1. They need the request or concern its
+  objects, so they are skipped until it is decided.
 * All others. Approval rules judge them as a plan of their own, and those that are held form one further request.
 
 Neither request needs the other, so they can be decided in any order. Guards know nothing of this, and judge all groups
@@ -15,9 +15,8 @@ together.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence, Set
+from collections.abc import Sequence, Set
 from dataclasses import dataclass
-from itertools import chain
 
 from ledger.lifecycle.held_changes import HeldChange, HeldClaim, HeldItem
 from ledger.plan.canonical import same_bytes
@@ -138,11 +137,11 @@ def _group_changes(wanted: WantedPlan, content: PlanContent, items: Sequence[Hel
     objects = held.intersection(wanted.context.ledger.waiting_targets.get(run_id, ()))
     requested.update(target for target in objects - repeated if changes[target].operation is None)
 
-    waiting = repeated | objects | _find_unlinking_changes(content, items)
+    waiting = repeated | objects
     waiting.update(find_dependants(content.changes, waiting))
     postponed = waiting - requested
-    if _has_doubted_match(changes[target] for target in postponed):  # Its rows may now describe other objects.
-        return None
+    if any(changes[target].hold_cause == "reassigned_ids" for target in postponed):
+        return None  # Its rows may now describe other objects.
     later_creates = {change.target for change in content.changes if change.action == "create"} - repeated
     if any(not later_creates.isdisjoint(changes[target].needs) for target in requested & repeated):
         return None  # It refers to an object that has since disappeared.
@@ -153,26 +152,3 @@ def _is_repeated_exactly(wanted: WantedPlan, item: HeldItem, repeat: Change) -> 
     if isinstance(item, HeldClaim):
         return wanted.repeats_claim(item)
     return repeat.fingerprint == item.change.fingerprint
-
-
-def _has_doubted_match(changes: Iterable[Change]) -> bool:
-    return any(change.hold_cause == "reassigned_ids" for change in changes)
-
-
-def _find_unlinking_changes(content: PlanContent, items: Sequence[HeldItem]) -> set[TargetId]:
-    """Return the changes that may take a link from an object that the request deletes, which would make it stale."""
-    removed: set[str] = set()
-    peers: set[str] = set()
-    for item in items:
-        for member in item.change.cascade:
-            removed.add(member.id)
-            peers.update(chain.from_iterable(member.links.values()))
-    unlinking = set()
-    for change in content.writes:
-        if any(member.id in peers for member in change.cascade):
-            unlinking.add(change.target)
-        elif change.target in peers and change.line is not None:
-            old_peers = chain.from_iterable(change.line.peer_ids.values())  # Those of the changed relationships.
-            if not removed.isdisjoint(old_peers):
-                unlinking.add(change.target)
-    return unlinking
