@@ -414,9 +414,10 @@ async def test_held_change_that_needs_a_proposed_one_is_requested_after_the_merg
     merge(site)
     held = (await propose(site, "a")).held_run
     assert held is not None
-    await site.app.approve(held.run_id, reason="retired")
-    await site.app.wait(held.run_id)
-    merge(site)
+    for request in (result.held_run, held):
+        await site.app.approve(request.run_id, reason="retired")
+        await site.app.wait(request.run_id)
+        merge(site)
     assert list(site.read()) == ["a"]
 
 

@@ -52,7 +52,7 @@ class Team:
     def write(self, names: str, **fields: dict[str, str]) -> None:
         """Give the source a tag for each letter, some with other ``fields``."""
         defaults = {"description": "old", "serial": None, "parent": None}
-        self.site.cli.source(*({"name": name} | defaults | fields.get(name, {}) for name in names))
+        self.site.cli.source(*({"name": name, **defaults, **fields.get(name, {})} for name in names))
         (self.site.cli.folder / "config.yml").write_text(CONFIGURATION.replace("BuiltinTag", "LabTag") + MAPPING)
 
     async def start(self, names: str, rules: str = RULES, **fields: dict[str, str]) -> None:
