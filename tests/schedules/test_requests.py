@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -203,6 +204,20 @@ async def test_both_requests_are_proposed_one_after_the_other(team: Team) -> Non
     await team.approve(further, "proposed")
     proposals.merge(proposals.items[-1].id)
     assert (team.names, team.site.read()["a"]) == ("abxyz", "new")
+
+
+async def test_document_that_grows_keeps_its_request(team: Team) -> None:
+    await team.start("abc")
+    cli = team.site.cli
+    for names in ("a", "ab"):
+        lines = [json.dumps({"@type": "destroy", "object": "LabTag", "value": {"name": name}}) for name in names]
+        (cli.folder / "tags.ndjson").write_text("\n".join(lines))
+        cli.expect(ExitCode.APPROVAL_MISSING, "sync", "--document", "tags.ndjson", "--name", "tags", "--yes")
+    requests = await team.list_requests()
+    assert list(requests.values()) == ["a", "b"]
+    for run in requests:
+        await team.approve(run)
+    assert team.names == "c"
 
 
 async def test_only_a_new_delete_causes_a_full_read(team: Team) -> None:
