@@ -13,8 +13,10 @@ COPY consumers consumers
 COPY sql sql
 RUN --mount=type=bind,from=packages,source=/packages,target=/packages \
     pip install --quiet --no-cache-dir --no-index --find-links /packages ".[notifications]" && rm -rf /src
+# A new volume takes the owner and mode of the folder on which it is mounted.
 RUN useradd --system --create-home --home-dir /home/apply-ledger apply-ledger \
-    && install --directory --owner apply-ledger /runs
+    && install --directory --owner apply-ledger /runs /checkpoints \
+    && install --directory --owner apply-ledger --mode 700 /keys
 USER apply-ledger
 WORKDIR /home/apply-ledger
 ENV PYTHONUNBUFFERED=1

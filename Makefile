@@ -46,11 +46,11 @@ sandbox: $(PRODUCT) ## serve an in-memory Infrahub (PORT=8000 SCHEMA=FILE)
 
 test: $(TOOLS) ## run the quick tests (PYTEST_ARGS="tests/writer -x")
 	@rm -rf $(STATE)
-	@$(RUN) $(PYTEST) -m "not (live or live_crash or slow or broker or browser or postgres15 or promtool or tinyproxy)" $(PYTEST_ARGS)
+	@$(RUN) $(PYTEST) -m "not (live or live_crash or slow or broker or browser or postgres15 or promtool or tinyproxy or nginx)" $(PYTEST_ARGS)
 
-test-full: $(TOOLS) ## add the Kafka, browser, PostgreSQL 15, promtool, tinyproxy and slow tests, and measure coverage
+test-full: $(TOOLS) ## add the Kafka, browser, PostgreSQL 15, promtool, proxy and slow tests, and measure coverage
 	@rm -rf $(STATE)
-	@bash scripts/require.sh postgresql-15 pgbouncer kafka chromium promtool tinyproxy compose
+	@bash scripts/require.sh postgresql-15 pgbouncer kafka chromium promtool tinyproxy nginx compose
 	@$(BIN)/coverage erase
 	@$(RUN) -m coverage run $(PYTEST) -m "not (live or live_crash)"
 	@$(BIN)/coverage combine --quiet

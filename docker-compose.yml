@@ -8,6 +8,10 @@
 # For scheduled syncs and notifications, put apply-ledger.toml and the files that it names in $SYNCS (default ./syncs),
 # and secrets such as NETBOX_TOKEN and APPRISE_URL in ./worker.env.
 #
+# To sign checkpoints:
+#   docker compose run --rm worker checkpoint key new service
+#   echo APPLY_LEDGER_CHECKPOINT_SECONDS=900 >> worker.env && docker compose up --detach worker
+#
 # A producer, on this host or in a pipeline, needs no database login and shares no files with the service:
 #   docker compose run --rm worker token create NAME --role operator --source SOURCE
 #   export APPLY_LEDGER_SERVER=http://127.0.0.1:8400 APPLY_LEDGER_TOKEN=...
@@ -22,7 +26,7 @@
 x-ledger: &ledger
   image: apply-ledger:0.4.0
   build: .
-  environment:
+  environment: &ledger-environment
     # There is no default password: the "postgres" and "role" services reject an empty one.
     # The driver reads PGPASSWORD, so the password needs no URL encoding.
     APPLY_LEDGER_DSN: postgresql://apply_ledger@postgres:5432/apply_ledger
@@ -33,8 +37,8 @@ x-ledger: &ledger
     INFRAHUB_API_TOKEN: ${INFRAHUB_API_TOKEN:-}
     INFRAHUB_SYNC_CACHE_DIR: /runs
   volumes:
-    - runs:/runs # the plans and caches of scheduled passes
-    - ${SYNCS:-./syncs}:/home/apply-ledger/.config/apply-ledger:ro
+    - &runs runs:/runs # the plans and caches of scheduled passes
+    - &syncs ${SYNCS:-./syncs}:/home/apply-ledger/.config/apply-ledger:ro
   # A crafted snapshot can exhaust memory; see docs/SECURITY.md.
   mem_limit: 4g
   restart: unless-stopped
@@ -155,6 +159,15 @@ services:
   worker:
     <<: *ledger
     command: [work, --metrics-port, "9400", --metrics-host, 0.0.0.0]
+    environment:
+      <<: *ledger-environment
+      APPLY_LEDGER_CHECKPOINT_KEYS: /keys
+      APPLY_LEDGER_CHECKPOINT_DIR: /checkpoints
+    volumes:
+      - *runs
+      - *syncs
+      - keys:/keys # the API does not get the signing key
+      - checkpoints:/checkpoints
     env_file:
       - {path: worker.env, required: false}
     init: true # reaps the processes of scheduled passes
@@ -249,6 +262,8 @@ configs:
       GRANT ledger_writer TO apply_ledger;
 volumes:
   runs:
+  keys:
+  checkpoints:
   postgres:
   kafka:
   infrahub-database:

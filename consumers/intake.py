@@ -105,7 +105,8 @@ class Intake:
     async def _match_upload(self, commit: PlanCommit) -> PlanCommit:
         """Return a commit in its uploader's name, or unchanged if its plan was not uploaded."""
         if uploaded := await self._ledger.find_uploaded_commit(commit):
-            return uploaded
+            is_same_claim = uploaded.principal == Principal(name=commit.actor)
+            return commit if is_same_claim else uploaded  # A claim keeps the location of its message.
         if await self._ledger.names_upload(commit):  # In the inbox, it would use up the uploader's run ID.
             raise RefusalError(
                 f"The commit of run {commit.run_id} names an uploaded plan, but was not uploaded with a valid token.",

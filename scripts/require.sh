@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Install the system packages that some tests need, unless they are present.
-# Usage: require.sh [postgresql-15] [pgbouncer] [kafka] [chromium] [promtool] [tinyproxy] [compose] [infrahub] [keycloak]
+# Usage: require.sh [postgresql-15] [pgbouncer] [kafka] [chromium] [promtool] [tinyproxy] [nginx] [compose]
+#                   [infrahub] [keycloak]
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -17,6 +18,16 @@ as_root() {
 
 install() {
     as_root sh -c "apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends $*" >/dev/null
+}
+
+# Put one program of a package into .venv/bin. Installing the package would start a service.
+unpack() {
+    local package=$1 program=$2 folder
+    folder=$(mktemp -d)
+    (cd "$folder" && apt-get download -qq -o APT::Sandbox::User="$(id -un)" "$package")
+    dpkg-deb --extract "$folder"/*.deb "$folder"
+    mv "$folder$program" .venv/bin/
+    rm -r "$folder"
 }
 
 # The oldest supported version. The other tests use the embedded one.
@@ -51,19 +62,22 @@ require_chromium() {
     command -v chromium >/dev/null || install chromium fonts-dejavu-core
 }
 
-# Installing Debian 12's package would start a Prometheus server, so only the program is unpacked, into .venv/bin.
 require_promtool() {
     if command -v promtool >/dev/null || [ -x .venv/bin/promtool ]; then
         return
     fi
     as_root apt-get update -qq
-    local package folder
+    local package
     package=$(apt-cache search --names-only '^promtool$' | sed -n '1s/ .*//p') # Debian 13 has a package of its own.
-    folder=$(mktemp -d)
-    (cd "$folder" && apt-get download -qq -o APT::Sandbox::User="$(id -un)" "${package:-prometheus}")
-    dpkg-deb --extract "$folder"/*.deb "$folder"
-    mv "$folder/usr/bin/promtool" .venv/bin/
-    rm -r "$folder"
+    unpack "${package:-prometheus}" /usr/bin/promtool
+}
+
+require_nginx() {
+    if command -v nginx >/dev/null || [ -x .venv/bin/nginx ]; then
+        return
+    fi
+    as_root apt-get update -qq
+    unpack nginx /usr/sbin/nginx
 }
 
 # Unlike the package tinyproxy, this one has only the program, and starts no service.

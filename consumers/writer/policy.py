@@ -7,13 +7,16 @@ worker has declared it, only a worker that starts can change it. So neither two 
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 import structlog
+from pydantic_core import to_json
 
 from consumers.writer.lease import LeaseKeeper
 from consumers.writer.settings import POLICY_SETTINGS, WriterSettings
 from ledger.core.schema import DestinationSchema
 from ledger.database.log import BindingRow
-from ledger.events.catalog import ApprovalRules, PolicyChanged
+from ledger.events.catalog import ApprovalRules, PolicyChanged, Precedence
 from ledger.lifecycle.approval_rules import validate_approval_kinds
 from ledger.ownership.precedence import resolve_precedence
 from ledger.plan.read import PlanArtifact
@@ -27,6 +30,21 @@ def needs_schema(settings: WriterSettings) -> bool:
     if isinstance(settings.require_approval, ApprovalRules) and settings.require_approval.kinds:
         return True
     return settings.precedence is not None and settings.precedence.needs_schema
+
+
+def describe_leftover_settings(policy: PolicyChanged, declared: Collection[str]) -> list[tuple[str, str]]:
+    """Return a message and a next step for each setting of a policy that is neither declared nor at its default."""
+    defaults = PolicyChanged(precedence=Precedence())
+    descriptions = []
+    for name in sorted(POLICY_SETTINGS.difference(declared)):
+        value, default = getattr(policy, name), getattr(defaults, name)
+        if value == default:
+            continue
+        reset = "{}" if name == "precedence" else to_json(default).decode()
+        message = f"The recorded {name} = {to_json(value).decode()} is still in force, but is not in the settings."
+        advice = f"Add it to the [[destination]], or set {name} = {reset} there and restart any worker."
+        descriptions.append((message, advice))
+    return descriptions
 
 
 async def record_policy(

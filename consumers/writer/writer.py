@@ -19,7 +19,7 @@ from consumers.writer.commands import load_commit, parse_policy, prepare_queue
 from consumers.writer.control import Signals
 from consumers.writer.lease import LeaseGuard, LeaseKeeper, read_clock
 from consumers.writer.log import AttemptKey
-from consumers.writer.policy import needs_schema, record_policy
+from consumers.writer.policy import describe_leftover_settings, needs_schema, record_policy
 from consumers.writer.run import RunOutcome, execute_command
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint, WriterHooks, WriterSettings
@@ -33,6 +33,7 @@ from ledger.database.log import InFlight
 from ledger.events.catalog import EventKind
 from ledger.events.commit import PlanCommit
 from ledger.infrahub.destination import DestinationOpener
+from ledger.plan.remote import ObjectStore
 from ledger.store.inbox import RunCommand
 from ledger.store.ledger import Ledger
 from ledger.store.writer import WriterStore
@@ -155,7 +156,7 @@ class BindingWriter:
                     return await _read_outcome(session, run_id)
                 if commands[0].run_id == run_id:
                     return await execute_command(session, commands[0], signals)
-                await _require_files(session, commands[0])
+                await require_files(session.ledger, session.binding_id, commands[0], self.settings.artifact_root)
                 await execute_command(session, commands[0], signals)
         return RunOutcome(run_id, run=None)
 
@@ -203,7 +204,10 @@ async def publish_policy(session: WriterSession) -> None:
     if needs_schema(session.keeper.settings):
         async with session.opener(session.binding, run_id="", guard=LeaseGuard(session.keeper)) as destination:
             schema = destination.schema
-    await record_policy(session.ledger, session.keeper, schema, is_worker_start=True)
+    policy = await record_policy(session.ledger, session.keeper, schema, is_worker_start=True)
+    declared = [name for name, value in session.keeper.settings if value is not None]
+    for message, advice in describe_leftover_settings(policy, declared):
+        _log.warning(message, next_action=advice, url=session.binding.url, branch=session.binding.branch)
 
 
 async def _read_outcome(session: WriterSession, run_id: str) -> RunOutcome:
@@ -213,18 +217,17 @@ async def _read_outcome(session: WriterSession, run_id: str) -> RunOutcome:
     return RunOutcome.from_history(history)
 
 
-async def _require_files(session: WriterSession, command: RunCommand) -> None:
+async def require_files(ledger: Ledger, binding_id: int, command: RunCommand, root: Path | ObjectStore) -> None:
     """Raise if an earlier run in the queue has no files here. Executing it on this host would wrongly refuse it."""
-    if command.kind == "narrow" or await session.ledger.is_remainder(session.binding_id, command.run_id):
+    if command.kind == "narrow" or await ledger.is_remainder(binding_id, command.run_id):
         return
     try:
-        commit = await load_commit(session.ledger, session.binding_id, command)
+        commit = await load_commit(ledger, binding_id, command)
         require_valid_location(commit)
     except RefusalError:
         return  # Every host refuses this command, and it must not block the queue (G10).
-    if await session.ledger.has_uploaded_files(commit):
+    if await ledger.has_uploaded_files(commit):
         return
-    root = session.keeper.settings.artifact_root
     if isinstance(root, Path):
         has_files = (root / commit.artifact).is_dir()
     else:

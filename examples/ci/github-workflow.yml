@@ -1,5 +1,5 @@
-# Plans a document for each pull request, and applies it after the merge. Copy this file to .github/workflows/ in the
-# repository that has the document, here the folder network/. See docs/how-to/producers.md.
+# Checks a document for each pull request, and applies it after the merge and every hour. Copy this file to
+# .github/workflows/ in the repository that has the document, here the folder network/. See docs/how-to/producers.md.
 #
 # Variables:  APPLY_LEDGER_PACKAGE   what pip installs, in the server's version: the URL of a wheel, or git+https://...@TAG
 #             APPLY_LEDGER_SERVER, INFRAHUB_ADDRESS
@@ -17,6 +17,9 @@ on:
   push:
     branches: [main]
     paths: [network/**]
+  # This catches up after a job that failed or was cancelled, and notices manual edits in Infrahub.
+  schedule:
+    - cron: "17 * * * *"
 
 permissions:
   contents: read
@@ -38,19 +41,23 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: pipx install "$PACKAGE"
-      - name: Show the plan in the job's summary
+      - name: Show the plan in the job's summary, and fail if it would be refused
         env:
           APPLY_LEDGER_TOKEN: ${{ secrets.LEDGER_PLAN_TOKEN }}
           INFRAHUB_SYNC_CACHE_DIR: ${{ runner.temp }}/runs
         run: |
           apply-ledger plan --document network --name network
+          status=0
           # There is a second plan if some changes are held.
           for plan in "$INFRAHUB_SYNC_CACHE_DIR"/network/*/plan; do
-            apply-ledger show "$(basename "${plan%/plan}")" --detail --output markdown >> "$GITHUB_STEP_SUMMARY"
+            run=$(basename "${plan%/plan}")
+            apply-ledger show "$run" --detail --output markdown >> "$GITHUB_STEP_SUMMARY"
+            apply-ledger apply "$run" --dry-run --allow-deletes || status=$?
           done
+          exit "$status"
 
   apply:
-    if: github.event_name == 'push'
+    if: github.event_name != 'pull_request'
     runs-on: ubuntu-latest
     environment: infrahub
     concurrency: infrahub

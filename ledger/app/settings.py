@@ -367,6 +367,11 @@ class Settings(BaseSettings):
         return address
 
     @property
+    def signs_checkpoints(self) -> bool:
+        """Whether a worker with these settings publishes checkpoints."""
+        return self.checkpoint_events is not None or self.checkpoint_seconds is not None
+
+    @property
     def artifact_root(self) -> Path | ObjectStore:
         """The folder or bucket in which writers find committed plans."""
         return self.cache_dir if self.artifact_store is None else ObjectStore.from_url(self.artifact_store)

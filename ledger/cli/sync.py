@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -74,6 +77,7 @@ def sync(
 ) -> int:
     """Plan, show the summary, ask for confirmation, and apply. If nothing is new, nothing is written or recorded.
 
+    It first waits for the queued and running runs of its source.
     A second question releases held changes that need no approver. With --yes they wait, and the exit code is 7.
     It is 5 while --continue-on-error skips a write that has failed.
     """
@@ -95,7 +99,9 @@ def sync(
         )
         return ExitCode.DONE
     dialogue = _Dialogue(get_settings(context), view, is_attended=not yes, propose=propose)
-    prompts = Prompts(dialogue.preview) if yes else Prompts(dialogue.preview, dialogue.confirm, dialogue.release)
+    prompts = Prompts(dialogue.preview, waiting=dialogue.waiting)
+    if not yes:
+        prompts = replace(prompts, confirm=dialogue.confirm, release=dialogue.release)
     wait = WaitOptions(wait_timeout, dialogue.stop, dialogue.detach)
 
     async def run(app: Context) -> int:
@@ -118,6 +124,20 @@ class _Dialogue:
         self._is_attended = is_attended
         self._propose = propose
         self._previewed: set[str] = set()
+
+    @contextmanager
+    def waiting(self) -> Iterator[None]:
+        """Let a signal end the wait for earlier runs only after the operation in flight."""
+        loop = asyncio.get_running_loop()
+        handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
+        for number in handlers:
+            loop.add_signal_handler(number, self.detach.set)
+        try:
+            yield
+        finally:
+            for number, handler in handlers.items():
+                loop.remove_signal_handler(number)
+                signal.signal(number, handler)
 
     def preview(self, review: Review) -> None:
         """Print a plan that is about to be committed."""

@@ -195,6 +195,10 @@ class InboxQueries(BindingQueries):
         """Return the open commands of a binding, oldest first."""
         return [parse_command(row) for row in await self._session.fetch_all("open_commands", binding_id)]
 
+    async def list_queued_runs(self, binding_id: int, source: str) -> list[str]:
+        """Return the IDs of a source's runs that are queued or running, in the order of the queue."""
+        return [row["run_id"] for row in await self._session.fetch_all("queued_runs", binding_id, source)]
+
     async def list_commands(self, binding_id: int, *, before: int | None, limit: int) -> list[RunCommand]:
         """Return open and closed commands, newest first. ``before`` is an inbox ID."""
         return [parse_command(row) for row in await self._session.fetch_all("commands", binding_id, before, limit)]

@@ -167,8 +167,11 @@ async def _handle_request(request: Request, call_next: RequestResponseEndpoint) 
         response.headers["Strict-Transport-Security"] = f"max-age={hsts_seconds}"
 
     caller = getattr(request.state, "caller", None)
-    _log.info(
-        "request completed",
+    is_refused = response.status_code in (401, 403)
+    log = _log.warning if is_refused else _log.info
+    log(
+        "request refused" if is_refused else "request completed",
+        client=request.client.host if request.client else None,
         method=request.method,
         path=redact_tokens(path),
         status=response.status_code,

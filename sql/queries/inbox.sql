@@ -15,6 +15,13 @@ select ledger.attribute($1);
 select inbox_id, command_id, kind, run_id, state, body, position, received_at, closed_at
 from ledger.inbox where binding_id = $1 and state = 'open' order by inbox_id;
 
+-- name: queued_runs
+-- The runs of source $2 that an open command starts or continues, oldest first. Only a commit names the source.
+select run_id from ledger.inbox queued
+where binding_id = $1 and state = 'open' and kind <> 'stop'
+  and $2 = (select source from ledger.inbox where (binding_id, run_id, kind) = ($1, queued.run_id, 'commit'))
+order by inbox_id;
+
 -- name: commands
 -- Up to $3 commands of a binding before inbox ID $2, newest first.
 select inbox_id, command_id, kind, run_id, state, body, position, received_at, closed_at
@@ -58,6 +65,10 @@ where r.url = $1 and r.branch = coalesce($2, r.branch) and r.branch <> 'apply-le
       select from ledger.run later
       where (later.binding_id, later.source) = (r.binding_id, r.source) and later.position > r.ended_position
         and greatest(later.committed_position, later.started_position) > r.ended_position)
+  -- A later pass has found the source in sync without the rest of the run. That says nothing about a revert.
+  and (r.reverts is not null or not exists (
+      select from ledger.last_pass p
+      where (p.source, p.url, p.branch) = (r.source, r.url, r.branch) and p.succeeded_at > r.ended_at))
   -- A revert pauses the schedule itself.
   and (r.reverts is not null or not exists (
       select from ledger.schedule s

@@ -19,8 +19,21 @@ left join ledger.api_token t on t.token_id = c.token_id
 where c.digest = $1 and t.revoked_at is null and coalesce(t.expires_at, 'infinity') > clock_timestamp();
 
 -- name: names_upload
--- The destination does not matter, because a writer finds uploaded files by their digest alone.
-select exists (select from ledger.upload where artifact_digest = $1 or run_id = $2);
+-- The destination does not matter, because a writer finds uploaded files by their digest alone. An upload under a
+-- claimed name reserves nothing, because any publisher could claim that name.
+select exists (
+    select from ledger.upload u join ledger.upload_commit c on c.upload_id = u.id
+    where (u.artifact_digest = $1 or u.run_id = $2) and c.body::jsonb ->> 'authenticated' = 'true');
+
+-- name: has_uncommitted_upload
+-- Whether source $3 has an upload for the URL $1 and the branch $2, and neither its commit nor a later one has arrived.
+select exists (
+    select from ledger.upload u
+    left join ledger.binding b on (b.url, b.branch) = (u.url, u.branch)
+    where (u.url, u.branch, u.artifact) = ($1, $2, $3::text || '/' || u.run_id)
+      and not exists (select from ledger.inbox where (binding_id, run_id, kind) = (b.id, u.run_id, 'commit'))
+      and not exists (select from ledger.inbox
+                      where (binding_id, source, kind) = (b.id, $3, 'commit') and received_at > u.uploaded_at));
 
 -- name: count_uncommitted_uploads
 -- The uploads of token $1, other than that with digest $2, for which no commit has arrived.
@@ -34,7 +47,8 @@ where c.token_id = $1 and u.artifact_digest <> $2
 
 -- name: expired_uploads
 -- The uploads that no writer will read. $1 is the retention in days. An upload gets at least an hour for its commit to
--- arrive. A run that has ended early can be resumed, so it keeps its upload until its source has moved on.
+-- arrive. A run that has ended early can be resumed, so it keeps its upload until its source has moved on. A schedule
+-- can fail every minute, so only its latest five runs keep theirs, as with run directories.
 select u.id, u.uploaded_at, u.artifact, u.paths = '{}' as is_in_object_store
 from ledger.upload u
 left join ledger.binding b on (b.url, b.branch) = (u.url, u.branch)
@@ -48,6 +62,11 @@ where case
     when exists (select from ledger.inbox o where o.binding_id = b.id and o.run_id = u.run_id and o.state = 'open')
         then false
     when r.state in ('applied', 'proposed', 'rejected', 'superseded') then true
+    when (r.actor, r.actor_proof) = ('scheduler', 'database_login') and r.approved_at is null
+         and r.state in ('refused', 'failed', 'interrupted')
+         and exists (select from ledger.run later
+                     where (later.binding_id, later.source) = (b.id, r.source) and later.position > r.position offset 4)
+        then true
     else age.is_old and r.state in ('refused', 'failed', 'interrupted', 'stopped')
          and (r.state <> 'refused' or r.approved_at is null)  -- An approved run may be waiting for its turn.
          and exists (select from ledger.inbox later

@@ -10,6 +10,7 @@ import pytest
 
 from ledger.infrahub import server
 from ledger.infrahub.gateway import InfrahubGateway
+from tests.service.workers import run_worker
 from tests.support.harness.cli import (
     CONFIGURATION,
     CommandLine,
@@ -178,3 +179,27 @@ def test_every_destination_sync_and_receiver_of_the_settings_is_checked(cli: Com
     assert "did you mean BuiltinTag?" in policy
     assert document.startswith("Sync sites: ")
     assert "CHAT_URL is unset" in receiver
+
+
+@pytest.mark.slow
+def test_worker_and_doctor_name_a_setting_that_was_removed_from_the_file(cli: CommandLine) -> None:
+    cli.declare("max_deletes = 10000", "require_scope = false", "require_approval = { deletes = true }")
+    cli.sync()
+    cli.declare("require_approval = { deletes = true }")
+    with run_worker(cli) as worker:
+        worker.wait_until(lambda: "still in force" in worker.log.read_text())
+    for text in (worker.log.read_text(), cli.expect(0, "doctor")):
+        assert text.count("still in force") == 1
+        assert "max_deletes = 10000" in text
+        assert "set max_deletes = 100 there" in text
+
+
+@pytest.mark.slow
+def test_service_that_signs_no_checkpoints_is_a_warning(cli: CommandLine) -> None:
+    cli.sync()
+    cli.declare("[[sync]]", 'config_file = "config.yml"', 'schedule = "@daily"')
+    assert "signs no checkpoints" in cli.expect(0, "doctor")
+    cli.variables["APPLY_LEDGER_CHECKPOINT_SECONDS"] = "900"
+    assert "There is no signing key" in cli.expect(0, "doctor")
+    cli.expect(0, "checkpoint", "key", "new", "service")
+    assert "A worker signs them with 'service'" in cli.expect(0, "doctor")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import json
 import shlex
 import shutil
 import subprocess
@@ -11,10 +12,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+import httpx
 import pytest
 import yaml
 
-from ledger.app.tokens import Role
+from ledger.app.tokens import Role, parse_token_id
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.manifest import PlanHeader
 from scripts.paths import ROOT
@@ -222,17 +224,44 @@ def test_restored_infrahub_is_noticed_from_past_writes(remote: CommandLine) -> N
     assert "1 deleted object came back" in remote.expect(0, *PLAN, "--prune")
 
 
-def test_example_workflow_shows_a_plan_and_then_applies_it(remote: CommandLine, service: Service) -> None:
+def run_workflow_job(remote: CommandLine, job: str, token: str) -> int:
+    """Run the last step of a job of the example workflow with an empty cache, and return its exit code."""
     jobs = yaml.safe_load((ROOT / "examples/ci/github-workflow.yml").read_text())["jobs"]
+    script = f'apply-ledger() {{ {shlex.join(PROGRAM)} "$@"; }}\n' + jobs[job]["steps"][-1]["run"]
+    shutil.rmtree(remote.folder / "runs", ignore_errors=True)
+    environment = remote.environment | {"APPLY_LEDGER_TOKEN": token, "GITHUB_STEP_SUMMARY": "summary.md"}
+    return subprocess.call(["bash", "-eo", "pipefail", "-c", script], cwd=remote.folder, env=environment)
+
+
+def test_example_workflow_shows_a_plan_and_then_applies_it(remote: CommandLine, service: Service) -> None:
     shutil.copytree(ROOT / "examples/documents/network", remote.folder / "network")
-    summary = remote.folder / "summary.md"
     for job, role in (("plan", Role.AUDITOR), ("apply", Role.OPERATOR)):
         assert remote.mutations() == 0
-        script = f'apply-ledger() {{ {shlex.join(PROGRAM)} "$@"; }}\n' + jobs[job]["steps"][-1]["run"]
-        variables = {"APPLY_LEDGER_TOKEN": service.tokens[role], "GITHUB_STEP_SUMMARY": str(summary)}
-        subprocess.run(["bash", "-ec", script], cwd=remote.folder, env=remote.environment | variables, check=True)
-    assert "DcimDevice" in summary.read_text()
+        assert run_workflow_job(remote, job, service.tokens[role]) == 0
+    assert "DcimDevice" in (remote.folder / "summary.md").read_text()
     assert remote.mutations() > 0
+
+
+def test_refused_requests_are_logged_by_default(service: Service) -> None:
+    url, token = f"{service.url}/api/v1/syncs/refused/trigger", service.tokens[Role.READER]
+    for headers in ({}, {"Authorization": f"Bearer {token}"}):
+        httpx.post(url, headers=headers, trust_env=False, timeout=60)
+    [log] = service.cli.folder.glob("worker-*.log")
+    entries = [json.loads(line) for line in log.read_text().splitlines() if "/refused/" in line]
+    assert [(entry["status"], entry["token"]) for entry in entries] == [(401, None), (403, parse_token_id(token))]
+
+
+def test_sync_gives_up_while_an_earlier_run_is_running(remote: CommandLine) -> None:
+    remote.sync()
+    remote.source(*make_tags("abc", "wrong"))
+    remote.sandbox.faults.add(FaultRule(hold="before-write", branch=remote.branch))
+    try:
+        remote.expect(8, *SYNC, "--wait-timeout", "0")
+        remote.source(*make_tags("abc"))
+        assert "has committed nothing" in remote.expect(8, *SYNC, "--wait-timeout", "0")
+    finally:
+        remote.sandbox.faults.clear()
+    assert remote.sync()["run"]["updated"] == 3
 
 
 def test_oversized_upload_is_not_taken_for_an_outage(remote: CommandLine) -> None:

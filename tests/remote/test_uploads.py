@@ -25,6 +25,7 @@ from ledger.app.backend.local import LocalBackend
 from ledger.app.runs.submit import prepare_commit
 from ledger.app.runs.uploads import remove_expired_uploads
 from ledger.app.settings import ApiSettings
+from ledger.app.sync.retention import KEPT_RUNS
 from ledger.app.tokens import Role, create_token
 from ledger.core.errors import RefusalError
 from ledger.core.principal import Principal
@@ -35,6 +36,7 @@ from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
 from ledger.plan.manifest import plan_checksum
 from ledger.store.inbox import MessageLocation
 from producers.commit import read_run_files
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.schedules.conftest import context, site  # noqa: F401
 from tests.schedules.installation import Installation
 from tests.support.ledgers.store import connection_to
@@ -319,3 +321,23 @@ async def test_text_that_cannot_be_stored_is_invalid(uploader: Uploader, text: s
         headers = {"Content-Type": "application/json"}
         for path in ("pass", "ownership", "final-runs"):
             assert (await client.post(f"{BASE}/producer/{path}", content=content, headers=headers)).status_code == 422
+
+
+@pytest.mark.slow
+async def test_command_without_a_worker_removes_its_upload(uploader: Uploader) -> None:
+    run_id = str((await uploader.site.queue()).last_run)
+    commit = (await uploader.site.app.get_run(run_id)).commit
+    assert commit is not None
+    ledger = await uploader.site.context.get_ledger()
+    assert await ledger.has_uploaded_files(commit)
+    await uploader.site.app.wait(run_id)
+    assert not await ledger.has_uploaded_files(commit)
+
+
+@pytest.mark.slow
+async def test_failing_schedule_keeps_only_its_latest_uploads(uploader: Uploader) -> None:
+    uploader.site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, write=False, count=None))
+    for _ in range(KEPT_RUNS + 1):
+        await uploader.site.sync(continue_on_error=False)
+    newest_first = [run.run_id for run in await uploader.site.app.list_runs()]
+    assert sorted(await uploader.list_kept()) == sorted(newest_first[:-1])

@@ -25,7 +25,7 @@ def test_service_dependencies_can_be_satisfied() -> None:
 
 
 def test_worker_finds_the_mounted_syncs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    runs, syncs = SERVICES["worker"]["volumes"]
+    runs, syncs, *_ = SERVICES["worker"]["volumes"]
     assert runs.endswith(":/runs"), "scheduled passes write their plans here"
     folder = tmp_path / Path(syncs.split(":")[-2]).relative_to("/home/apply-ledger")
     folder.mkdir(parents=True)
@@ -34,6 +34,15 @@ def test_worker_finds_the_mounted_syncs(tmp_path: Path, monkeypatch: pytest.Monk
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.delenv("XDG_CONFIG_HOME", raising=False)
     assert [sync.config_file for sync in load_settings().sync] == [folder / "a.yml"]
+
+
+@pytest.mark.parametrize("variable", ["APPLY_LEDGER_CHECKPOINT_KEYS", "APPLY_LEDGER_CHECKPOINT_DIR"])
+def test_only_the_worker_has_the_writable_volumes_for_checkpoints(variable: str) -> None:
+    folder = SERVICES["worker"]["environment"][variable]
+    volume = f"{Path(folder).name}:{folder}"
+    assert [name for name, service in SERVICES.items() if volume in service.get("volumes", ())] == ["worker"]
+    lines = (ROOT / "Dockerfile").read_text(encoding="utf-8").splitlines()
+    assert any(folder in line.split() for line in lines if "--owner apply-ledger" in line), "root would own the volume"
 
 
 def test_image_copies_existing_files_and_runs_unprivileged() -> None:

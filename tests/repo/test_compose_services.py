@@ -22,7 +22,8 @@ import pytest
 from scripts.paths import ROOT
 from scripts.servers.kafka_broker import CLUSTER_ID, KafkaCluster, broker_jars, free_ports
 from tests.support.harness.cli import PROGRAM, TOKEN, CommandLine, make_tags, reviewed
-from tests.support.servers.postgres import PASSWORD, PostgresServer, get_binaries
+from tests.support.servers.postgres import PASSWORD, PostgresServer, get_binaries, run_in_thread
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.broker
 
@@ -126,6 +127,8 @@ def stack(cli: CommandLine, tmp_path: Path) -> Iterator[Stack]:
             "kafka:9092": kafka.bootstrap(),
             "/role.sql": str(home / "role.sql"),
             "/runs": str(home / "runs"),
+            "/keys": str(home / "keys"),
+            "/checkpoints": str(home / "signed"),
             "9400": str(metrics_port),
             "8400": str(api_port),
             "0.0.0.0": "127.0.0.1",
@@ -146,11 +149,15 @@ def test_services_apply_the_commit_of_a_producer_without_database_access(stack: 
         "APPLY_LEDGER_KAFKA__BROKERS": stack.replacements["kafka:9092"],
     }
 
+    stack.run("worker", "checkpoint", "key", "new", "service")
+    stack.services["worker"]["environment"]["APPLY_LEDGER_CHECKPOINT_SECONDS"] = "0.1"  # As worker.env would.
+
     with stack.up("worker"), stack.up("api"):
         planned = cli.plan()
         assert cli.read(0, "commit", *reviewed(planned))["message"].startswith("plan-commits/")
         commit = cli.read(0, "apply", *reviewed(planned))["commit"]
         assert (commit["actor"], commit["proof"]) == ("ada", "token")
+        run_in_thread(until(lambda: any(stack.folder.glob("signed/*"))))
 
     assert cli.mutations() == 2
 

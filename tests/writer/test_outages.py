@@ -11,6 +11,7 @@ from consumers.writer.recovery.checks import check_leftover_writes
 from consumers.writer.recovery.outages import OutageRecovery
 from ledger.events.commit import Policy
 from ledger.plan.model import PlannedOperation
+from ledger.store.syncs import SyncTarget
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.fakes.scripted_destination import unknown
 from tests.support.harness.lab import SCHEMA, Lab
@@ -73,6 +74,14 @@ async def test_run_is_not_continued_once_its_source_has_committed_another(harnes
     await plan_failures(harness, unknown())
     await harness.create_writer().drain(RUN, actor="ada")
     await harness.plan(tag("b"), run_id="later")
+    assert not await is_continued(harness)
+
+
+async def test_run_is_not_continued_once_a_pass_has_found_its_source_in_sync(harness: Harness) -> None:
+    await plan_failures(harness, unknown())
+    await harness.create_writer().drain(RUN, actor="ada")
+    [sync] = [sync for sync in await harness.ledger.list_syncs() if sync.binding_id == await harness.binding_id()]
+    await harness.ledger.record_pass(SyncTarget(sync.source, sync.url, sync.branch), is_idle=True)
     assert not await is_continued(harness)
 
 

@@ -14,14 +14,17 @@ from urllib.parse import urlsplit
 
 from pydantic import BaseModel
 
+from consumers.writer.policy import describe_leftover_settings
 from ledger.app.backend.remote import RemoteBackend
 from ledger.app.context import Context, describe_ledger, get_embedded_server, is_occupied, ledger_exists
 from ledger.app.destinations import build_infrahub_settings, list_credentials, open_infrahub_connector
 from ledger.app.planning.inputs import ResolvedSource, Source, get_scheduled_source, resolve_source
 from ledger.app.planning.scaffold import report_on_mapping
+from ledger.app.policy import read_recorded_policy
 from ledger.app.settings import DestinationSettings, NotificationSettings
 from ledger.app.worker.notifications import create_client
-from ledger.core.errors import ApplyLedgerError, Finding, SafeText, format_sentence
+from ledger.audit.keys import KeyFolder
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, SafeText, format_sentence
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, with_close_match
 from ledger.database.errors import ACCEPT_LOSS, LedgerPermissionError
@@ -34,6 +37,7 @@ from ledger.lifecycle.approval_rules import validate_approval_kinds
 from ledger.lifecycle.scopes import list_unknown_entries
 from ledger.ownership.precedence import resolve_precedence
 from ledger.plan.remote import ObjectStore
+from ledger.store.ledger import Ledger
 from ledger.store.losses import select_highest
 from producers import sources
 from producers.cache import FullReadRequiredError
@@ -51,6 +55,7 @@ OLDEST_SERIES = (1, 5)
 """Earlier versions do not tell the status of a branch."""
 
 _MAX_FINDINGS = 10
+_RECENT_CHECKPOINT_SECONDS = 86_400
 
 
 class CheckResult(BaseModel):
@@ -113,6 +118,8 @@ def _list_subjects(context: Context, source: Source | None, is_selected: bool) -
     if settings.server is None or settings.dsn is not None:
         subjects.append(("Ledger", _check_ledger(context)))
         subjects.append(("Names of sources", _check_source_names(context, source)))
+        subjects += [(f"Policy of {item.binding}", _check_policy(context, item)) for item in settings.destination]
+        subjects.append(("Checkpoints", _check_checkpoints(context)))
     if settings.kafka.is_configured:
         subjects.append((f"Kafka at {settings.kafka.brokers}", _check_kafka(context)))
     if isinstance(settings.artifact_root, ObjectStore):
@@ -390,6 +397,69 @@ async def _is_writer(context: Context) -> bool:
         return (await ledger.read_login()).is_writer
     except ApplyLedgerError:  # The check of the ledger reports this.
         return True
+
+
+async def _find_ledger(context: Context) -> Ledger | None:
+    try:
+        return await context.get_existing_ledger()
+    except ApplyLedgerError:  # The check of the ledger reports this.
+        return None
+
+
+async def _check_policy(context: Context, destination: DestinationSettings) -> Results:
+    """Warn about the recorded settings that were removed from the file. Only a writer's file sets the policy."""
+    if await _find_ledger(context) is None or not await _is_writer(context):
+        return
+    policy = await read_recorded_policy(context, destination.binding)
+    if policy is None:
+        return
+    declared = context.settings.get_declared_policy(destination.binding)
+    for message, advice in describe_leftover_settings(policy, declared):
+        yield _warn(message, advice)
+
+
+async def _check_checkpoints(context: Context) -> Results:
+    settings = context.settings
+    if not await _is_writer(context):
+        return
+    if settings.signs_checkpoints:
+        yield _check_signing(settings.checkpoint_keys, settings.checkpoint_dir)
+        return
+    ledger = await _find_ledger(context)
+    has_worker = ledger is not None and bool(await ledger.list_live_workers())
+    is_service = has_worker or bool(settings.sync) or settings.dsn is not None
+    if not is_service:
+        return
+    if ledger is not None and await _has_current_checkpoints(ledger):  # Another worker or a cron job may sign them.
+        yield _ok("These settings sign none, but the ledger has a current one.")
+        return
+    yield _warn(
+        "The service signs no checkpoints, so the database's owner could rewrite the log unnoticed.",
+        "Run `apply-ledger checkpoint key new NAME`, set checkpoint_seconds = 900, and restart any worker.",
+    )
+
+
+def _check_signing(key_folder: Path, checkpoint_folder: Path) -> CheckResult:
+    try:
+        keys = KeyFolder(key_folder).load_private_keys()
+    except ConfigurationError as error:
+        return _warn(f"{error.message} A worker cannot start here.", format_sentence(error.next_action))
+    folder = checkpoint_folder.absolute()
+    nearest_existing = next(path for path in (folder, *folder.parents) if os.path.exists(path))
+    if not os.access(nearest_existing, os.W_OK):
+        return _warn(f"This user cannot save checkpoints in {folder}.", "Correct its owner, or set checkpoint_dir.")
+    names = ", ".join(repr(key.name) for key in keys)
+    return _ok(f"A worker signs them with {names}, and saves them in {folder}.")
+
+
+async def _has_current_checkpoints(ledger: Ledger) -> bool:
+    """Return whether every log has a checkpoint that is recent or is its last event."""
+    states = [state for state in await ledger.list_binding_states() if state.head_position]
+    for state in states:
+        is_recent = state.checkpoint_age is not None and state.checkpoint_age < _RECENT_CHECKPOINT_SECONDS
+        if not is_recent and state.checkpoint_position < state.head_position:
+            return False
+    return bool(states)
 
 
 async def _check_kafka(context: Context) -> Results:

@@ -36,14 +36,20 @@ class StateQuery(BaseModel, frozen=True):
 
 
 class SourceStatus(View):
-    """The fingerprints of a source's last applied plan, and its runs that wait for a decision.
+    """The fingerprints of a source's last applied plan, and its runs that have not ended.
 
-    ``is_known`` says whether a schedule has the name, or a source has had it on any branch of the destination.
+    Attributes:
+        is_known: Whether a schedule has the name, or a source has had it on any branch of the destination.
+        waiting_runs: The runs that wait for a decision.
+        queued_runs: The runs that are queued or running, in the order of the queue.
+        has_uncommitted_upload: Whether a plan was uploaded since the last commit. Its own commit may be in Kafka.
     """
 
     is_known: bool = False
     fingerprints: dict[str, str] = Field(default_factory=dict)
     waiting_runs: tuple[str, ...] = ()
+    queued_runs: tuple[str, ...] = ()
+    has_uncommitted_upload: bool = False
 
 
 class PassRecord(BaseModel, frozen=True):

@@ -19,7 +19,7 @@ from ledger.app.runs.decisions import approve_plan, describe_outdated_request
 from ledger.app.runs.dry_run import DryRunResult, check_commit
 from ledger.app.runs.execution import get_run, load_run, write_or_follow
 from ledger.app.runs.submit import Receipt, resume_run, select_run_binding, send_commit
-from ledger.app.runs.uploads import share_plan
+from ledger.app.runs.uploads import may_upload, remove_expired_uploads, share_plan
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, NotFoundError, RefusalError
@@ -56,16 +56,20 @@ class LocalBackend:
 
     async def read_source(self, binding: DestinationBinding, source: str) -> SourceStatus:
         ledger = await self.context.get_ledger()
+        # This comes first, so that a commit that arrives meanwhile is found in the queue.
+        has_uncommitted_upload = await ledger.has_uncommitted_upload(binding, source)
         row = await ledger.get_binding(binding)
         is_known = await ledger.knows_name(binding.url, source)
         if row is None:
-            return SourceStatus(is_known=is_known)
+            return SourceStatus(is_known=is_known, has_uncommitted_upload=has_uncommitted_upload)
         baseline = await ledger.get_baseline_manifest(row.id, source)
         approvals = await ledger.list_pending_approvals(row.id, source)
         return SourceStatus(
             is_known=is_known,
             fingerprints=(baseline.source_fingerprints if baseline else None) or {},
             waiting_runs=tuple(approval.run_id for approval in approvals if approval.state == "waiting"),
+            queued_runs=tuple(await ledger.list_queued_runs(row.id, source)),
+            has_uncommitted_upload=has_uncommitted_upload,
         )
 
     async def find_concurrent_run(self, binding: DestinationBinding, position: int) -> str | None:
@@ -151,6 +155,8 @@ class LocalBackend:
         row = row or await select_run_binding(self.context, run_id, target)
         was_pending = await write_or_follow(self.context, row, run_id, target, stop, detach, may_write=may_write)
         run = await load_run(self.context, row, run_id)
+        if await may_upload(self.context) and not await ledger.list_live_workers():  # Any worker would remove them.
+            await remove_expired_uploads(self.context)
         return run.model_copy(update={"already_finished": not was_pending})
 
     async def get_run(self, run: str) -> Run:

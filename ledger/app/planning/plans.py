@@ -91,6 +91,8 @@ async def plan_source(
             # A writer with this mistake would leave the run queued, and a scheduled sync would not report it.
             validate_approval_kinds(source.destination.require_approval, await reader.schema())
         state = await read_ledger_state(context, source, reader, apply_here=apply_here)
+        if not apply_here:  # A pass has waited for them.
+            await _warn_about_queued_runs(context, source)
         if deliver == "proposed_change":
             _require_default_branch(branch)
             state = replace(state, deliver=deliver)
@@ -119,6 +121,15 @@ async def plan_source(
     report_warnings(context, source, plan.warnings)
     warn_about_max_deletes(context, plan, state.max_deletes)
     return plan
+
+
+async def _warn_about_queued_runs(context: Context, source: ResolvedSource) -> None:
+    status = await get_backend(context).read_source(source.destination.binding, source.name)
+    for run_id in status.queued_runs:
+        context.reporter.warning(
+            f"Run {run_id} of {source.name} is queued or running, and its writes will make this plan stale. "
+            "Plan again when it has ended, or use `apply-ledger sync`, which waits for it."
+        )
 
 
 def _require_default_branch(branch: Branch) -> None:

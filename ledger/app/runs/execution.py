@@ -38,6 +38,11 @@ class WaitOptions:
     detach: asyncio.Event | None = None
     may_write: bool = True
 
+    @property
+    def is_interrupted(self) -> bool:
+        """Whether ``stop`` or ``detach`` is set."""
+        return any(event is not None and event.is_set() for event in (self.stop, self.detach))
+
 
 async def find_waitable_run(context: Context, run: str, target: Target) -> Receipt | None:
     """Return a queued run's receipt, or None if this process could neither write the run nor follow a worker."""
@@ -56,6 +61,9 @@ async def _has_token_and_plan(context: Context, row: BindingRow, run: str, targe
     try:
         destination = resolve_run_destination(context, row.binding, run, target)
         destination.read_token(context.environ)  # Raises if there is none.
+        commit = await ledger.get_run_commit(row.id, parse_run_id(run))
+        if commit is not None and await ledger.has_uploaded_files(commit):
+            return True
         are_plans_local = isinstance(context.settings.artifact_root, Path)
         # The remainder of a partly rejected or withdrawn plan has no files. The writer reads it from the ledger.
         if are_plans_local and not await ledger.is_remainder(row.id, parse_run_id(run)):

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from ledger.app.context import Context
+from ledger.app.context import Context, ledger_exists
 from ledger.app.runs.dry_run import DryRunResult, check_commit
 from ledger.app.runs.submit import Receipt, send_commit, validate_reason
 from ledger.app.settings import DestinationSettings
@@ -21,7 +21,7 @@ from ledger.core.errors import ApplyLedgerError, ConflictError, UsageError
 from ledger.events.commit import PlanCommit
 from ledger.kafka.messages import decode_commit, encode_commit
 from ledger.plan.describe import short_repr
-from ledger.plan.errors import raise_for_findings
+from ledger.plan.errors import PlanArtifactUnreadableError, raise_for_findings
 from ledger.plan.files import is_run_file, resolve_inside, write_run_files
 from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.plan.read import RawPlanArtifact
@@ -34,14 +34,30 @@ MAX_UNCOMMITTED_UPLOADS = 50
 
 
 async def share_plan(context: Context, commit: PlanCommit) -> None:
-    """Copy a plan from this host's ``cache_dir`` to where other hosts find it, if they may need to."""
+    """Copy a plan from ``cache_dir`` to where a writer in any folder or on any host finds it.
+
+    A process that expects to write the run does so too. It may be killed, and the run may be approved or resumed later.
+    """
     settings, store = context.settings, context.settings.artifact_root
     read_files = partial(asyncio.to_thread, read_run_files, settings.cache_dir, commit)
-    # The scheduler and the API commit for others. With the embedded database, all workers are on this host.
-    if context.is_on_behalf and settings.dsn is not None and not (await context.get_ledger()).is_committer:
-        await _store(context, commit, await read_files(), sent=commit)
+    if await may_upload(context):
+        with suppress(PlanArtifactUnreadableError):  # The writer records the refusal, with all its reasons (G11).
+            await _store(context, commit, await read_files(), sent=commit)
     elif not isinstance(store, Path) and await asyncio.to_thread(store.publish, commit.artifact, await read_files()):
         context.reporter.info(f"Run {commit.run_id} is stored at {store}/{commit.artifact}")
+
+
+async def may_upload(context: Context) -> bool:
+    """Return whether this process stores its plans as uploads, which are removed when no writer needs them."""
+    settings = context.settings
+    is_service = context.is_on_behalf and settings.dsn is not None
+    if settings.artifact_store is not None and not is_service:  # What a command puts there is never removed.
+        return False
+    if not ledger_exists(settings):  # This producer can reach only Kafka.
+        return False
+    ledger = await context.get_ledger()
+    login = await ledger.read_login()
+    return login.is_writer
 
 
 async def accept_upload(

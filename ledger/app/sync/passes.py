@@ -12,15 +12,15 @@ Suppose that a source has a new site, and has dropped a device whose delete need
 The steps only note what has happened, in a :class:`_Round`. From the rounds, :class:`_Report` derives everything that
 the pass says about itself: its result, its exit code, and what it records as the status of the sync.
 
-If nothing has changed since a pass that had nothing to commit, it repeats that pass's report instead
-(:mod:`ledger.app.sync.shortcut`).
+Before all that, the pass waits for the queued runs of its source (:mod:`ledger.app.sync.queued_runs`). If nothing has
+then changed since a pass that had nothing to commit, it repeats that pass's report (:mod:`ledger.app.sync.shortcut`).
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
 from itertools import dropwhile
 from typing import Literal
@@ -38,6 +38,7 @@ from ledger.app.planning.review import Review, review_plan
 from ledger.app.policy import has_unrecorded_policy
 from ledger.app.runs.execution import WaitOptions
 from ledger.app.runs.submit import Receipt, validate_reason
+from ledger.app.sync.queued_runs import wait_for_queued_runs
 from ledger.app.sync.retention import mark_disposable, remove_old_branches, remove_old_runs
 from ledger.app.sync.schedules import (
     describe_error,
@@ -108,11 +109,13 @@ class Prompts:
         preview: Receives each plan before it is committed.
         confirm: Decides whether a safe plan is applied. Without it, the plan is applied.
         release: Decides whether to approve held changes that need no approver. Without it, they wait.
+        waiting: Is entered while the pass waits for earlier runs of its source, which this process may have to write.
     """
 
     preview: Callable[[Review], None] | None = None
     confirm: Callable[[Review], bool] | None = None
     release: Callable[[Review], bool] | None = None
+    waiting: Callable[[], AbstractContextManager[object]] = nullcontext
 
 
 async def run_sync(
@@ -135,10 +138,10 @@ async def run_sync(
         reason: Why the plans are applied.
         policy: How the writer delivers the plans, and handles unknown outcomes and crashes. ``allow_deletes`` follows
             from ``options``.
-        wait: When to give up waiting for a run.
+        wait: When to give up waiting for the earlier runs of the source, and for each run of this pass.
 
     Raises:
-        ApplyLedgerError: See ``create_plan``, ``commit_plan`` and ``wait_for_run``.
+        ApplyLedgerError: See ``wait_for_queued_runs``, ``create_plan``, ``commit_plan`` and ``wait_for_run``.
     """
     validate_reason(context, reason)  # Planning can take minutes, so report a missing reason first.
     resolved = await prepare_source(context, source)
@@ -307,11 +310,13 @@ class Pass:
         shortcut = Shortcut(self.context, self.source, self.options, self.policy, retry_policy, may_release)
         async with self._recording_failure():
             check_source(self.context, self.source, self.options)
-            found = await shortcut.check()
+        must_commit = await self._wait_for_earlier_runs()
+        async with self._recording_failure():
+            found = None if must_commit else await shortcut.check()
         if isinstance(found, Plan):
             rounds = [await self._repeat_plan(found)]
         else:
-            rounds = await self._run_rounds(watch=None if found is None else found.watch)
+            rounds = await self._run_rounds(watch=None if found is None else found.watch, must_commit=must_commit)
 
         proposal = rounds[-1].plan.backlog.proposal
         proposed_run = None if proposal is None else await self._backend.get_run(proposal.run_id)
@@ -324,6 +329,21 @@ class Pass:
         await self._report_other_requests(report.last.held_run)
         return report.build_result()
 
+    async def _wait_for_earlier_runs(self) -> bool:
+        """Wait for the queued runs of the source. Return whether another may be ahead of this pass in Kafka.
+
+        There is no telling whether that commit will arrive, so the pass must publish even an empty plan. That reaches
+        the inbox after the other one, and is stale if the other has written anything.
+        """
+        if not self._has_ledger:
+            return False
+        status = await self._backend.read_source(self._binding, self.source.name)
+        if status.queued_runs:
+            with self.prompts.waiting():
+                await wait_for_queued_runs(self.context, self.source, status.queued_runs, self.wait)
+        uses_kafka = self.context.settings.kafka.is_configured and not self._committer.principal.is_proven
+        return uses_kafka and status.has_uncommitted_upload
+
     async def _repeat_plan(self, plan: Plan) -> _Round:
         self.context.reporter.info(f"Nothing has changed since plan {plan.run_id}, so no rows were read.")
         report_warnings(self.context, self.source, plan.warnings)
@@ -331,12 +351,12 @@ class Pass:
             return _Round(plan)
         return _Round(plan, held_run=await self._backend.get_run(plan.held_part.duplicate_of))
 
-    async def _run_rounds(self, watch: Watch | None) -> list[_Round]:
+    async def _run_rounds(self, watch: Watch | None, *, must_commit: bool) -> list[_Round]:
         """Take the six steps. ``watch`` is for the shortcut, which can only save the first plan."""
         earlier: list[_Round] = []
         while True:
             plan = await self._plan(self._choose_retry_policy(earlier), watch=None if earlier else watch)
-            current = await self._apply_safe_plan(plan)
+            current = await self._apply_safe_plan(plan, must_commit=must_commit and not earlier)
             current = await self._propose_approved_run(current)
             if not self._should_plan_again(current, earlier):
                 break
@@ -368,11 +388,11 @@ class Pass:
 
     # Step 2: the safe changes
 
-    async def _apply_safe_plan(self, plan: Plan) -> _Round:
+    async def _apply_safe_plan(self, plan: Plan, *, must_commit: bool = False) -> _Round:
         if plan.holds:  # No change is safe.
             return _Round(plan)
         review = await review_plan(self.context, plan.run)
-        if not await _needs_commit(self.context, self.source, plan, review.plan):
+        if not must_commit and not await _needs_commit(self.context, self.source, plan, review.plan):
             return _Round(plan)
         self._preview(review)
         if not (await self._may_commit() and self._confirm(review)):
@@ -513,8 +533,7 @@ class Pass:
             raise  # These say nothing about the health of the sync.
         except ApplyLedgerError as error:
             is_misdirected = isinstance(error, UnknownBranchError | UnknownAddressError) and self.schedule is None
-            has_ledger = self.context.settings.server is not None or ledger_exists(self.context.settings)
-            if has_ledger and not self.options.only and not is_misdirected:
+            if self._has_ledger and not self.options.only and not is_misdirected:
                 await record_failure(self.context, self.source.sync_target, describe_error(error))
             raise
 
@@ -542,7 +561,7 @@ class Pass:
 
     async def _may_commit(self) -> bool:
         """Return False if the pass has been interrupted, or its schedule has been paused or has a run in the queue."""
-        if any(event is not None and event.is_set() for event in (self.wait.stop, self.wait.detach)):
+        if self.wait.is_interrupted:
             return False
         if self.schedule is None:
             return True
@@ -555,6 +574,10 @@ class Pass:
         if self.schedule is None:
             return self.context
         return self.context.on_behalf_of(SCHEDULER)
+
+    @property
+    def _has_ledger(self) -> bool:
+        return self.context.settings.server is not None or ledger_exists(self.context.settings)
 
     @property
     def _backend(self) -> Backend:

@@ -137,8 +137,7 @@ async def _build_writers(context: Context) -> list[Component]:
         Component("branches", partial(watch_branches, context)),
         Component("uploads", partial(_remove_uploads, context)),
     ]
-    settings = context.settings
-    if settings.checkpoint_events is not None or settings.checkpoint_seconds is not None:
+    if context.settings.signs_checkpoints:
         components.append(_build_checkpoints(context))
     return components
 
