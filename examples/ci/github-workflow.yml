@@ -46,15 +46,17 @@ jobs:
           APPLY_LEDGER_TOKEN: ${{ secrets.LEDGER_PLAN_TOKEN }}
           INFRAHUB_SYNC_CACHE_DIR: ${{ runner.temp }}/runs
         run: |
-          apply-ledger plan --document network --name network
-          status=0
-          # There is a second plan if some changes are held.
-          for plan in "$INFRAHUB_SYNC_CACHE_DIR"/network/*/plan; do
-            run=$(basename "${plan%/plan}")
-            apply-ledger show "$run" --detail --output markdown >> "$GITHUB_STEP_SUMMARY"
-            apply-ledger apply "$run" --dry-run --allow-deletes || status=$?
+          plan=$(apply-ledger plan --document network --name network --output json)
+          run=$(jq --raw-output .run <<< "$plan")
+          held=$(jq --raw-output '.held.run // empty' <<< "$plan") # a second plan, if some changes are held
+          for name in $run $held; do
+            apply-ledger show "$name" --detail --output markdown >> "$GITHUB_STEP_SUMMARY"
           done
-          exit "$status"
+          apply-ledger apply "$run" --dry-run --allow-deletes
+          if [ -n "$held" ]; then
+            # Held changes can be stale (6) until the others are applied, such as the delete of a site that devices leave.
+            apply-ledger apply "$held" --dry-run || [ $? = 6 ]
+          fi
 
   apply:
     if: github.event_name != 'pull_request'

@@ -242,6 +242,24 @@ def test_example_workflow_shows_a_plan_and_then_applies_it(remote: CommandLine, 
     assert remote.mutations() > 0
 
 
+@pytest.mark.parametrize(
+    ("setting", "code"),
+    [
+        ("require_approval = { deletes = true }", ExitCode.DONE),
+        ("require_approval = { deletes = true }\nmax_deletes = 0", ExitCode.ERROR),
+        ("scopes = { network = ['BuiltinTag'] }", ExitCode.REFUSED),
+    ],
+)
+def test_example_workflow_fails_only_if_a_plan_would_be_refused(cli: CommandLine, setting: str, code: int) -> None:
+    shutil.copytree(ROOT / "examples/documents/network", cli.folder / "network")
+    cli.expect(0, "sync", "--yes", "--document", "network", "--name", "network")
+    cli.declare(setting)
+    devices = cli.folder / "network/2-devices.yml"
+    text = devices.read_text().replace("upsert\n  object: DcimDeviceRole", "reconcile\n  object: DcimDeviceRole")
+    devices.write_text(text.replace("Leaf", "Spine"))  # The devices leave a role, which is then deleted.
+    assert run_workflow_job(cli, "plan", token="") == code
+
+
 def test_refused_requests_are_logged_by_default(service: Service) -> None:
     url, token = f"{service.url}/api/v1/syncs/refused/trigger", service.tokens[Role.READER]
     for headers in ({}, {"Authorization": f"Bearer {token}"}):
