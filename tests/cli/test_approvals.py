@@ -46,8 +46,8 @@ def test_waiting_plan_is_applied_by_its_approval(cli: CommandLine, waiting: str,
     assert "APPLY_LEDGER_APPROVER_TOKEN" in cli.expect(3, *approve)
     cli.expect(3, *approve, "--expected-checksum", "0" * 64, **approver)
 
-    # On a host without the plan's files, the run is only queued.
-    elsewhere = {"INFRAHUB_SYNC_CACHE_DIR": str(cli.folder / "empty")}
+    # On a host without the destination's token, the run is only queued.
+    elsewhere = {"INFRAHUB_SYNC_CACHE_DIR": str(cli.folder / "empty"), "INFRAHUB_API_TOKEN": ""}
     assert "Held (approval rule), because it deletes 1 object" in cli.expect(0, "show", waiting, **elsewhere)
     assert (cli.read(0, *approve, **approver, **elsewhere)["state"], cli.mutations()) == ("approved", 3)
     assert (cli.read(0, *approve, **approver)["state"], cli.mutations()) == ("applied", 4)

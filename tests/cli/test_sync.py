@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
-from pathlib import Path
 from unittest import mock
 
 import pytest
@@ -172,6 +171,6 @@ def test_run_that_is_queued_or_never_started_cannot_be_reverted(cli: CommandLine
     planned = cli.plan()
     cli.expect(0, "commit", *reviewed(planned))
     assert "queued or in progress" in cli.expect(8, "revert", planned["run"])
-    (Path(planned["run_dir"]) / "plan/operations.jsonl").write_text("")
-    cli.sync()  # Its writer first refuses the damaged plan.
+    cli.expect(0, "stop", planned["run"])
+    cli.sync()  # Its writer first ends the stopped run.
     assert "nothing to revert" in cli.expect(64, "revert", planned["run"])

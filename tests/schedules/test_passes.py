@@ -137,7 +137,7 @@ async def test_status_says_why_run_was_refused(site: Installation) -> None:
     await site.sync()
     site.write(description="new")
     queued = await site.queue()
-    (site.cli.folder / f"runs/tags/{queued.last_run}/plan/operations.jsonl").write_text("")
+    site.edit("a", "by hand")
     run = await site.app.wait(str(queued.last_run))
     assert f"was refused. {run.findings[0].message}" in str((await site.get_status()).error)
 
