@@ -73,7 +73,7 @@ def test_rejected_change_is_skipped_until_the_rejection_is_lifted(
     assert cli.read(0, "approve", waiting, "--reason", "retired", **approver)["state"] == "lifted"
     run = cli.sync(*PRUNE, code=7)["run"]["run_id"]
     cli.expect(0, "approve", run, "--reason", "CHG-1", "--no-wait", **approver)
-    assert cli.sync(*PRUNE)["run"]["state"] == "applied"
+    assert "was applied" in cli.expect(0, *SYNC, *PRUNE)
 
 
 @pytest.mark.slow

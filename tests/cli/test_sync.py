@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
+from pathlib import Path
 from unittest import mock
 
 import pytest
@@ -169,8 +170,8 @@ def test_revert_needs_only_the_ledger(cli: CommandLine) -> None:
 def test_run_that_is_queued_or_never_started_cannot_be_reverted(cli: CommandLine) -> None:
     cli.source(*make_tags("a"))
     planned = cli.plan()
+    (Path(planned["run_dir"]) / "A/BuiltinTag.parquet").write_text("")
     cli.expect(0, "commit", *reviewed(planned))
     assert "queued or in progress" in cli.expect(8, "revert", planned["run"])
-    cli.expect(0, "stop", planned["run"])
-    cli.sync()  # Its writer first ends the stopped run.
+    cli.sync()  # Its writer first refuses the damaged plan.
     assert "nothing to revert" in cli.expect(64, "revert", planned["run"])
