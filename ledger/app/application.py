@@ -14,21 +14,22 @@ from pydantic import SecretStr
 from ledger.app.apply import apply_plan, commit_plan, wait_for_run
 from ledger.app.backend import get_backend
 from ledger.app.context import Context, ProgressCallback, Reporter
+from ledger.app.daily import get_daily_backend
+from ledger.app.daily.interface import DailyBackend
 from ledger.app.destinations import Target
 from ledger.app.planning.inputs import ConfigSource, DocumentSource
 from ledger.app.planning.plans import create_plan
-from ledger.app.planning.revert import plan_revert
 from ledger.app.planning.review import Review, review_plan
 from ledger.app.reports.audit import Verification, verify
-from ledger.app.reports.conflicts import ConflictView, find_conflicts
-from ledger.app.reports.drift import DriftView, check_drift
-from ledger.app.reports.history import blame, history
-from ledger.app.runs.decisions import approve_plan, reject_plan
-from ledger.app.runs.execution import WaitOptions, list_runs
-from ledger.app.runs.submit import Receipt, resume_run, stop_run
+from ledger.app.reports.conflicts import ConflictView
+from ledger.app.reports.drift import DriftView
+from ledger.app.runs.execution import WaitOptions
+from ledger.app.runs.submit import Receipt
 from ledger.app.settings import Settings, load_settings
 from ledger.app.sync.passes import Prompts, SyncResult, run_sync
+from ledger.audit.changes import ChangeFilter
 from ledger.audit.history import Blame, History
+from ledger.audit.lookup import parse_selector
 from ledger.core.errors import (
     ApplyLedgerError,
     ConfigurationError,
@@ -106,10 +107,16 @@ class Application:
 
     A run is named ``<sync-name>/<run-id>``, as in ``Plan.run``, or by its id alone. The methods neither print nor
     handle signals. Each lists its usual errors, all of which derive from ``ApplyLedgerError``.
+
+    With the settings ``server`` and ``token``, every method but ``verify`` works without the database.
     """
 
     def __init__(self, context: Context) -> None:
         self._context = context
+
+    @property
+    def _daily(self) -> DailyBackend:
+        return get_daily_backend(self._context)
 
     @classmethod
     @asynccontextmanager
@@ -187,7 +194,7 @@ class Application:
             UsageError: The run never started, or left nothing to undo.
             UnavailableError: The run is queued or in progress.
         """
-        return await plan_revert(self._context, run, target)
+        return await self._daily.plan_revert(run, target)
 
     # Runs
 
@@ -290,7 +297,7 @@ class Application:
 
         The arguments and errors are those of ``resume``.
         """
-        return await stop_run(self._context, run, reason=reason, target=target, command_id=command_id)
+        return await self._daily.stop(run, reason=reason, target=target, command_id=command_id)
 
     async def resume(
         self,
@@ -314,7 +321,7 @@ class Application:
             NotFoundError: The run has not been committed.
             ConflictError: ``command_id`` was used for a different command.
         """
-        return await resume_run(self._context, run, reason=reason, policy=policy, target=target, command_id=command_id)
+        return await self._daily.resume(run, reason=reason, policy=policy, target=target, command_id=command_id)
 
     async def get_run(self, run: str) -> Run:
         """Return a committed run. For a plan that went to several destinations, return the latest run.
@@ -327,7 +334,7 @@ class Application:
 
     async def list_runs(self, *, limit: int | None = None) -> Sequence[Run]:
         """Return up to ``limit`` runs of all destinations, newest first, without the ids of their operations."""
-        return await list_runs(self._context, limit=limit)
+        return await self._daily.list_runs(limit)
 
     # Decisions
 
@@ -358,8 +365,7 @@ class Application:
             ForbiddenError: The decision needs an approver's token, or the token's owner committed the plan.
             ConflictError: The run's state does not allow the decision, or it has another checksum.
         """
-        return await approve_plan(
-            self._context,
+        return await self._daily.approve(
             run,
             reason=reason,
             token=token,
@@ -384,8 +390,7 @@ class Application:
         id. The changes that do not need them go on waiting, as the run that the result names as ``remainder``. The
         other arguments and the errors are those of ``approve``.
         """
-        return await reject_plan(
-            self._context,
+        return await self._daily.reject(
             run,
             reason=reason,
             only=_as_list(only),
@@ -413,7 +418,9 @@ class Application:
             UsageError: The terms have none of these forms.
             NotFoundError: No object matches, or unrelated objects do.
         """
-        return await history(self._context, *terms, url=url, branch=branch)
+        selector = parse_selector(terms)
+        selected = await self._daily.select_history(ChangeFilter(), url=url, branch=branch)
+        return await selected.list_attempts(selector)
 
     async def blame(
         self,
@@ -426,7 +433,7 @@ class Application:
 
         The other arguments, the order and the errors are those of ``history``.
         """
-        return await blame(self._context, *terms, url=url, branch=branch, at=at)
+        return await self._daily.blame(terms, url=url, branch=branch, at=at)
 
     async def verify(
         self,
@@ -466,7 +473,7 @@ class Application:
             branch: Search only the destinations with this branch.
             resolved: Include the conflicts that the recorded precedence decides.
         """
-        return await find_conflicts(self._context, url=url, branch=branch, resolved=resolved)
+        return await self._daily.find_conflicts(url=url, branch=branch, resolved=resolved)
 
     async def drift(self, target: Target = Target(), *, kind: str | None = None) -> list[DriftView]:
         """Read one destination and return what differs from the values that the ledger last wrote.
@@ -481,7 +488,7 @@ class Application:
             DestinationReadError: The destination cannot be read.
             UnavailableError: A run wrote to the destination meanwhile.
         """
-        return await check_drift(self._context, target, kind=kind)
+        return await self._daily.check_drift(target, kind)
 
 
 def _as_list(values: Sequence[str]) -> list[str]:

@@ -123,7 +123,7 @@ async def wait_for_run(
             timer.cancel()
     await _update_files(context, result)
     if result.is_pending and timer is not None and loop.time() >= timer.when():
-        advice = "leave it to `apply-ledger work`"
+        advice = "leave it to a worker"
         if command := format_continue_command(result, run_id, target):
             advice = f"continue it with `{command}`, or {advice}"
         raise UnavailableError(f"Run {run_id} did not end within {wait.timeout:g} s.", next_action=advice)
@@ -146,11 +146,11 @@ async def _wait_for_intake(context: Context, receipt: Receipt, *cancel: asyncio.
         if elapsed > timeout or any(event.is_set() for event in cancel):
             raise UnavailableError(
                 f"No intake consumed {subject} within {elapsed:.0f} s.",
-                next_action="start `apply-ledger work` with these brokers; it is safe to commit again",
+                next_action="have a worker started with these brokers; it is safe to commit again",
             )
         if elapsed > _INTAKE_NOTICE_DELAY and not notified:
             notified = True
-            context.reporter.info(f"Waiting for `apply-ledger work` to consume {subject}.")
+            context.reporter.info(f"Waiting for a worker to consume {subject}.")
         await asyncio.sleep(0.1)
 
 

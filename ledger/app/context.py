@@ -216,7 +216,7 @@ def _require_database_access(settings: Settings) -> None:
     if settings.server is not None and settings.dsn is None:
         raise ConfigurationError(
             f"This command needs the ledger's database, but only its server {settings.server} is configured.",
-            next_action="use the dashboard or the API of that server, or set APPLY_LEDGER_DSN",
+            next_action="ask the ledger's administrator to run it, or set APPLY_LEDGER_DSN",
         )
 
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, UsageError
@@ -27,6 +27,14 @@ MAX_SUGGESTIONS = 5
 
 _MAX_CANDIDATES = 1000
 """Number of committed runs that are searched for a close match."""
+
+
+class _HasBinding(Protocol):
+    @property
+    def binding(self) -> DestinationBinding: ...
+
+
+_Binding = TypeVar("_Binding", bound=_HasBinding)
 
 
 def parse_run_id(name: str) -> str:
@@ -226,7 +234,7 @@ async def select_binding(ledger: Ledger, url: str | None, branch: str | None) ->
     return require_one_binding(await select_bindings_in_use(ledger, url, branch))
 
 
-def require_one_binding(rows: list[BindingRow]) -> BindingRow:
+def require_one_binding(rows: Sequence[_Binding]) -> _Binding:
     """Return the only one of the selected bindings, or raise ``UsageError``."""
     if not rows:
         raise UsageError("The ledger has no destinations yet.", next_action="commit a plan first")
@@ -238,7 +246,7 @@ def require_one_binding(rows: list[BindingRow]) -> BindingRow:
     return rows[0]
 
 
-def _format_bindings(rows: list[BindingRow]) -> str:
+def _format_bindings(rows: Sequence[_HasBinding]) -> str:
     return ", ".join(str(row.binding) for row in rows)
 
 

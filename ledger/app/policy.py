@@ -38,7 +38,7 @@ async def predict_policy(context: Context, binding: DestinationBinding) -> Polic
         overrides.pop("precedence", None)
     for name in recorded.list_differences(overrides):
         context.reporter.warning(
-            f"The recorded policy has another {name}. It holds until `apply-ledger work` starts with these settings."
+            f"The recorded policy has another {name}. It holds until a worker starts with these settings."
         )
     return recorded
 

@@ -449,8 +449,8 @@ class Settings(BaseSettings):
         return binding.normalised() if declared is None else declared.binding
 
     def build_review_url(self, binding_id: int, run_id: str) -> str:
-        """Return the address of a run's review in the dashboard."""
-        return f"{self.dashboard_url}/bindings/{binding_id}/runs/{run_id}/review"
+        """Return the address of a run's review in the dashboard, which is at ``server`` if that is set."""
+        return f"{self.server or self.dashboard_url}/bindings/{binding_id}/runs/{run_id}/review"
 
     def get_precedence(self, binding: DestinationBinding) -> Precedence:
         """Return the precedence that is declared for a destination. It is empty if there is none."""

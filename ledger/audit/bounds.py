@@ -47,7 +47,7 @@ def parse_bound(text: str, *, option: str, upper: bool = False) -> Bound:
     except (ValueError, OverflowError):  # OverflowError: out of range after conversion to UTC.
         raise UsageError(
             f"The value {text!r} of {option} is not a position or a timestamp.",
-            next_action="pass a position from `apply-ledger replay`, a date such as 2026-11-29, "
+            next_action="pass the position of an event, a date such as 2026-11-29, "
             "or a time such as 2026-11-29T18:05:00+01:00",
         ) from None
 

@@ -249,10 +249,10 @@ CSV_COLUMNS = (
 _FORMULA = re.compile(r"""[ "]*[-+=@－＋＝＠]""")
 
 
-async def stream_csv(ledger: Ledger, selections: Iterable[Selection]) -> AsyncIterator[str]:
-    """Yield the selected changes as CSV, in which a spreadsheet takes no cell for a formula."""
+async def stream_csv(pages: AsyncIterator[list[FieldChange]]) -> AsyncIterator[str]:
+    """Yield pages of changes as CSV, in which a spreadsheet takes no cell for a formula."""
     yield _encode_csv([CSV_COLUMNS])
-    async for page in iter_pages(ledger, selections):
+    async for page in pages:
         yield _encode_csv(_list_cells(change) for change in page)
 
 

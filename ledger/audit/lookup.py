@@ -56,6 +56,10 @@ class ObjectSelector:
     name: str = ""
     identity: Identity = field(default_factory=dict)
 
+    def to_term(self) -> str:
+        """Return the text from which ``parse_selector`` gets the same name and identity."""
+        return self.name or json.dumps(canonical_identity(self.identity, kind=""), ensure_ascii=False)
+
     def __str__(self) -> str:
         return escape_name(self.name) if self.name else format_name(self.identity, kind=self.kind or "")
 

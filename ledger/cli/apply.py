@@ -14,13 +14,14 @@ import typer
 from ledger.app.apply import commit_plan, wait_for_run
 from ledger.app.apply import dry_run as check_plan
 from ledger.app.context import Context, describe_ledger
+from ledger.app.daily import get_daily_backend
 from ledger.app.destinations import Target
 from ledger.app.lookup import find_run_directory, get_replan_command, read_plan_origin
-from ledger.app.runs.decisions import approve_plan, reject_plan
 from ledger.app.runs.dry_run import DryRunResult
-from ledger.app.runs.execution import WaitOptions, find_waitable_run, format_apply_command
-from ledger.app.runs.submit import Receipt, resume_run, stop_run
-from ledger.cli.invocation import call_app, create_stop_event, get_settings
+from ledger.app.runs.execution import WaitOptions, describe_missing_worker, format_apply_command
+from ledger.app.runs.submit import Receipt
+from ledger.app.settings import Settings
+from ledger.cli.invocation import call_app, call_daily, create_stop_event, get_settings
 from ledger.cli.options import (
     APPLYING_SECTION,
     SOURCE_SECTION,
@@ -200,7 +201,7 @@ def commit(
         commit_plan, run=run, expected_checksum=expected_checksum, reason=reason, policy=policy, target=target
     )
     receipt = call_app(context, submit, actor=actor, traced=True)
-    _print_commit(receipt, run, policy, target, output)
+    _print_commit(get_settings(context), receipt, run, policy, target, output)
 
 
 @with_option_groups
@@ -281,10 +282,10 @@ def resume(
         raise build_unused_option_error("--wait-timeout", "with --no-wait")
 
     async def submit(app: Context) -> int:
-        receipt = await resume_run(app, run, reason=reason, policy=policy, target=target)
+        receipt = await get_daily_backend(app).resume(run, reason=reason, policy=policy, target=target)
         if wait:
             return await _wait_and_print(app, receipt, run, target, wait_timeout, output, verbose=verbose)
-        _print_receipt(receipt, f"Run {receipt.run_id} is queued to resume.", output)
+        _print_receipt(app.settings, receipt, f"Run {receipt.run_id} is queued to resume.", output)
         return ExitCode.DONE
 
     return call_app(context, submit, actor=actor, traced=True)
@@ -300,8 +301,10 @@ def stop(
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Stop a run after the current operation. Nothing is rolled back, and `resume` continues the run."""
-    receipt = call_app(context, lambda app: stop_run(app, run, reason=reason, target=target), actor=actor)
-    _print_receipt(receipt, f"Run {receipt.run_id} will stop after the current operation.", output)
+    receipt = call_daily(context, lambda backend: backend.stop(run, reason=reason, target=target), actor=actor)
+    _print_receipt(
+        get_settings(context), receipt, f"Run {receipt.run_id} will stop after the current operation.", output
+    )
 
 
 @with_option_groups
@@ -327,8 +330,9 @@ def approve(
         raise build_unused_option_error("--wait-timeout", "with --no-wait")
 
     async def submit(app: Context) -> int:
-        approval = await approve_plan(
-            app, run, reason=reason, expected_checksum=expected_checksum, target=target, confirm_lift=_confirm_lift
+        backend = get_daily_backend(app)
+        approval = await backend.approve(
+            run, reason=reason, expected_checksum=expected_checksum, target=target, confirm_lift=_confirm_lift
         )
         if approval.lifted:
             write_result(approval.model_dump(mode="json"), output, stream="approval")
@@ -336,11 +340,12 @@ def approve(
             stderr.print(f"The next pass of {approval.request.source} proposes the changes that it still asks for.")
             return ExitCode.DONE
         stderr.print(f"Run {approval.run_id} is {'released' if approval.releaser else approval.state}.")
-        receipt = await find_waitable_run(app, run, target) if wait else None
+        receipt = await backend.find_waitable_run(run, target) if wait else None
         if receipt is not None:
             return await _wait_and_print(app, receipt, run, target, wait_timeout, output, verbose=verbose)
         write_result(approval.model_dump(mode="json"), output, stream="approval")
-        stderr.print("It is queued for the destination's writer. If none is running, start `apply-ledger work`.")
+        advice = "" if app.settings.server else " If none is running, start `apply-ledger work`."
+        stderr.print(f"It is queued for the destination's writer.{advice}")
         print_next(f"apply-ledger runs show {approval.run_id}")
         return ExitCode.DONE
 
@@ -376,10 +381,13 @@ def reject(
     If an approval rule holds the plan, set APPLY_LEDGER_APPROVER_TOKEN or APPLY_LEDGER_APPROVER_TOKEN_FILE to an
     approver's token. Otherwise anyone who may commit can decide.
     """
-    submit = partial(
-        reject_plan, run=run, reason=reason, only=only or (), expected_checksum=expected_checksum, target=target
+    approval = call_daily(
+        context,
+        lambda backend: backend.reject(
+            run, reason=reason, only=only or (), expected_checksum=expected_checksum, target=target
+        ),
+        actor=actor,
     )
-    approval = call_app(context, submit, actor=actor)
     write_result(approval.model_dump(mode="json"), output, stream="approval")
     _print_rejection(approval)
 
@@ -468,7 +476,9 @@ def _print_dry_run(result: DryRunResult, output: OutputFormat) -> None:
         stderr.print(f"It will wait for approval, because {' and '.join(result.approval_reasons)}.")
 
 
-def _print_commit(receipt: Receipt, run: str, policy: Policy, target: Target, output: OutputFormat) -> None:
+def _print_commit(
+    settings: Settings, receipt: Receipt, run: str, policy: Policy, target: Target, output: OutputFormat
+) -> None:
     write_result(receipt.model_dump(mode="json"), output, stream="commit")
     if output is OutputFormat.TABLE:
         if receipt.message is not None:
@@ -477,18 +487,22 @@ def _print_commit(receipt: Receipt, run: str, policy: Policy, target: Target, ou
             state = "is committed" if receipt.first else "was already committed"
             stderr.print(f"Run {receipt.run_id} {state} (ledger position {receipt.position}).")
     is_duplicate = receipt.first is False  # It is None for a commit that was published to Kafka.
-    if receipt.served or is_duplicate:
+    if receipt.served is False and settings.server:
+        print_warning(describe_missing_worker(receipt.binding))
+    if receipt.served or is_duplicate or settings.server:
         print_next(f"apply-ledger runs show {receipt.run_id}")
     else:
         print_next(format_apply_command(run, receipt.plan_checksum, policy, target))
         stderr.print("      or leave it to `apply-ledger work`", style="dim")
 
 
-def _print_receipt(receipt: Receipt, confirmation: str, output: OutputFormat) -> None:
+def _print_receipt(settings: Settings, receipt: Receipt, confirmation: str, output: OutputFormat) -> None:
     write_result(receipt.model_dump(mode="json"), output, stream="commit")
     if receipt.first:
         stderr.print(confirmation)
-    if not receipt.served:
+    if not receipt.served and settings.server:
+        print_warning(describe_missing_worker(receipt.binding))
+    elif not receipt.served:
         print_warning(
             f"No worker serves {receipt.binding}. The next `apply-ledger work`, `apply` or `resume` for this"
             " destination will execute the command."

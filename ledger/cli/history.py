@@ -14,14 +14,15 @@ from typing import Annotated, Any, TypeVar
 import typer
 
 from ledger.app.context import Context
+from ledger.app.daily import get_daily_backend
 from ledger.app.reports import history as queries
-from ledger.app.reports.history import ExportInput, SelectedHistory
+from ledger.app.reports.history import ExportInput, HistoryReader
 from ledger.audit.bounds import parse_bound
-from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, label_equal_values, stream_csv
+from ledger.audit.changes import ChangeFilter, FieldChange, label_equal_values, stream_csv
 from ledger.audit.claims import label_claim
 from ledger.audit.history import Blame, FieldBlame, History, HistoryEntry, ValueChange
 from ledger.audit.lookup import AmbiguousNameError
-from ledger.cli.invocation import call_app
+from ledger.cli.invocation import call_app, call_daily
 from ledger.cli.options import (
     BranchOption,
     OptionGroup,
@@ -133,8 +134,12 @@ def history(
         where = where.with_object(terms)
 
     async def write(app: Context) -> None:
-        async with queries.open_history(app, where, url=url, branch=branch, export=export) as selected:
-            await _write_history(selected, output)
+        if export is None:
+            selected = await get_daily_backend(app).select_history(where, url=url, branch=branch)
+            await _write_history(selected, where, output)
+        else:
+            async with queries.open_history(app, where, export=export) as exported:
+                await _write_history(exported, where, output)
 
     with _listing_candidates("history"):
         call_app(context, write)
@@ -155,7 +160,7 @@ def blame(
     """
     bound = None if at is None else parse_bound(at, option="--at", upper=True)
     with _listing_candidates("blame"):
-        blames = call_app(context, lambda app: queries.blame(app, *terms, url=url, branch=branch, at=bound))
+        blames = call_daily(context, lambda backend: backend.blame(terms, url=url, branch=branch, at=bound))
     _note_shared_name(blames)
     if output is OutputFormat.TABLE:
         for item in blames:
@@ -164,22 +169,36 @@ def blame(
         _write_json(blames, output, stream="blame", items="fields")
 
 
-async def _write_history(selected: SelectedHistory, output: HistoryFormat) -> None:
+async def _write_history(selected: HistoryReader, where: ChangeFilter, output: HistoryFormat) -> None:
     if output is HistoryFormat.HTML:
         await _write_file(selected.stream_report())
     elif output is HistoryFormat.CSV:
-        await _write_file(stream_csv(selected.ledger, selected.selections))
-    elif selected.where.selector is not None:
-        _write_attempts(await selected.list_attempts(selected.where.selector), OutputFormat(output))
+        await _write_file(stream_csv(await _open_pages(selected)))
+    elif where.selector is not None:
+        _write_attempts(await selected.list_attempts(where.selector), OutputFormat(output))
     elif output is HistoryFormat.TABLE:
-        await _print_changes(iter_pages(selected.ledger, selected.selections))
+        await _print_changes(selected.iter_pages())
     elif output is HistoryFormat.JSON:
-        await _write_file(_stream_array(iter_pages(selected.ledger, selected.selections)))
+        await _write_file(_stream_array(await _open_pages(selected)))
     else:
+        pages = await _open_pages(selected)
         write_stream_header("changes")
-        async for page in iter_pages(selected.ledger, selected.selections):
+        async for page in pages:
             for change in page:
                 write_record_line(change.model_dump(mode="json"))
+
+
+async def _open_pages(selected: HistoryReader) -> AsyncIterator[list[FieldChange]]:
+    """Read the first page now, so that a filter which the server refuses leaves no header on stdout."""
+    pages = selected.iter_pages()
+    first: list[FieldChange] = await anext(pages, [])
+
+    async def iter_all() -> AsyncIterator[list[FieldChange]]:
+        yield first
+        async for page in pages:
+            yield page
+
+    return iter_all()
 
 
 async def _write_file(chunks: AsyncIterator[str]) -> None:

@@ -10,9 +10,9 @@ from typing import Annotated
 import typer
 
 from ledger.app.admin.transfer import Transfer, transfer_ownership
-from ledger.app.reports.conflicts import ConflictView, find_conflicts
-from ledger.app.reports.drift import DriftView, check_drift
-from ledger.cli.invocation import call_app
+from ledger.app.reports.conflicts import ConflictView
+from ledger.app.reports.drift import DriftView
+from ledger.cli.invocation import call_app, call_daily, get_settings
 from ledger.cli.options import (
     ActorOption,
     BranchOption,
@@ -113,7 +113,7 @@ def conflicts(
 
     They come from the ledger. Infrahub is asked only whether an open branch has been merged.
     """
-    found = call_app(context, lambda app: find_conflicts(app, url=url, branch=branch, resolved=resolved))
+    found = call_daily(context, lambda backend: backend.find_conflicts(url=url, branch=branch, resolved=resolved))
     if output is not OutputFormat.TABLE:
         write_rows([item.model_dump() for item in found], output, stream="conflicts")
         return
@@ -121,7 +121,7 @@ def conflicts(
         items = list(group)
         print_line(destination)
         _print_conflicts(items)
-        _print_precedence_lines(items)
+        _print_precedence_lines(items, is_remote=get_settings(context).server is not None)
     if any(item.status == "open" for item in found):
         stderr.print("You can also correct a source, or plan with --force-conflicts.")
     else:
@@ -142,13 +142,14 @@ def _print_conflicts(found: Sequence[ConflictView]) -> None:
         print_table(rows, _CONFLICT_COLUMNS, folded=_FOLDED)
 
 
-def _print_precedence_lines(found: Sequence[ConflictView]) -> None:
+def _print_precedence_lines(found: Sequence[ConflictView], *, is_remote: bool) -> None:
     lines = {f"{line}  # prefers {source}" for item in found for source, line in item.precedence_lines.items()}
     if not lines:
         return
     print_line("")
     print_line("To settle a field, put one of its lines under [destination.precedence]")
-    print_line("in apply-ledger.toml, and sync the source that the line prefers:")
+    file = "the service's apply-ledger.toml" if is_remote else "apply-ledger.toml"
+    print_line(f"in {file}, and sync the source that the line prefers:")
     for line in sorted(lines):
         print_line(f"  {line}")
 
@@ -165,7 +166,7 @@ def drift(
 
     The list includes deleted objects.
     """
-    found = call_app(context, lambda app: check_drift(app, target, kind=kind))
+    found = call_daily(context, lambda backend: backend.check_drift(target, kind))
     if output is not OutputFormat.TABLE:
         write_rows([item.model_dump() for item in found], output, stream="drift")
     elif found:

@@ -17,7 +17,7 @@ from ledger.app.lookup import require_kind
 from ledger.app.planning.inputs import ConfigSource, DocumentSource, Source
 from ledger.app.planning.review import Review, review_plan
 from ledger.app.runs.execution import format_apply_command, format_run_arguments
-from ledger.cli.invocation import call_app
+from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import (
     PLANNING_SECTION,
     SOURCE_SECTION,
@@ -298,10 +298,10 @@ def revert(
     verbose: VerboseOption = False,
 ) -> int:
     """Save the plan that undoes a run, except for what has changed since. The destination is only read."""
-    from ledger.app.planning.revert import plan_revert
+    from ledger.app.daily import get_daily_backend
 
     view = PlanView(output, verbose=verbose)
-    saved = save_plan(context, lambda app: plan_revert(app, run, target), target.url, view)
+    saved = save_plan(context, lambda app: get_daily_backend(app).plan_revert(run, target), target.url, view)
     return _get_detailed_exit_code(saved) if detailed_exitcode else ExitCode.DONE
 
 
@@ -328,13 +328,18 @@ def save_plan(
 
     saved = call_app(context, make_and_print)
     write_result(saved.model_dump(mode="json"), view.output, stream="planned-run")
+    target = Target(url)
+    manifest = saved.manifest
+    if get_settings(context).server and manifest.reverts and manifest.destination_binding:
+        # The server has made this plan, and may know Infrahub under another address than this host.
+        target = suggest_target(manifest.destination_binding.url)
     for part in saved.parts:
         is_abridged = max(part.counts["create"], part.counts["update"]) > SUMMARY_LIMIT
         if is_abridged and not view.detail:
             print_next(f"apply-ledger show {part.run} --detail")
         if part.needs_apply:
             part_policy = policy.model_copy(update={"allow_deletes": part.deletes_count > 0 and not part.holds})
-            print_next(format_apply_command(part.run, part.plan_checksum, part_policy, Target(url)))
+            print_next(format_apply_command(part.run, part.plan_checksum, part_policy, target))
     return saved
 
 

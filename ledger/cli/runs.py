@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 from rich.text import Text
 
 from ledger.app.backend import get_backend
-from ledger.app.context import Context, describe_ledger
+from ledger.app.context import describe_ledger
 from ledger.app.destinations import Target, get_default_address
 from ledger.app.lookup import get_replan_command
-from ledger.app.reports.bindings import BindingView, list_bindings
-from ledger.app.runs.execution import format_continue_command, format_run_arguments, list_runs
+from ledger.app.reports.bindings import BindingView
+from ledger.app.runs.execution import format_continue_command, format_run_arguments
 from ledger.app.settings import Settings
-from ledger.cli.invocation import call_app, get_settings
+from ledger.cli.invocation import call_app, call_daily, get_settings
 from ledger.cli.options import MAX_LIMIT, OutputOption, RunArgument
 from ledger.cli.output import (
     OutputFormat,
@@ -35,6 +35,9 @@ from ledger.events.run_state import RunState
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.proposals import BRANCH_PREFIX
 from ledger.lifecycle.run import Run
+
+if TYPE_CHECKING:
+    from ledger.app.daily.interface import DailyBackend
 
 COLUMNS = ("title", "state", "destination", "planned", "applied", "skipped", "queued", "committed_at", "run")
 SPARE_COLUMNS = ("committed_at", "skipped", "destination", "planned", "applied")
@@ -75,11 +78,10 @@ def show_runs(
         context.default_map = {"show": {"output": output}}
         return
 
-    async def load(app: Context) -> tuple[Sequence[Run], int, Sequence[BindingView]]:
-        ledger = await app.get_existing_ledger()
-        return await list_runs(app, limit=limit), await ledger.count_runs(), await list_bindings(ledger)
+    async def load(backend: DailyBackend) -> tuple[Sequence[Run], int, Sequence[BindingView]]:
+        return await backend.list_runs(limit), await backend.count_runs(), await backend.list_bindings()
 
-    latest, total, bindings = call_app(context, load)
+    latest, total, bindings = call_daily(context, load)
     if output is OutputFormat.TABLE:
         stderr.print(describe_ledger(get_settings(context)), style="dim")
         _print_run_table(latest, bindings)
@@ -265,12 +267,9 @@ def print_advice(settings: Settings, run: Run, name: str, plan_command: str, tar
         plan_command: The command that creates a new plan from the same source.
         target: The options with which the user has named the destination. The suggested commands repeat them.
     """
-    page = None
-    if settings.server is not None and settings.dsn is None:
-        page = f"{settings.server}/bindings/{run.binding_id}/runs/{run.run_id}"
     if run.status == "deferred":
         stderr.print(f"{run.message}\nThis run stays approved. The first pass after that one has ended proposes it.")
-        resume = f"open {page}" if page else f"apply-ledger resume {_format_selection(name, target)}"
+        resume = f"apply-ledger resume {_format_selection(name, target)}"
         print_next(f"{resume}   (resuming it then proposes it without a pass)")
         return
     print_findings(run.findings)
@@ -283,7 +282,7 @@ def print_advice(settings: Settings, run: Run, name: str, plan_command: str, tar
     if run.replaced_by and not run.is_pending:
         stderr.print(f"Run {run.replaced_by} has since applied a newer plan of this source. Nothing is left to resume.")
         return
-    for command in suggest_commands(run, name, plan_command, target, page=page):
+    for command in suggest_commands(run, name, plan_command, target, is_remote=settings.server is not None):
         print_next(command)
 
 
@@ -313,18 +312,18 @@ def suggest_decision(approval: Approval | None, name: str) -> str | None:
 
 
 def suggest_commands(
-    run: Run, name: str, plan_command: str, target: Target = Target(), *, page: str | None = None
+    run: Run, name: str, plan_command: str, target: Target = Target(), *, is_remote: bool = False
 ) -> list[str]:
     """Return the commands that a user may want to run next, the most likely one first.
 
-    ``page`` is the run's page in the dashboard. If given, it takes the place of the commands that need the database.
+    With ``is_remote``, the user has only a token, and cannot run a writer.
     """
     selection = _format_selection(name, target)
     if run.status == "running":
-        stop = f"stop it at {page}" if page else f"`apply-ledger stop {selection}` stops it"
+        stop = f"`apply-ledger stop {selection}` stops it"
         return [f"apply-ledger runs show {name}   (to check progress; {stop})"]
     if run.is_pending or run.state is RunState.OPEN:
-        if run.served or page:
+        if run.served or is_remote:
             return [f"apply-ledger runs show {name}"]
         work = "apply-ledger work   (executes all queued commands)"
         apply = format_continue_command(run, name, target)
@@ -337,8 +336,8 @@ def suggest_commands(
         return [f"apply-ledger runs show {run.duplicate_of}"]
     decision = suggest_decision(run.approval, selection)
     if decision is not None:
-        return [f"open {page}/review" if page else decision]
-    resume = f"open {page} and resume the run" if page else f"apply-ledger resume {selection} --reason TEXT"
+        return [decision]
+    resume = f"apply-ledger resume {selection} --reason TEXT"
     return _suggest_recovery(run, resume, plan_command)
 
 

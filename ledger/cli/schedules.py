@@ -12,7 +12,7 @@ from typer.core import TyperGroup
 from ledger.app.context import require_ledger
 from ledger.app.settings import Settings
 from ledger.app.sync import schedules
-from ledger.cli.invocation import call_app, get_settings
+from ledger.cli.invocation import call_app, call_daily, get_settings
 from ledger.cli.options import ActorOption, OutputOption
 from ledger.cli.output import (
     OutputFormat,
@@ -21,7 +21,6 @@ from ledger.cli.output import (
     print_next,
     print_problem,
     print_table,
-    print_warning,
     write_result,
     write_rows,
 )
@@ -64,7 +63,7 @@ def show_status(context: typer.Context, output: OutputOption = OutputFormat.TABL
     """Show the state of each sync, and what waits for a person. `apply-ledger syncs NAME` lists the problems of one."""
     settings = get_settings(context)
     _require_schedule_or_ledger(settings)
-    statuses = call_app(context, schedules.list_syncs)
+    statuses = call_daily(context, lambda backend: backend.list_syncs())
     if output is not OutputFormat.TABLE:
         write_rows([status.model_dump(mode="json") for status in statuses], output, stream="syncs")
         return
@@ -79,7 +78,7 @@ def show_status(context: typer.Context, output: OutputOption = OutputFormat.TABL
         if status.problems:
             problems = format_count(len(status.problems), "open problem")
             tasks.append(f"{status.name}: {problems}. See `apply-ledger syncs {status.name}`.")
-        notes += [f"{status.name}: {note}" for note in _list_notes(status)]
+        notes += [f"{status.name}: {note}" for note in _list_notes(settings, status)]
     _print_section("Waiting for a person:" if tasks else "Nothing waits for a person.", tasks)
     if notes:
         _print_section("Notes:", notes)
@@ -97,12 +96,12 @@ def show(context: typer.Context, name: NameArgument, output: OutputOption = Outp
     """Show one sync with its open problems, and since when each is open."""
     settings = get_settings(context)
     _require_schedule_or_ledger(settings)
-    status = call_app(context, lambda app: schedules.get_sync(app, name))
+    status = call_daily(context, lambda backend: backend.get_sync(name))
     write_result(status.model_dump(mode="json"), output, stream="syncs")
     if output is not OutputFormat.TABLE:
         return
     _print_statuses([status])
-    for note in [*_list_tasks(settings, status), *_list_notes(status)]:
+    for note in [*_list_tasks(settings, status), *_list_notes(settings, status)]:
         print_line(note)
     for problem in status.problems:
         print_problem(problem, label=f"problem since {_format_value(problem.since)}", console=get_stdout_console())
@@ -110,7 +109,7 @@ def show(context: typer.Context, name: NameArgument, output: OutputOption = Outp
 
 def _require_schedule_or_ledger(settings: Settings) -> None:
     """Raise ``ConfigurationError`` if there is neither. A declared sync can be shown before its first pass."""
-    if not settings.sync:
+    if not settings.sync and settings.server is None:
         require_ledger(settings)
 
 
@@ -142,11 +141,11 @@ def _list_tasks(settings: Settings, status: SyncStatus) -> list[str]:
         tasks.append(f"Changes wait for a merge: {status.proposal.url}")
     tasks += [describe_rejected_run(run_id) for run_id in status.rejected_runs]
     if status.schedule and not status.served:
-        tasks.append(_describe_unserved(status.name))
+        tasks.append(schedules.describe_unserved(status.name, is_remote=settings.server is not None))
     return tasks
 
 
-def _list_notes(status: SyncStatus) -> list[str]:
+def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
     notes = []
     if status.state == "pending" and status.last_run:
         notes.append("Infrahub may lack some changes. The next `sync` applies them, or says what they wait for.")
@@ -154,7 +153,10 @@ def _list_notes(status: SyncStatus) -> list[str]:
         notes.append(f"Keeps {format_count(status.kept_edits, 'manual edit')}. See `apply-ledger drift`.")
     if status.unmatched_rows:
         rows = format_count(status.unmatched_rows, "row")
-        notes.append(f"{rows} without an object. See `apply-ledger show {status.last_plan} --detail`.")
+        # Only the run directory lists these rows, and it is on the host that made the pass.
+        is_elsewhere = settings.server and not (settings.cache_dir / str(status.last_plan)).is_dir()
+        command = "plan --config-file FILE" if is_elsewhere else f"show {status.last_plan}"
+        notes.append(f"{rows} without an object. See `apply-ledger {command} --detail`.")
     notes += [f"Warning: {warning}" for warning in status.warnings]
     return notes
 
@@ -170,10 +172,8 @@ def describe_rejected_run(run_id: str) -> str:
 @syncs.command()
 def trigger(context: typer.Context, name: NameArgument) -> None:
     """Ask a worker for a pass now."""
-    status = call_app(context, lambda app: schedules.trigger_sync(app, name))
+    call_daily(context, lambda backend: backend.trigger_sync(name))
     print_line(f"A pass of {name} is queued.")
-    if not status.served:
-        print_warning(_describe_unserved(name))
 
 
 @syncs.command()
@@ -184,14 +184,14 @@ def pause(
     actor: ActorOption = None,
 ) -> None:
     """Stop scheduling a sync. A committed run continues."""
-    call_app(context, lambda app: schedules.pause_sync(app, name, reason=reason), actor=actor)
+    call_daily(context, lambda backend: backend.pause_sync(name, reason), actor=actor)
     print_line(f"Sync {name} is paused.")
 
 
 @syncs.command()
 def unpause(context: typer.Context, name: NameArgument) -> None:
     """Schedule a paused sync again."""
-    call_app(context, lambda app: schedules.unpause_sync(app, name))
+    call_daily(context, lambda backend: backend.unpause_sync(name))
     print_line(f"Sync {name} is scheduled.")
 
 
@@ -200,7 +200,3 @@ def forget(context: typer.Context, name: NameArgument) -> None:
     """Remove a retired sync and its status."""
     call_app(context, lambda app: schedules.forget_sync(app, name))
     print_line(f"Removed the status of {name}. Its runs and claims remain.")
-
-
-def _describe_unserved(name: str) -> str:
-    return f"No worker runs this schedule. Start `apply-ledger work`, or retire it: `apply-ledger syncs forget {name}`."

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Generic, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field
+
+T = TypeVar("T")
+
+MAX_PAGE_SIZE = 500
 
 Sha256 = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$", examples=["c0ffee" * 10 + "c0ff"])]
 Position = Annotated[int, Field(ge=0, description="A position in the log of one binding.", examples=[42])]
@@ -16,3 +20,10 @@ class View(BaseModel):
     model_config = ConfigDict(
         frozen=True, from_attributes=True, defer_build=True, json_schema_serialization_defaults_required=True
     )
+
+
+class Page(View, Generic[T]):
+    """One page of a list."""
+
+    items: list[T]
+    next: str | None = Field(description="Pass it as `cursor` with the same filters; null at the end.")

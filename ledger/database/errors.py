@@ -126,7 +126,7 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
     "LG016": (CommandRefusedError, "check its result with `apply-ledger runs show RUN`"),  # the run has ended
     "LG017": (
         CommandRefusedError,
-        "wait for its writer, or start one with `apply-ledger apply` or `apply-ledger work`",
+        "wait for its writer; `apply-ledger runs show RUN` says how it goes on",
     ),
     "LG018": (CommandRefusedError, "wait for the command that `apply-ledger runs show RUN` lists, or stop the run"),
     "LG019": (IntegrityError, _INVESTIGATE),  # a plan does not match its checksum
@@ -141,13 +141,12 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
     # only the administrator creates approvers
     "LG031": (LedgerPermissionError, "set APPLY_LEDGER_ADMIN_DSN for this command"),
     # not an active approver's token
-    "LG032": (DecisionForbiddenError, "check its role and state with `apply-ledger token list`"),
+    "LG032": (DecisionForbiddenError, "ask the ledger's administrator for a token with the role approver"),
     "LG033": (DecisionForbiddenError, "ask another approver"),  # the approver's own commit, or another source's
     "LG034": (CommandRefusedError, "review the plan that is waiting now, if any; `apply-ledger syncs` links to it"),
     "LG035": (
         DecisionForbiddenError,
-        "ask an approver, or set APPLY_LEDGER_APPROVER_TOKEN to a token from "
-        "`apply-ledger token create NAME --role approver`",
+        "ask an approver, or set APPLY_LEDGER_APPROVER_TOKEN to a token with the role approver",
     ),
     "LG036": (CommandRefusedError, "repeat this with an API token or in the dashboard"),  # the name is only claimed
     "LG040": (ApprovalMissingError, "ask an approver; `apply-ledger runs show RUN` has the link to the review"),

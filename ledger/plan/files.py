@@ -42,7 +42,7 @@ def is_run_file(relative: str) -> bool:
 
 
 def write_run_files(run_dir: Path, files: Mapping[str, bytes]) -> None:
-    """Make a temporary copy of a run from its files, which are given by relative path."""
+    """Make a copy of a run from its files, which are given by relative path."""
     for relative, data in files.items():
         path = run_dir / require_inside(relative)
         with translate_write_errors(path):

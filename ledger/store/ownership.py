@@ -93,7 +93,7 @@ class OwnershipQueries(Projector, BindingQueries):
             if time.monotonic() >= deadline:
                 raise UnavailableError(
                     "The ownership of the last run has not been projected, and this login cannot do that.",
-                    next_action="start the writer with `apply-ledger work`, then try again",
+                    next_action="have a worker started, then try again",
                 )
             await asyncio.sleep(_POLL_SECONDS)
 

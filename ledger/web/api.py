@@ -9,27 +9,39 @@ import json
 import re
 from collections.abc import Awaitable, Sequence
 from datetime import UTC, datetime
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 from fastapi import APIRouter, Depends, Header, Query, Request, Response
 from pydantic import BaseModel, Field
 
+from ledger.app.backend.messages import Answer, PackedPlan, RunPage
 from ledger.app.destinations import Target
+from ledger.app.lookup import (
+    find_run_bindings,
+    parse_run_id,
+    require_one_binding,
+    select_bindings,
+    select_bindings_in_use,
+)
 from ledger.app.planning.review_pages import PlanReview, ReviewFilter
 from ledger.app.reports import bindings
 from ledger.app.reports.bindings import BindingView
 from ledger.app.reports.conflicts import ConflictView, list_conflicts
-from ledger.app.reports.drift import DriftView
+from ledger.app.reports.drift import DriftView, select_url
+from ledger.app.reports.history import resolve_history
 from ledger.app.runs import decisions
-from ledger.app.runs.submit import Receipt
+from ledger.app.runs.branches import try_noticing_endings
+from ledger.app.runs.execution import add_review_url
+from ledger.app.runs.submit import Receipt, match_run_binding
 from ledger.app.sync import schedules
 from ledger.app.tokens import Permission
 from ledger.audit import history, lookup
-from ledger.audit.changes import FieldChange, resolve_filter
+from ledger.audit.bounds import parse_bound, resolve_upper_bound
+from ledger.audit.changes import PAGE_SIZE, ChangeFilter, FieldChange
 from ledger.audit.history import Blame, History
 from ledger.audit.verify import VerifyReport
 from ledger.core.errors import ApplyLedgerError, NotFoundError, UsageError
-from ledger.core.models import Position, Sha256, View
+from ledger.core.models import Page, Position, Sha256, View
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import format_utc
 from ledger.events.run_state import RunState
@@ -44,7 +56,6 @@ from ledger.store.workers import LiveWorker
 from ledger.web import producers
 from ledger.web.auth import CAN_AUDIT, CAN_DECIDE, CAN_OPERATE, CAN_READ, CAN_TRIGGER, CurrentCaller, authenticate_api
 from ledger.web.pagination import (
-    Page,
     UtcDatetime,
     build_page,
     decode_cursor,
@@ -52,17 +63,20 @@ from ledger.web.pagination import (
     paginate_list,
     paginate_operations,
     paginate_runs,
+    stream_download,
 )
 from ledger.web.parameters import (
     MAX_BIGINT,
     MAX_IDENTITY_LENGTH,
     RUN_PATH,
     ApiQuery,
+    ApprovalRequest,
+    AttemptParameters,
     BindingFilter,
     BindingId,
+    BindingList,
     ChangeParameters,
     CommitRequest,
-    DecisionRequest,
     EventPosition,
     KindName,
     ObjectKey,
@@ -75,15 +89,30 @@ from ledger.web.parameters import (
     SourceName,
     StopRequest,
     SyncName,
+    Text,
+    reject_other_version,
     reject_repeated_keys,
 )
 from ledger.web.problems import MEDIA_TYPE, ProblemDetails
-from ledger.web.service import Service, WebService, get_service
+from ledger.web.service import Notices, Service, WebService, get_service
 
 # Bindings, runs, operations, plans, the inbox and syncs
 
 
 _runs = APIRouter(tags=["runs"], dependencies=[CAN_READ])
+
+
+class BindingsQuery(ApiQuery):
+    """Selects destinations as the command line does. A URL, branch or run that matches none is an error."""
+
+    url: Text | None = None
+    branch: Text | None = None
+    run: Text | None = Field(default=None, description="Only those to which this run was committed, in that order.")
+    only: Literal["in_use", "with_conflicts"] | None = Field(
+        default=None, description="`in_use` leaves out empty logs, ended branches and proposals, if any other matches."
+    )
+    one: bool = Field(default=False, description="Require that exactly one matches.")
+    refresh: bool = Field(default=False, description="First ask Infrahub whether an open branch has been merged.")
 
 
 class BindingRunsQuery(Pagination):
@@ -107,6 +136,8 @@ class RunsQuery(BindingRunsQuery):
     """Filters for the runs of all bindings."""
 
     binding: BindingFilter = None
+    messages: bool = Field(default=False, description="Include the texts of failures, if the role may read events.")
+    count: bool = Field(default=False, description="Also return `total`.")
 
 
 class OperationsQuery(Pagination):
@@ -117,9 +148,30 @@ class OperationsQuery(Pagination):
 
 
 @_runs.get("/bindings")
-async def list_bindings(service: Service) -> list[BindingView]:
-    """Return every destination in the ledger, oldest first."""
-    return await bindings.list_bindings(service.ledger)
+async def list_bindings(
+    service: Service, caller: CurrentCaller, notices: Notices, query: Annotated[BindingsQuery, Query()]
+) -> list[BindingView]:
+    """Return the destinations in the ledger, oldest first."""
+    context, ledger = service.read_as(caller), service.ledger
+    target = Target(query.url, query.branch)
+    url = select_url(context, target)
+    if query.refresh and service.commands is not None:
+        await try_noticing_endings(service.act_as(caller, reporter=notices), url)
+
+    if query.run is not None and (query.one or query.url or query.branch):
+        rows = [await match_run_binding(context, parse_run_id(query.run), target)]
+    elif query.run is not None:
+        rows = await find_run_bindings(ledger, parse_run_id(query.run))
+    elif query.only == "in_use":
+        rows = await select_bindings_in_use(ledger, url, query.branch)
+    else:
+        rows = await select_bindings(ledger, url, query.branch)
+    if query.only == "with_conflicts":
+        await service.projector.catch_up()
+        rows = [row for row in rows if await ledger.list_conflicts(row.id)]
+    if query.one:
+        require_one_binding(rows)
+    return [await bindings.describe_binding(ledger, row) for row in rows]
 
 
 @_runs.get("/bindings/{binding_id}")
@@ -129,9 +181,14 @@ async def get_binding(service: Service, binding_id: BindingId) -> BindingView:
 
 
 @_runs.get("/runs")
-async def list_runs(service: Service, query: Annotated[RunsQuery, Query()]) -> Page[Run]:
+async def list_runs(service: Service, caller: CurrentCaller, query: Annotated[RunsQuery, Query()]) -> RunPage:
     """Return runs by the time of their commit, newest first. The ledger defines no order between destinations."""
-    return await paginate_runs(service.ledger, query.to_filter(query.binding), query.cursor, query.limit)
+    filters = query.to_filter(query.binding)
+    messages = query.messages and caller.can_read_events
+    page = await paginate_runs(service.ledger, filters, query.cursor, query.limit, messages=messages)
+    runs = [add_review_url(service.settings, run) for run in page.items]
+    total = await service.ledger.count_runs() if query.count else None
+    return RunPage(items=runs, next=page.next, total=total)
 
 
 @_runs.get("/bindings/{binding_id}/runs")
@@ -146,7 +203,8 @@ async def list_binding_runs(
 @_runs.get("/bindings/{binding_id}/runs/{run_id}")
 async def get_run(service: Service, caller: CurrentCaller, binding_id: BindingId, run_id: RunId) -> Run:
     """Return the same document as `apply-ledger runs show --output json`."""
-    return await service.get_run(binding_id, run_id, messages=caller.can_read_events, with_operation_ids=True)
+    run = await service.get_run(binding_id, run_id, messages=caller.can_read_events, with_operation_ids=True)
+    return add_review_url(service.settings, run)
 
 
 @_runs.get("/bindings/{binding_id}/runs/{run_id}/summary")
@@ -208,9 +266,9 @@ async def list_workers(service: Service) -> list[LiveWorker]:
 
 
 @_runs.get("/syncs")
-async def list_syncs(service: Service, caller: CurrentCaller) -> Sequence[SyncStatus]:
-    """Return the state of every source, whether it is scheduled or not."""
-    return await service.list_syncs(caller)
+async def list_syncs(service: Service, caller: CurrentCaller, name: Text | None = None) -> Sequence[SyncStatus]:
+    """Return the state of every source, whether it is scheduled or not, or only that of the sync `name`."""
+    return await service.list_syncs(caller, name)
 
 
 # Object search, history, blame, conflicts and drift
@@ -223,7 +281,7 @@ MAX_ITEMS = 1000
 
 
 class ObjectQuery(ApiQuery):
-    """The terms of an object search. Give either ``name`` or ``identity``."""
+    """The terms of an object search. Give one of ``name``, ``identity`` and ``object``."""
 
     name: str | None = Field(
         default=None,
@@ -237,14 +295,21 @@ class ObjectQuery(ApiQuery):
         description='The identity as a JSON object. A reference has the form {"identity": …, "peer_kind": …}.',
         examples=['{"name":"red"}'],
     )
+    object: str | None = Field(
+        default=None,
+        max_length=MAX_IDENTITY_LENGTH,
+        description="One object, as `apply-ledger blame` takes it. If none or unrelated ones match, the status is 404.",
+    )
+    among: BindingList = Field(default=[], description="The destinations in which to look for `object`.")
     kind: KindName | None = None
     binding: BindingFilter = None
     limit: int = Field(default=50, ge=1, le=MAX_ITEMS)
 
 
-class HistoryQuery(ApiQuery):
-    """One page of an object's history."""
+class HistoryQuery(AttemptParameters, ApiQuery):
+    """One page of an object's history, or all of it."""
 
+    all: bool = Field(default=False, description="Return all entries at once. Any filter implies this.")
     before: int | None = Field(default=None, ge=0, le=END_OF_LOG, description="Only the entries before this position.")
     limit: int = Field(default=50, ge=1, le=MAX_ITEMS)
 
@@ -252,17 +317,22 @@ class HistoryQuery(ApiQuery):
 class ChangesQuery(ChangeParameters, Pagination):
     """One page of the changes of a destination."""
 
+    limit: int = Field(default=50, ge=1, le=PAGE_SIZE, description="The maximum number of items.")
+    among: BindingList = Field(default=[], description="Also accept a kind or an object that only these bindings have.")
+    output: Literal["json", "html"] = Field(default="json", description="`html` is the whole audit report.")
+
 
 class BlameQuery(ApiQuery):
     """The time of a blame."""
 
-    at: int | None = Field(default=None, ge=0, le=END_OF_LOG, description="A position. The default is the present.")
+    at: Text | None = Field(default=None, description="A position, or an ISO 8601 date or time. Defaults to now.")
 
 
 class ConflictQuery(Pagination):
     """Filters for the list of conflicts."""
 
     resolved: bool = Field(default=False, description="Include the conflicts that precedence decides.")
+    all: bool = Field(default=False, description="Return all conflicts as one page.")
 
 
 class DriftQuery(ApiQuery):
@@ -274,11 +344,15 @@ class DriftQuery(ApiQuery):
 @_objects.get("/objects")
 async def find_objects(service: Service, query: Annotated[ObjectQuery, Query()]) -> list[Node]:
     """Return the objects that have or had a name or an identity, best match first."""
-    if (query.name is None) == (query.identity is None):
-        raise UsageError("A search needs either a name or an identity.", next_action="pass one, such as name=sw1")
+    terms = [term for term in (query.name, query.identity, query.object) if term is not None]
+    if len(terms) != 1:
+        raise UsageError("A search needs one of name, identity and object.", next_action="pass one, such as name=sw1")
     ledger = service.ledger
-    # This comes before either search, so that an unknown binding gives 404 in both.
+    # This comes before any search, so that an unknown binding gives 404 in each.
     rows = await ledger.list_bindings() if query.binding is None else [await service.get_binding_row(query.binding)]
+    if query.object is not None:
+        selector = lookup.parse_selector([query.kind, query.object] if query.kind else [query.object])
+        return await lookup.find_nodes(ledger, query.among or [row.id for row in rows], selector)
     if query.name is not None:
         matches = await lookup.search_nodes(
             ledger, query.name, kind=query.kind, binding_id=query.binding, limit=query.limit
@@ -295,22 +369,34 @@ async def find_objects(service: Service, query: Annotated[ObjectQuery, Query()])
     return nodes[: query.limit]
 
 
-@_objects.get("/bindings/{binding_id}/history", dependencies=[CAN_AUDIT])
+@_objects.get("/bindings/{binding_id}/history", dependencies=[CAN_AUDIT], response_model=Page[FieldChange])
 async def list_changes(
-    service: Service, binding_id: BindingId, query: Annotated[ChangesQuery, Query()]
-) -> Page[FieldChange]:
+    service: Service, notices: Notices, binding_id: BindingId, query: Annotated[ChangesQuery, Query()]
+) -> Page[FieldChange] | Response:
     """Return each written field with its run and its people, oldest first, like `apply-ledger history`."""
     where = query.to_filter()
-    [selection] = await resolve_filter(service.ledger, [await service.get_binding_row(binding_id)], where)
+    rows = [await service.get_binding_row(other_id) for other_id in {binding_id, *query.among}]
+    selected = await resolve_history(service.ledger, rows, where, notices)
+    if query.output == "html":
+        return await stream_download(selected.stream_report(), "html")
+    selection = selected.get_selection(binding_id)
     return await paginate_changes(service.ledger, where, selection, query.cursor, query.limit)
 
 
 @_objects.get("/bindings/{binding_id}/objects/{object_key}/history", dependencies=[CAN_AUDIT])
 async def get_history(
-    service: Service, binding_id: BindingId, object_key: ObjectKey, query: Annotated[HistoryQuery, Query()]
+    service: Service,
+    notices: Notices,
+    binding_id: BindingId,
+    object_key: ObjectKey,
+    query: Annotated[HistoryQuery, Query()],
 ) -> History:
     """Return the attempts to write the object, newest first. The destination is not contacted."""
     node = await lookup.get_node(service.ledger, binding_id, object_key)
+    where = query.to_filter()
+    if query.all or where != ChangeFilter():
+        selected = await resolve_history(service.ledger, [await service.get_binding_row(binding_id)], where, notices)
+        return await selected.read_attempts(node)
     return await history.get_history(service.ledger, node, before=query.before, limit=query.limit)
 
 
@@ -320,7 +406,9 @@ async def get_blame(
 ) -> Blame:
     """Return each field with its value, its owner, what each source says, its last change and unconfirmed writes."""
     node = await lookup.get_node(service.ledger, binding_id, object_key)
-    return await history.get_blame(service.ledger, node, at=query.at)
+    bound = None if query.at is None else parse_bound(query.at, option="'at'", upper=True)
+    position = await resolve_upper_bound(service.ledger, await service.get_binding_row(binding_id), bound)
+    return await history.get_blame(service.ledger, node, at=position)
 
 
 @_objects.get("/bindings/{binding_id}/conflicts")
@@ -330,6 +418,8 @@ async def get_conflicts(
     """Return the fields on which a source disagrees with the owner. The destination is not contacted."""
     row = await service.get_binding_row(binding_id)
     conflicts = await list_conflicts(service.ledger, row, resolved=query.resolved)
+    if query.all:
+        return Page(items=conflicts, next=None)
     return paginate_list(conflicts, query.cursor, query.limit, scope=["conflicts", binding_id, query.resolved])
 
 
@@ -510,10 +600,11 @@ async def resume_run(
     binding_id: BindingId,
     run_id: RunId,
     body: ResumeRequest,
+    notices: Notices,
     idempotency_key: IdempotencyKey = None,
 ) -> Receipt:
     """Continue from the first operation that has not succeeded, like `apply-ledger resume --no-wait`."""
-    return await service.control_run(caller, binding_id, run_id, body, idempotency_key)
+    return await service.control_run(caller, binding_id, run_id, body, idempotency_key, notices)
 
 
 @_commands.post(f"{RUN_PATH}/stop", status_code=202, dependencies=[CAN_OPERATE])
@@ -523,19 +614,31 @@ async def stop_run(
     binding_id: BindingId,
     run_id: RunId,
     body: StopRequest,
+    notices: Notices,
     idempotency_key: IdempotencyKey = None,
 ) -> Receipt:
     """Stop after the operation in flight, like `apply-ledger stop`. Completed writes are not undone."""
-    return await service.control_run(caller, binding_id, run_id, body, idempotency_key)
+    return await service.control_run(caller, binding_id, run_id, body, idempotency_key, notices)
 
 
 @_commands.post(f"{RUN_PATH}/approve", dependencies=[CAN_DECIDE])
 async def approve_plan(
-    service: Service, caller: CurrentCaller, binding_id: BindingId, run_id: RunId, body: DecisionRequest
+    service: Service,
+    caller: CurrentCaller,
+    binding_id: BindingId,
+    run_id: RunId,
+    body: ApprovalRequest,
+    notices: Notices,
 ) -> Approval:
     """Queue a waiting plan, or lift a rejection. Under an approval rule, only another person's approver token can."""
     return await decisions.approve_plan(
-        service.act_as(caller), run_id, **dict(body), token=caller.secret, target=Target(binding_id=binding_id)
+        service.act_as(caller, reporter=notices),
+        run_id,
+        reason=body.reason,
+        expected_checksum=body.expected_checksum,
+        token=caller.secret,
+        target=Target(binding_id=binding_id),
+        confirm_lift=lambda _: body.lift,
     )
 
 
@@ -549,10 +652,16 @@ async def reject_plan(
     )
 
 
+@_commands.post(f"{RUN_PATH}/revert", dependencies=[CAN_OPERATE], response_model=Answer[PackedPlan])
+async def plan_revert(call: producers.Call, binding_id: BindingId, run_id: RunId) -> Response:
+    """Return the plan that undoes a run, like `apply-ledger revert`. Nothing is written until it is uploaded."""
+    return await call.answer(await call.service.plan_revert(call.caller, binding_id, run_id, reporter=call))
+
+
 @_commands.post("/syncs/{name}/trigger", status_code=202, dependencies=[CAN_TRIGGER])
-async def trigger_sync(service: Service, caller: CurrentCaller, name: SyncName) -> dict[str, str]:
+async def trigger_sync(service: Service, caller: CurrentCaller, name: SyncName, notices: Notices) -> dict[str, str]:
     """Ask a worker for a pass. A body, such as that of a webhook, is ignored. A paused sync returns 409."""
-    await schedules.trigger_sync(service.act_as(caller), name, retry=caller.has(Permission.OPERATE))
+    await schedules.trigger_sync(service.act_as(caller, reporter=notices), name, retry=caller.has(Permission.OPERATE))
     return {"triggered": name}
 
 
@@ -618,7 +727,7 @@ _PROBLEM_CONTENT = {MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/Proble
 
 _v1 = APIRouter(
     prefix="/api/v1",
-    dependencies=[Depends(authenticate_api)],
+    dependencies=[Depends(authenticate_api), Depends(reject_other_version)],
     responses={"default": {"model": ProblemDetails, "description": "An error", "content": _PROBLEM_CONTENT}},
 )
 

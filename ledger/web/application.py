@@ -7,7 +7,6 @@ import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, nullcontext
 from functools import partial
-from importlib.metadata import version
 
 import structlog
 from fastapi import Depends, FastAPI, Request
@@ -19,6 +18,7 @@ from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.responses import Response
 from starlette.staticfiles import StaticFiles
 
+from ledger.app.backend.versions import VERSION, VERSION_HEADER
 from ledger.app.context import Context
 from ledger.app.planning.review_pages import Reviews
 from ledger.app.settings import ApiSettings, Settings
@@ -125,7 +125,7 @@ def create_app(settings: ApiSettings, tokens: TokenQueries | None, sign_in: Sign
     """Create the application, which needs ``state.service`` to serve requests. Without ``tokens``, it is local."""
     app = FastAPI(
         title="apply-ledger",
-        version=version("apply-ledger"),
+        version=VERSION,
         summary="Read the ledger of applied changes, and commit, resume or stop runs.",
         openapi_url=None,  # The API serves the document itself, to callers with a token.
         dependencies=[Depends(reject_cross_site_writes), Depends(reject_repeated_input)],
@@ -167,6 +167,8 @@ async def _handle_request(request: Request, call_next: RequestResponseEndpoint) 
         response.headers["Strict-Transport-Security"] = f"max-age={hsts_seconds}"
 
     caller = getattr(request.state, "caller", None)
+    if caller is not None:
+        response.headers[VERSION_HEADER] = VERSION
     _log.info(
         "request completed",
         method=request.method,

@@ -164,7 +164,7 @@ def check_permission(caller: Caller, permission: Permission) -> None:
         if caller.principal.proof == "sign_in":
             advice = "ask to join a group that has this role, then sign in again"
         else:
-            advice = "create a token with the required role: `apply-ledger token create NAME --role ROLE`"
+            advice = "ask the ledger's administrator for a token with that role"
         raise ForbiddenError(
             f"This request needs the role {roles}, but {caller.principal.name} has the role {held}.",
             next_action=advice,

@@ -9,16 +9,17 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import astuple
 from datetime import UTC, datetime
-from typing import Annotated, Any, Generic, TypeVar
+from typing import Annotated, Any, TypeVar
 
-from pydantic import AfterValidator, AwareDatetime, Field
+from pydantic import AfterValidator, AwareDatetime
+from starlette.responses import Response, StreamingResponse
 
 from ledger.audit.changes import ChangeFilter, FieldChange, list_changes
 from ledger.core.errors import UsageError
-from ledger.core.models import View
+from ledger.core.models import Page
 from ledger.lifecycle.run import Run
 from ledger.store.changes import ChangeKey, Selection
 from ledger.store.ledger import Ledger
@@ -50,13 +51,6 @@ Part = int | str | datetime
 T = TypeVar("T")
 
 
-class Page(View, Generic[T]):
-    """One page of a list."""
-
-    items: list[T]
-    next: str | None = Field(description="Pass it as `cursor` with the same filters; null at the end.")
-
-
 def build_page(items: list[T], limit: int, scope: Sequence[Any], get_key: Callable[[T], Sequence[Part]]) -> Page[T]:
     """Return a page of ``limit`` items. Read one item more than that, which shows whether the list continues."""
     cursor = encode_cursor(scope, get_key(items[limit - 1])) if len(items) > limit else None
@@ -70,11 +64,15 @@ def paginate_list(items: Sequence[T], cursor: str | None, limit: int, scope: Seq
     return Page(items=list(items[start:end]), next=encode_cursor(scope, (end,)) if end < len(items) else None)
 
 
-async def paginate_runs(ledger: Ledger, filters: RunFilter, cursor: str | None, limit: int) -> Page[Run]:
-    """Return a page of runs, newest first, without the texts of their failures."""
+async def paginate_runs(
+    ledger: Ledger, filters: RunFilter, cursor: str | None, limit: int, *, messages: bool = False
+) -> Page[Run]:
+    """Return a page of runs, newest first. ``messages`` includes the texts of their failures."""
     scope = ["runs", *astuple(filters)]
     before = decode_cursor(cursor, scope, (datetime, int, str)) if cursor else None
-    runs = [run.redact() for run in await ledger.list_runs(filters, before=before, limit=limit + 1)]
+    runs = list(await ledger.list_runs(filters, before=before, limit=limit + 1))
+    if not messages:
+        runs = [run.redact() for run in runs]
     return build_page(runs, limit, scope, lambda run: (run.committed_at, run.binding_id, run.run_id))
 
 
@@ -96,6 +94,19 @@ async def paginate_changes(
     after = ChangeKey(*decode_cursor(cursor, scope, (int, int, str, str))) if cursor else None
     changes = await list_changes(ledger, selection, after=after, limit=limit + 1)
     return build_page(changes, limit, scope, lambda change: change.key)
+
+
+async def stream_download(chunks: AsyncIterator[str], extension: str, *, prefix: str = "") -> Response:
+    """Return the response that sends a whole history as a file, instead of in pages."""
+    first = await anext(chunks)  # An error up to here still gets its own response.
+
+    async def send() -> AsyncIterator[str]:
+        yield prefix + first
+        async for chunk in chunks:
+            yield chunk
+
+    headers = {"Content-Disposition": f'attachment; filename="history.{extension}"'}
+    return StreamingResponse(send(), media_type=f"text/{extension}", headers=headers)
 
 
 def encode_cursor(scope: Sequence[Any], parts: Sequence[Part]) -> str:

@@ -7,24 +7,27 @@ import re
 from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
+from dataclasses import replace
 from typing import Annotated
 
 from fastapi import Path, Request
 from pydantic import BaseModel, ConfigDict, Field
 
+from ledger.app.backend.versions import VERSION, VERSION_HEADER, build_version_error, is_compatible
 from ledger.app.runs.decisions import MAX_DECISION_REASON
 from ledger.app.tokens import redact_tokens
 from ledger.audit.bounds import parse_bound
 from ledger.audit.changes import ChangeFilter
 from ledger.core.errors import UsageError
+from ledger.core.models import MAX_PAGE_SIZE
 from ledger.events.commit import Policy, PolicyChanges
 
 MAX_BIGINT = 2**63 - 1
-MAX_PAGE_SIZE = 500
 MAX_IDENTITY_LENGTH = 16_384
 """Maximum length of an identity in a URL. An object with a longer one can be addressed by its key."""
 
 _NAME = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$"
+_LIST_PARAMETERS = ("among",)
 
 RUN_PATH = "/bindings/{binding_id}/runs/{run_id}"
 
@@ -45,6 +48,8 @@ ObjectKey = Annotated[
 BindingFilter = Annotated[int | None, Field(ge=1, le=MAX_BIGINT, description="Only this destination.")]
 SourceName = Annotated[str, Field(pattern=_NAME, examples=["netbox"])]
 KindName = Annotated[str, Field(pattern=r"^[A-Za-z0-9_]{1,128}$", examples=["DcimDevice"])]
+BindingList = Annotated[list[Annotated[int, Field(ge=1, le=MAX_BIGINT)]], Field(max_length=1000)]
+Text = Annotated[str, Field(max_length=2048, pattern=r"^[^\x00]*$")]
 Cursor = Annotated[str | None, Field(max_length=1024, description="`next` from the previous page.")]
 
 
@@ -61,8 +66,8 @@ class Pagination(ApiQuery):
     limit: int = Field(default=50, ge=1, le=MAX_PAGE_SIZE, description="The maximum number of items.")
 
 
-class ChangeParameters(BaseModel):
-    """The filters of ``apply-ledger history``."""
+class AttemptParameters(BaseModel):
+    """The filters of ``apply-ledger history`` that apply to one object."""
 
     start: str | None = Field(
         default=None,
@@ -72,22 +77,40 @@ class ChangeParameters(BaseModel):
     )
     to: str | None = Field(default=None, max_length=64, description="The same, for the end. A date includes that day.")
     source: SourceName | None = None
-    kind: KindName | None = None
     actor: str | None = Field(default=None, max_length=1024, description="Who committed, approved or released the run.")
-    object: str | None = Field(
-        default=None, max_length=MAX_IDENTITY_LENGTH, description="A present or former name, or a node ID."
-    )
 
     def to_filter(self) -> ChangeFilter:
         """Return the parsed filters, or raise ``UsageError``."""
-        where = ChangeFilter(
+        return ChangeFilter(
             start=None if self.start is None else parse_bound(self.start, option="'from'"),
             end=None if self.to is None else parse_bound(self.to, option="'to'", upper=True),
             source=self.source,
-            kind=self.kind,
             actor=self.actor,
         )
-        return where if self.object is None else where.with_object([self.object])
+
+
+class ChangeParameters(AttemptParameters):
+    """The filters of ``apply-ledger history``."""
+
+    kind: KindName | None = None
+    object: str | None = Field(
+        default=None, max_length=MAX_IDENTITY_LENGTH, description="A present or former name, or a node ID."
+    )
+    object_kind: KindName | None = Field(default=None, description="The kind of `object`. Defaults to `kind`.")
+
+    def to_filter(self) -> ChangeFilter:
+        """Return the parsed filters, or raise ``UsageError``."""
+        where = replace(super().to_filter(), kind=self.kind)
+        if self.object is None:
+            return where
+        return where.with_object([self.object_kind, self.object] if self.object_kind else [self.object])
+
+
+async def reject_other_version(request: Request) -> None:
+    """Raise ``ConfigurationError`` if the client is apply-ledger, and its version does not fit this server."""
+    client = request.headers.get(VERSION_HEADER)
+    if client is not None and not is_compatible(client):
+        raise build_version_error(client=client, server=VERSION)
 
 
 async def reject_repeated_input(request: Request) -> None:
@@ -95,7 +118,7 @@ async def reject_repeated_input(request: Request) -> None:
 
     Parsers disagree on which value wins, so a proxy or a reviewer could see another checksum than this server (G1).
     """
-    _reject_repeated_names(request.query_params.multi_items())
+    _reject_repeated_names(item for item in request.query_params.multi_items() if item[0] not in _LIST_PARAMETERS)
     if request.method != "POST":
         return
     media_type = request.headers.get("content-type", "").partition(";")[0].strip().lower()
@@ -187,6 +210,12 @@ class DecisionRequest(_Request):
 
     reason: str = Field(min_length=1, max_length=MAX_DECISION_REASON, examples=["CHG-4711"])
     expected_checksum: str = Field(pattern=r"^[0-9a-f]{64}$", examples=["ab" * 32])
+
+
+class ApprovalRequest(DecisionRequest):
+    """Approve a reviewed plan, or lift its rejection."""
+
+    lift: bool = Field(default=True, description="If false, the request is refused if the plan has been rejected.")
 
 
 class RejectionRequest(DecisionRequest):

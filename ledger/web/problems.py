@@ -13,6 +13,7 @@ from starlette.requests import ClientDisconnect
 from starlette.responses import Response
 
 from ledger.app.tokens import redact_tokens
+from ledger.audit.lookup import AmbiguousNameError
 from ledger.core.errors import (
     MAX_LISTED_FINDINGS,
     ApplyLedgerError,
@@ -27,6 +28,7 @@ from ledger.core.errors import (
     UsageError,
 )
 from ledger.core.exit_codes import ExitCode
+from ledger.store.history import Node
 
 MEDIA_TYPE = "application/problem+json"
 
@@ -69,6 +71,11 @@ class ProblemDetails(BaseModel):
     message: str = Field(examples=["Binding 9 does not exist."])
     next_action: str
     findings: list[Finding] = Field(description="For a refusal, up to 100 checks that failed.")
+    candidates: list[Node] = Field(
+        default=[],
+        exclude_if=lambda nodes: not nodes,
+        description="For an ambiguous name, the objects that it matches.",
+    )
 
 
 def get_http_status(error: ApplyLedgerError) -> int:
@@ -105,9 +112,16 @@ def build_problem(exception: Exception) -> ProblemDetails:
         status, code = 500, "InternalError"
         message, next_action = "The server encountered an unexpected error.", "report it with the server's log"
 
+    candidates = list(exception.candidates) if isinstance(exception, AmbiguousNameError) else []
     title = HTTPStatus(status).phrase
     return ProblemDetails(
-        title=title, status=status, code=code, message=message, next_action=next_action, findings=findings
+        title=title,
+        status=status,
+        code=code,
+        message=message,
+        next_action=next_action,
+        findings=findings,
+        candidates=candidates,
     )
 
 

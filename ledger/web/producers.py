@@ -10,7 +10,6 @@ import asyncio
 import gzip
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from importlib.metadata import version
 from typing import Annotated
 
 from fastapi import APIRouter, Body, Depends, Query, Request, Response
@@ -34,11 +33,12 @@ from ledger.app.backend.messages import (
     encode_objects,
     to_json,
 )
+from ledger.app.backend.versions import VERSION, VERSION_HEADER, build_version_error
 from ledger.app.context import LogReporter
 from ledger.app.destinations import Target, build_infrahub_settings
-from ledger.app.runs.execution import load_run
+from ledger.app.runs.execution import describe_missing_worker, load_run
 from ledger.app.runs.local_writer import RunWaiter
-from ledger.app.runs.submit import select_run_binding
+from ledger.app.runs.submit import match_run_binding
 from ledger.app.runs.uploads import accept_upload, check_upload
 from ledger.app.settings import DestinationSettings
 from ledger.app.tokens import Permission
@@ -125,8 +125,7 @@ class _Call(LogReporter):
     def __init__(self, request: Request, service: Service, caller: CurrentCaller) -> None:
         self.caller = caller
         self.service = service
-        self.context = service.act_as(caller)
-        self.context.reporter = self
+        self.context = service.act_as(caller, reporter=self)
         self.backend = LocalBackend(self.context)
         self._accepts_gzip = "gzip" in request.headers.get("accept-encoding", "")
         self._notices: list[Notice] = []
@@ -176,8 +175,13 @@ async def _check_text(request: Request) -> None:
     await asyncio.to_thread(reject_unstorable_text, await request.body())
 
 
+async def _require_version(request: Request) -> None:
+    if VERSION_HEADER not in request.headers:
+        raise build_version_error(client="0.4.0 or older", server=VERSION)
+
+
 # The state includes the values that other sources claim and Infrahub's error messages, which only auditors may read.
-_queries = APIRouter(route_class=_QueryRoute, dependencies=[CAN_AUDIT, Depends(_check_text)])
+_queries = APIRouter(route_class=_QueryRoute, dependencies=[CAN_AUDIT, Depends(_require_version), Depends(_check_text)])
 
 
 # Planning and reviewing
@@ -246,9 +250,7 @@ async def _read_access(
         if await call.service.ledger.find_worker(destination.binding) is None:
             unserved.append(binding)
     may_commit = call.caller.has(Permission.OPERATE)
-    access = Access(
-        version=version("apply-ledger"), name=call.caller.principal.name, may_commit=may_commit, unserved=unserved
-    )
+    access = Access(version=VERSION, name=call.caller.principal.name, may_commit=may_commit, unserved=unserved)
     return await call.answer(access)
 
 
@@ -271,7 +273,7 @@ async def _read_progress(
     call: Call, run_id: _RunId, url: Annotated[str | None, Body()] = None, branch: Annotated[str | None, Body()] = None
 ) -> Response:
     ledger = call.service.ledger
-    row = await select_run_binding(call.context, run_id, Target(url, branch))
+    row = await match_run_binding(call.context, run_id, Target(url, branch))
     waiter = RunWaiter(ledger, call, row.id, run_id, report_progress=lambda *_: None)
     is_pending = await waiter.is_pending()
     if is_pending:
@@ -279,18 +281,14 @@ async def _read_progress(
         if worker := await ledger.find_worker(row.binding):
             call.info(f"The worker on {worker.host} applies this run.")
         elif not await ledger.is_served(row):
-            call.warning(f"Waiting for `apply-ledger work` on {row.binding}.")
+            call.warning(describe_missing_worker(row.binding))
     run = await ledger.get_run(row.id, run_id)
     done = 0 if run is None else run.applied + run.skipped
     return await call.answer(RunProgress(binding_id=row.id, is_pending=is_pending, done=done))
 
 
 @_queries.post("/run")
-async def _get_run(
-    call: Call, run_id: _RunId, binding_id: Annotated[int | None, Body(ge=1, le=MAX_BIGINT)] = None
-) -> Response:
-    if binding_id is None:
-        return await call.answer(await call.backend.get_run(run_id))
+async def _get_run(call: Call, run_id: _RunId, binding_id: Annotated[int, Body(ge=1, le=MAX_BIGINT)]) -> Response:
     return await call.answer(await load_run(call.context, await call.service.get_binding_row(binding_id), run_id))
 
 
@@ -333,7 +331,7 @@ async def _record_pass(call: Call, destination: Destination, source: _Source, re
 
 
 _uploads = APIRouter(route_class=_UploadRoute, dependencies=[CAN_OPERATE], tags=["commands"])
-_dry_runs = APIRouter(route_class=_DryRunRoute, dependencies=[CAN_AUDIT])
+_dry_runs = APIRouter(route_class=_DryRunRoute, dependencies=[CAN_AUDIT, Depends(_require_version)])
 
 _FILE = {"type": "string", "format": "binary"}
 _FORM = {"type": "object", "required": ["commit"], "properties": {"commit": _FILE}, "additionalProperties": _FILE}

@@ -6,23 +6,29 @@ import asyncio
 import uuid
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Annotated
+from urllib.parse import quote
 
 import structlog
-from fastapi import Depends, Request
+from fastapi import Depends, Request, Response
 
 from ledger.app.apply import commit_plan
-from ledger.app.context import Context
-from ledger.app.destinations import Target, read_destination
+from ledger.app.backend.messages import NOTICE_HEADER, PackedPlan
+from ledger.app.context import Context, LogReporter, Reporter
+from ledger.app.destinations import Target, build_infrahub_settings, read_destination
+from ledger.app.planning.revert import plan_revert
 from ledger.app.planning.review_pages import Reviews
 from ledger.app.reports.audit import verify_on_server
 from ledger.app.reports.drift import DriftView, find_drift
-from ledger.app.runs.submit import Receipt, resume_run, stop_run
-from ledger.app.settings import Settings
-from ledger.app.sync.schedules import list_syncs
-from ledger.app.tokens import Caller
+from ledger.app.runs.submit import Receipt, resume_run, select_run_binding, stop_run
+from ledger.app.settings import DestinationSettings, Settings
+from ledger.app.sync.schedules import get_sync, list_syncs
+from ledger.app.tokens import Caller, redact_tokens
 from ledger.audit.verify import VerifyReport
-from ledger.core.errors import ForbiddenError, NotFoundError, TamperingError
+from ledger.core.errors import ConfigurationError, ForbiddenError, NotFoundError, TamperingError
+from ledger.core.text import sanitize_message
 from ledger.database.log import BindingRow
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import NAMESPACE
@@ -34,6 +40,9 @@ from ledger.store.syncs import SyncStatus
 from ledger.web.parameters import CommitRequest, ResumeRequest, StopRequest
 
 _log = structlog.get_logger(__name__)
+
+_MAX_NOTICE_BYTES = 2000
+"""By default, nginx refuses a response with more than 4 KiB of headers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +63,7 @@ class WebService:
     commands: Context | None
     upload_slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(2), init=False)
     _drift_lock: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
+    _revert_lock: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
     _verify_lock: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
 
     async def get_binding_row(self, binding_id: int) -> BindingRow:
@@ -67,9 +77,31 @@ class WebService:
 
     async def check_drift(self, row: BindingRow, kind: str | None) -> list[DriftView]:
         """Return the drift of a binding. Checks take turns, so that requests do not multiply the load on Infrahub."""
-        destination = self.settings.get_destination(row.binding)
+        destination = self._get_readable_destination(row)
         async with self._drift_lock, read_destination(self.settings, destination) as reader:
             return await find_drift(self.ledger, row, reader, kind)
+
+    async def plan_revert(self, caller: Caller, binding_id: int, run_id: str, reporter: Reporter) -> PackedPlan:
+        """Return the plan that undoes a run. The server keeps nothing, so any other can receive its commit."""
+        context = self.act_as(caller, reporter=reporter)
+        target = Target(binding_id=binding_id)
+        self._get_readable_destination(await select_run_binding(context, run_id, target))
+        async with self._revert_lock:  # A plan is held in memory.
+            with TemporaryDirectory(prefix="apply-ledger-revert-") as folder:
+                context.settings = context.settings.model_copy(update={"cache_dir": Path(folder)})
+                plan = await plan_revert(context, run_id, target)
+                return await asyncio.to_thread(PackedPlan.pack, plan)
+
+    def _get_readable_destination(self, row: BindingRow) -> DestinationSettings:
+        try:
+            destination = self.settings.get_destination(row.binding)
+            build_infrahub_settings(self.settings, destination)  # Raises if there is no token.
+        except ConfigurationError as error:  # Its advice would send callers to their own settings.
+            raise ConfigurationError(
+                f"The ledger's server cannot read {row.binding}. {error.message}",
+                next_action="ask the ledger's administrator to give the server this destination and a token for it",
+            ) from None
+        return destination
 
     async def get_run(
         self, binding_id: int, run_id: str, *, messages: bool = False, with_operation_ids: bool = False
@@ -104,9 +136,10 @@ class WebService:
             )
         return events[0]
 
-    async def list_syncs(self, caller: Caller) -> Sequence[SyncStatus]:
-        """Return the status of every source, without the texts of errors if the caller may not read events."""
-        statuses = await list_syncs(Context(self.settings, ledger=self.ledger))
+    async def list_syncs(self, caller: Caller, name: str | None = None) -> Sequence[SyncStatus]:
+        """Return the status of every source or of one. Only a caller who may read events gets the texts of errors."""
+        context = self.read_as(caller)
+        statuses = await list_syncs(context) if name is None else [await get_sync(context, name)]
         return statuses if caller.can_read_events else [status.redact() for status in statuses]
 
     def require_writable(self) -> Context:
@@ -114,13 +147,21 @@ class WebService:
         if self.commands is None:
             raise ForbiddenError(
                 "This server is read-only and does not accept commands.",
-                next_action="use the command line, or a server that was started without --read-only",
+                next_action="use a database login, or a server that was started without --read-only",
             )
         return self.commands
 
-    def act_as(self, caller: Caller, traceparent: str | None = None) -> Context:
+    def read_as(self, caller: Caller) -> Context:
+        """Return the context for a caller's query, which a read-only server answers too."""
+        return Context(self.settings, ledger=self.ledger).on_behalf_of(caller.principal, sources=caller.sources)
+
+    def act_as(self, caller: Caller, traceparent: str | None = None, *, reporter: Reporter | None = None) -> Context:
         """Return the context for a caller's command. Raise ``ForbiddenError`` if the server is read-only."""
-        return self.require_writable().on_behalf_of(caller.principal, sources=caller.sources, traceparent=traceparent)
+        commands = self.require_writable()
+        context = commands.on_behalf_of(caller.principal, sources=caller.sources, traceparent=traceparent)
+        if reporter is not None:
+            context.reporter = reporter
+        return context
 
     async def commit(self, caller: Caller, body: CommitRequest, traceparent: str | None = None) -> Receipt:
         """Commit a saved plan."""
@@ -134,10 +175,16 @@ class WebService:
         )
 
     async def control_run(
-        self, caller: Caller, binding_id: int, run_id: str, body: ResumeRequest | StopRequest, key: str | None
+        self,
+        caller: Caller,
+        binding_id: int,
+        run_id: str,
+        body: ResumeRequest | StopRequest,
+        key: str | None,
+        reporter: Reporter | None = None,
     ) -> Receipt:
         """Resume or stop a run. Repeating this with the same idempotency ``key`` and token has no effect."""
-        context = self.act_as(caller)
+        context = self.act_as(caller, reporter=reporter)
         target = Target(binding_id=binding_id)
         command_id = None
         if key is not None:
@@ -154,6 +201,29 @@ class WebService:
         row = await self.get_binding_row(binding_id)
         async with self._verify_lock:
             return await verify_on_server(self.settings, self.ledger, row, log_only=log_only)
+
+
+class _HeaderReporter(LogReporter):
+    """Sends the notices of a use case to the caller, in the headers of the response."""
+
+    def __init__(self, response: Response) -> None:
+        self._headers = response.headers
+        self._room = _MAX_NOTICE_BYTES
+
+    def info(self, message: str) -> None:
+        self._add("info", message)
+
+    def warning(self, message: str) -> None:
+        self._add("warning", message)
+
+    def _add(self, level: str, message: str) -> None:
+        text = quote(redact_tokens(sanitize_message(message)))[: self._room]
+        if text:
+            self._room -= len(text)
+            self._headers.append(NOTICE_HEADER, f"{level} {text}")
+
+
+Notices = Annotated[Reporter, Depends(_HeaderReporter)]
 
 
 def get_service(request: Request) -> WebService:

@@ -140,7 +140,7 @@ async def test_hostile_text_is_no_formula_in_csv_and_no_markup_in_the_report(rec
     await recording.started(plan)
     await recording.outcome(plan, 0, "applied")
 
-    text = "".join([chunk async for chunk in stream_csv(ledger, await select(ledger, ALL))])
+    text = "".join([chunk async for chunk in stream_csv(iter_pages(ledger, await select(ledger, ALL)))])
     for delimiter in ",;":
         cells = [cell for row in csv.reader(io.StringIO(text), delimiter=delimiter) for cell in row]
         assert [cell for cell in cells if cell.lstrip().startswith(("=", "+", "-", "@"))] == []

@@ -190,19 +190,6 @@ def test_service_has_the_same_run_and_the_status_of_the_pass(remote: CommandLine
     assert [path.name for path in (service.cli.folder / "runs").iterdir()] == [".receipts"]
 
 
-def test_advice_names_the_page_of_the_run_instead_of_a_command_that_needs_the_database(
-    remote: CommandLine, service: Service
-) -> None:
-    applied = remote.expect(0, *SYNC)
-    remote.source(*make_tags("abcd"))
-    remote.sandbox.faults.add(FaultRule(branch=remote.branch, answer=FaultAnswer.DROP, write=True))
-    interrupted = remote.expect(5, *SYNC)
-    for advice in (applied, interrupted):
-        assert "apply-ledger resume" not in advice
-        assert "apply-ledger replay" not in advice
-    assert f"next: open {service.url}/bindings/" in interrupted
-
-
 def test_open_proposal_is_not_repeated(remote: CommandLine) -> None:
     remote.branch = "main"
     remote.source(*make_tags("p"), name="proposing")
@@ -247,14 +234,14 @@ def test_auditor_plans_but_cannot_commit(remote: CommandLine, service: Service) 
     assert "can only read and plan" in remote.expect(0, "doctor")
 
 
-@pytest.mark.parametrize("command", ["runs", "verify", "syncs", "migrate", "work", "stop x", "token list"])
+@pytest.mark.parametrize("command", ["replay", "verify", "syncs forget x", "migrate", "work", "token list"])
 def test_other_commands_say_that_they_need_the_database(remote: CommandLine, command: str) -> None:
     assert "needs the ledger's database" in remote.expect(1, *command.split())
 
 
 @pytest.mark.rules("G12")
 def test_nothing_is_planned_without_the_service(remote: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ledger.app.backend.remote.RETRY_SECONDS", 0)
+    monkeypatch.setattr("ledger.app.backend.client.RETRY_SECONDS", 0)
     assert "Cannot reach" in remote.expect(8, *SYNC, APPLY_LEDGER_SERVER=f"http://127.0.0.1:{free_ports(1)[0]}")
     assert "missing, invalid" in remote.expect(1, *PLAN, APPLY_LEDGER_TOKEN="")
     assert "not a token of apply-ledger" in remote.expect(1, *PLAN, APPLY_LEDGER_TOKEN=TOKEN)

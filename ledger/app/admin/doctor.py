@@ -311,7 +311,7 @@ async def _check_ledger_server(context: Context, source: Source | None) -> Resul
     else:
         yield _warn(f"The token of {access.name} can only read and plan.", "To commit plans, use an operator's token.")
     for binding in access.unserved:
-        yield _warn(f"No worker serves {binding}.", "Have `apply-ledger work` started for it.")
+        yield _warn(f"No worker serves {binding}.", "Ask the ledger's administrator to start one.")
 
 
 async def _check_ledger(context: Context) -> Results:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from itertools import groupby
+from pathlib import Path
 from typing import Any, Generic, Literal, NamedTuple, Self, TypeVar, get_type_hints
 
 from pydantic import ConfigDict, Field, TypeAdapter, create_model
@@ -16,25 +17,31 @@ from pydantic import ConfigDict, Field, TypeAdapter, create_model
 from ledger.app.runs.submit import Receipt
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import SafeText
-from ledger.core.models import View
+from ledger.core.models import Page, View
 from ledger.events.catalog import Precedence
 from ledger.events.commit import PlanCommit
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.held_changes import HeldChange, HeldClaim
 from ledger.lifecycle.proposals import Proposal
+from ledger.lifecycle.run import Run
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan.changes import Change
+from ledger.plan.files import require_run_id, translate_write_errors, write_run_files
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.manifest import DriftPolicies
 from ledger.projections.ownership_table import StoredOwnership
 from producers.planner.request import LedgerState
+from producers.planner.result import Plan
 
 T = TypeVar("T")
 
 to_json = TypeAdapter(object).dump_json
 """Encodes any mix of models, dataclasses and plain values."""
+
+NOTICE_HEADER = "Apply-Ledger-Notice"
+"""Has a notice as its level and its percent-encoded text, where the body of a response is not an ``Answer``."""
 
 
 class Notice(View):
@@ -81,6 +88,37 @@ class StoredPlan(View):
 
     binding: DestinationBinding
     files: dict[str, str]
+
+
+class RunPage(Page[Run]):
+    """One page of runs."""
+
+    total: int | None = Field(default=None, description="With `count`: the number of all runs, whatever the filters.")
+
+
+class PackedPlan(View):
+    """A plan that the server has made for its caller, who reviews and uploads it like any other."""
+
+    model_config = ConfigDict(ser_json_bytes="base64", val_json_bytes="base64")
+
+    plan: Plan
+    files: dict[str, bytes] = Field(description="The files of its run directory, by relative path.")
+
+    @classmethod
+    def pack(cls, plan: Plan) -> Self:
+        """Read the run directory of a plan that has no held part."""
+        paths = [path for path in plan.run_dir.rglob("*") if path.is_file()]
+        files = {path.relative_to(plan.run_dir).as_posix(): path.read_bytes() for path in paths}
+        return cls(plan=plan.model_copy(update={"run_dir": Path(plan.run)}), files=files)
+
+    def unpack(self, root: Path) -> Plan:
+        """Save the plan in a new run directory below ``root``. Raise ``PlanArtifactError`` if a path leaves it."""
+        source, _, run_id = self.plan.run.partition("/")
+        run_dir = root / require_run_id(source) / require_run_id(run_id)
+        with translate_write_errors(run_dir):
+            run_dir.mkdir(parents=True)
+        write_run_files(run_dir, self.files)
+        return self.plan.model_copy(update={"run_dir": run_dir})
 
 
 def encode_objects(objects: Mapping[str, ObjectOwnership]) -> dict[str, str]:

@@ -3,26 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import ssl
 import uuid
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from functools import cached_property, partial
-from importlib.metadata import version
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-import httpx
-from pydantic import ValidationError
-from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_delay, wait_exponential
-
+from ledger.app.backend.client import ApiClient
 from ledger.app.backend.interface import PassRecord, SourceStatus, StateQuery
 from ledger.app.backend.messages import (
     Access,
-    Answer,
-    Notice,
     RunProgress,
     StateMessage,
     StoredPlan,
@@ -32,23 +23,12 @@ from ledger.app.backend.messages import (
 from ledger.app.context import Context
 from ledger.app.destinations import Target
 from ledger.app.lookup import parse_run_id, parse_url_option
+from ledger.app.reports.bindings import BindingView
 from ledger.app.runs.dry_run import DryRunResult
 from ledger.app.runs.local_writer import POLL_INTERVAL
 from ledger.app.runs.submit import Receipt, publish
 from ledger.app.settings import DestinationSettings
-from ledger.app.tokens import parse_token_id
 from ledger.core.binding import DestinationBinding
-from ledger.core.connection import Route
-from ledger.core.errors import (
-    ApplyLedgerError,
-    ConfigurationError,
-    Finding,
-    ForbiddenError,
-    RefusalError,
-    format_sentence,
-)
-from ledger.core.models import View
-from ledger.database.errors import LedgerUnavailableError
 from ledger.events.commit import PlanCommit
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.lifecycle.run import Run
@@ -63,23 +43,13 @@ from producers.planner.request import LedgerState, PastWrites
 
 T = TypeVar("T")
 
-RETRY_SECONDS = 30.0
-"""How long a request is repeated, which covers the restart of a server or the failover of its database."""
-
-_OUTAGE_ADVICE = "check APPLY_LEDGER_SERVER and that `apply-ledger serve` runs there"
-_TIMEOUT = httpx.Timeout(600, connect=10)
-"""Before it answers a planner, the server may wait for a settle period or a merge."""
-
-_LOGIN_ADVICE = "set APPLY_LEDGER_TOKEN to a token from `apply-ledger token create NAME --role operator`"
-
 
 class RemoteBackend:
     """Implements ``Backend`` on the HTTP API. The server decides who the caller is, and which destinations exist."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._url = str(context.settings.server)
-        self._reported: set[Notice] = set()
+        self._client = ApiClient(context)
 
     async def read_state(
         self,
@@ -132,11 +102,11 @@ class RemoteBackend:
         return stored.binding, await asyncio.to_thread(parse_artifact, RawPlanArtifact(Path(run_id), files))
 
     async def check(self, commit: PlanCommit, destination: DestinationSettings) -> DryRunResult:
-        return await self._post("producer/dry-run", DryRunResult, files=await self._read_parts(commit))
+        return await self._client.call("producer/dry-run", DryRunResult, files=await self._read_parts(commit))
 
     async def submit(self, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
         options = {"will_publish": self._context.settings.kafka.is_configured}
-        upload = await self._post("uploads", UploadResult, files=await self._read_parts(commit), params=options)
+        upload = await self._client.call("uploads", UploadResult, files=await self._read_parts(commit), params=options)
         return upload.receipt or await publish(self._context, upload.commit, upload.binding_id)
 
     async def _read_parts(self, commit: PlanCommit) -> dict[str, bytes]:
@@ -173,7 +143,9 @@ class RemoteBackend:
         return run.model_copy(update={"already_finished": not was_pending})
 
     async def get_run(self, run: str) -> Run:
-        return await self._call("run", Run, run_id=parse_run_id(run))
+        run_id = parse_run_id(run)
+        bindings = await self._client.get("bindings", list[BindingView], run=run_id)
+        return await self._client.get(f"bindings/{bindings[-1].id}/runs/{run_id}", Run)
 
     async def adds_to_baseline(
         self, binding: DestinationBinding, source: str, manifest: PlanManifest, operation_ids: Sequence[str]
@@ -199,121 +171,6 @@ class RemoteBackend:
         """Return what the token may do. Raise ``ConfigurationError`` if the server does not declare a destination."""
         return await self._call("access", Access, bindings=bindings)
 
-    # HTTP
-
     async def _call(self, name: str, result_type: type[T], /, **arguments: object) -> T:
         headers = {"Content-Type": "application/json"}
-        return await self._post(f"producer/{name}", result_type, content=to_json(arguments), headers=headers)
-
-    async def _post(self, path: str, result_type: type[T], **request: Any) -> T:
-        """Send a request until it is answered, report the server's notices, and return the result."""
-        retrying = AsyncRetrying(
-            retry=retry_if_exception_type(LedgerUnavailableError),
-            stop=stop_after_delay(RETRY_SECONDS),
-            wait=wait_exponential(multiplier=0.2, max=3),
-            reraise=True,
-        )
-        content: bytes = await retrying(self._send, path, request)
-        try:
-            answer = Answer[result_type].model_validate_json(content)  # type: ignore[valid-type]
-        except ValidationError:
-            raise self._build_mismatch_error("a document that this version cannot read") from None
-        for notice in answer.notices:
-            if notice not in self._reported:  # Each look at a waiting run has the same ones.
-                self._reported.add(notice)
-                getattr(self._context.reporter, notice.level)(notice.text)
-        return answer.result
-
-    @cached_property
-    def _route(self) -> Route:
-        return Route.from_environment(self._url, os.environ).with_places(url="APPLY_LEDGER_SERVER")
-
-    @cached_property
-    def _client_options(self) -> dict[str, Any]:
-        return self._route.build_client_options(self._url)  # Loading the authorities is slow.
-
-    async def _send(self, path: str, request: Mapping[str, Any]) -> bytes:
-        try:
-            # Redirects are not followed, so the token goes to no other address (G12).
-            async with httpx.AsyncClient(
-                headers=self._build_headers(), timeout=_TIMEOUT, **self._client_options
-            ) as client:
-                response = await client.post(f"{self._url}/api/v1/{path}", **request)
-        except (httpx.RequestError, ssl.SSLError) as error:
-            diagnosis = self._route.diagnose(error)
-            raise self._build_outage_error(diagnosis.reason, diagnosis.advice) from None
-        if not response.is_success:
-            raise self._build_error(response)
-        return response.content
-
-    def _build_headers(self) -> dict[str, str]:
-        token = self._context.settings.token
-        if token is None:  # A server that runs with --local needs none.
-            return {}
-        text = token.get_secret_value().strip()
-        if parse_token_id(text) is None:  # Another system's secret must not reach the server.
-            raise ConfigurationError("APPLY_LEDGER_TOKEN is not a token of apply-ledger.", next_action=_LOGIN_ADVICE)
-        return {"Authorization": f"Bearer {text}"}
-
-    def _build_error(self, response: httpx.Response) -> ApplyLedgerError:
-        status = response.status_code
-        if status == httpx.codes.UNAUTHORIZED:
-            return ForbiddenError(
-                f"The token for {self._url} is missing, invalid, expired or revoked.", next_action=_LOGIN_ADVICE
-            )
-        if status == httpx.codes.REQUEST_ENTITY_TOO_LARGE:
-            return ApplyLedgerError(
-                f"The plan is larger than {self._url} accepts.",
-                next_action="split the source into several syncs, or raise api.max_upload_bytes and any proxy's limit",
-            )
-        with suppress(ValidationError):
-            return _Problem.model_validate_json(response.content).to_error()
-        diagnosis = self._route.diagnose_error_page(self._url, status)
-        if diagnosis is not None and status == httpx.codes.PROXY_AUTHENTICATION_REQUIRED:
-            return ConfigurationError(format_sentence(diagnosis.reason), next_action=diagnosis.advice)
-        if response.is_server_error:  # A proxy has answered.
-            return self._build_outage_error(f"HTTP {status}", _OUTAGE_ADVICE)
-        return self._build_mismatch_error(f"HTTP {status}")
-
-    def _build_outage_error(self, cause: str, advice: str) -> LedgerUnavailableError:
-        return LedgerUnavailableError(
-            f"Cannot reach the ledger at {self._url}: {cause.removesuffix('.')}.",
-            next_action=f"{advice}; it is safe to try again",
-        )
-
-    def _build_mismatch_error(self, found: str) -> ConfigurationError:
-        return ConfigurationError(
-            f"The server at {self._url} answered with {found}.",
-            next_action=f"check that APPLY_LEDGER_SERVER is the URL of apply-ledger {version('apply-ledger')}",
-        )
-
-
-class _Problem(View):
-    """An error response of the API."""
-
-    code: str
-    message: str
-    next_action: str
-    findings: list[Finding]
-
-    def to_error(self) -> ApplyLedgerError:
-        """Return the error that the server has raised, so that callers catch it and exit as they would locally."""
-        classes = {error_class.code: error_class for error_class in _list_subclasses(ApplyLedgerError)}
-        error_class = classes.get(self.code, ApplyLedgerError)
-        error = error_class.__new__(error_class)  # Many constructors take the facts from which they build the message.
-        ApplyLedgerError.__init__(error, self.message, next_action=self.next_action, findings=self.findings)
-        if isinstance(error, RefusalError):
-            first = error.findings[0]
-            error.checked, error.expected, error.found, error.remedy = (
-                first.checked,
-                first.expected,
-                first.found,
-                first.remedy,
-            )
-        return error
-
-
-def _list_subclasses(base: type[ApplyLedgerError]) -> Iterator[type[ApplyLedgerError]]:
-    for subclass in base.__subclasses__():
-        yield subclass
-        yield from _list_subclasses(subclass)
+        return await self._client.call(f"producer/{name}", result_type, content=to_json(arguments), headers=headers)

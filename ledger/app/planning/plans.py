@@ -110,9 +110,10 @@ async def plan_source(
     if is_new_sync:
         bindings = [binding, binding.with_branch(branch.base or branch.name)]
         if known := await find_renamed_sync(get_backend(context), bindings, plan, state.ownership):
+            action = "ask the ledger's administrator to run" if context.settings.server else "run"
             advice = (
                 f"Sync '{source.name}' reads the same source as '{known}', which keeps its objects. If it was renamed, "
-                f"run `apply-ledger ownership transfer {known} {source.name} "
+                f"{action} `apply-ledger ownership transfer {known} {source.name} "
                 f"--url {binding.url} --branch {binding.branch}`."
             )
             plan = plan.model_copy(update={"warnings": (*plan.warnings, advice)})

@@ -6,6 +6,7 @@ from datetime import datetime
 
 from pydantic import Field
 
+from ledger.core.binding import DestinationBinding
 from ledger.core.models import Position, Sha256, View
 from ledger.database.log import BindingRow
 from ledger.lifecycle.run import InFlightView
@@ -37,6 +38,11 @@ class BindingView(View):
     projected_position: Position = Field(description="The last event that the projection tables include.")
     open_commands: int = Field(description="The number of commands that are queued or being executed.")
     oldest_open_command_at: datetime | None
+
+    @property
+    def binding(self) -> DestinationBinding:
+        """The URL and the branch."""
+        return DestinationBinding(url=self.url, branch=self.branch)
 
 
 async def list_bindings(ledger: Ledger) -> list[BindingView]:

@@ -75,7 +75,7 @@ async def check_drift(context: Context, target: Target = Target(), *, kind: str 
         UnavailableError: A run wrote to the destination meanwhile.
     """
     ledger = await context.get_existing_ledger()
-    url = _select_url(context, target)
+    url = select_url(context, target)
     await try_noticing_endings(context, url)
     row = await select_binding(ledger, url, target.branch)
     destination = await _find_destination(context, ledger, row, target)
@@ -83,7 +83,7 @@ async def check_drift(context: Context, target: Target = Target(), *, kind: str 
         return await find_drift(ledger, row, reader, kind)
 
 
-def _select_url(context: Context, target: Target) -> str | None:
+def select_url(context: Context, target: Target) -> str | None:
     """Return the address that the caller names, if any. The ledger knows an alias by its destination's URL."""
     address = target.url or get_default_address(context.environ)
     if address is None:

@@ -9,9 +9,9 @@ from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
-from ledger.app.context import Context
+from ledger.app.context import Context, Reporter
 from ledger.app.lookup import (
     find_run_binding,
     parse_run_id,
@@ -23,7 +23,7 @@ from ledger.app.lookup import (
 from ledger.app.reports.audit import open_exported
 from ledger.app.runs.branches import try_noticing_endings
 from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
-from ledger.audit.changes import ChangeFilter, resolve_filter
+from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, resolve_filter
 from ledger.audit.history import Blame, History, HistoryEntry, get_blame, get_history
 from ledger.audit.lookup import Identity, ObjectSelector, find_nodes, parse_selector, require_known_kind
 from ledger.audit.report import stream_report
@@ -97,6 +97,19 @@ class ExportInput:
     accept_unsigned: bool = False
 
 
+class HistoryReader(Protocol):
+    """What a filter selects in a database, in an export or on a server."""
+
+    def iter_pages(self) -> AsyncIterator[list[FieldChange]]:
+        """Yield the changes in pages that are not empty, oldest first within each binding."""
+
+    def stream_report(self) -> AsyncIterator[str]:
+        """Yield the HTML of the audit report. Raise ``UsageError`` unless exactly one binding is selected."""
+
+    async def list_attempts(self, selector: ObjectSelector) -> list[History]:
+        """Return the attempts to write an object, with one history for each binding and node."""
+
+
 @dataclass(frozen=True, slots=True)
 class SelectedHistory:
     """What a filter selects in each binding of a ledger. Only an export has a ``verification``."""
@@ -106,6 +119,10 @@ class SelectedHistory:
     selections: list[Selection]
     verification: VerifyReport | None = None
 
+    def iter_pages(self) -> AsyncIterator[list[FieldChange]]:
+        """Yield the changes in pages that are not empty, oldest first within each binding."""
+        return iter_pages(self.ledger, self.selections)
+
     def stream_report(self) -> AsyncIterator[str]:
         """Yield the HTML of the audit report. Raise ``UsageError`` unless exactly one binding is selected."""
         require_one_binding([selection.binding for selection in self.selections])
@@ -113,13 +130,19 @@ class SelectedHistory:
 
     async def list_attempts(self, selector: ObjectSelector) -> list[History]:
         """Return the selected attempts to write an object, including those that wrote nothing."""
-        selections = {selection.binding.id: selection for selection in self.selections}
-        histories = []
-        for node in await find_nodes(self.ledger, list(selections), selector):
-            whole = await get_history(self.ledger, node)
-            entries = [entry for entry in whole.entries if _is_selected(selections[node.binding_id], entry)]
-            histories.append(whole.model_copy(update={"entries": entries}))
-        return histories
+        nodes = await find_nodes(self.ledger, [selection.binding.id for selection in self.selections], selector)
+        return [await self.read_attempts(node) for node in nodes]
+
+    async def read_attempts(self, node: Node) -> History:
+        """Return the selected attempts to write one node."""
+        selection = self.get_selection(node.binding_id)
+        whole = await get_history(self.ledger, node)
+        entries = [entry for entry in whole.entries if _is_selected(selection, entry)]
+        return whole.model_copy(update={"entries": entries})
+
+    def get_selection(self, binding_id: int) -> Selection:
+        """Return what is selected in one of the bindings."""
+        return {selection.binding.id: selection for selection in self.selections}[binding_id]
 
 
 def _is_selected(selection: Selection, entry: HistoryEntry) -> bool:
@@ -158,38 +181,31 @@ async def open_history(
             rows = await select_bindings(ledger, report.url, report.branch)
             yield SelectedHistory(ledger, where, await resolve_filter(ledger, rows, where), report)
         return
+    yield await select_history(context, where, url=url, branch=branch)
 
+
+async def select_history(
+    context: Context, where: ChangeFilter, *, url: str | None, branch: str | None
+) -> SelectedHistory:
+    """Select changes in the ledger, once it has recorded any merge. The errors are those of ``resolve_filter``."""
     ledger = await context.get_existing_ledger()
     await try_noticing_endings(context, url)
     rows = await select_bindings_in_use(ledger, url, branch)
     await ledger.catch_up()  # Also the tables of merged branches, which have their operations.
+    return await resolve_history(ledger, rows, where, context.reporter)
+
+
+async def resolve_history(
+    ledger: Ledger, rows: Sequence[BindingRow], where: ChangeFilter, reporter: Reporter
+) -> SelectedHistory:
+    """Select changes in some bindings, and warn if the tables lag behind their logs."""
     selections = await resolve_filter(ledger, rows, where)
     lag = sum(selection.lag for selection in selections)
     if lag:
-        context.reporter.warning(
+        reporter.warning(
             f"This history lacks the last {format_count(lag, 'event')}, which the ledger's tables do not include yet."
         )
-    yield SelectedHistory(ledger, where, selections)
-
-
-async def history(
-    context: Context, *terms: str | Identity, url: str | None = None, branch: str | None = None
-) -> list[History]:
-    """Return every attempt to write an object, with one history for each binding and node.
-
-    ``terms`` are an optional kind, followed by a present or former name, an identity or a node id: ``"sw1"``,
-    ``"DcimDeviceType", "Juniper / MX80"`` or ``"IpamASN", {"asn": 65013}``. If several nodes have had the name, the one
-    that has it now comes first.
-
-    Raises:
-        UsageError: The terms have none of these forms.
-        NotFoundError: No object matches, or unrelated objects do.
-    """
-    selector = parse_selector(terms)
-    ledger = await context.get_existing_ledger()
-    await try_noticing_endings(context, url)
-    rows = await select_bindings_in_use(ledger, url, branch)
-    return [await get_history(ledger, node) for node in await _find_nodes(ledger, rows, selector)]
+    return SelectedHistory(ledger, where, selections)
 
 
 async def blame(
@@ -197,7 +213,7 @@ async def blame(
 ) -> list[Blame]:
     """Return the value, owner and last change of each field of an object, now or ``at`` a position or time.
 
-    The terms, the order and the errors are those of :func:`history`.
+    The terms, the order and the errors are those of ``Application.history``.
     """
     selector = parse_selector(terms)
     ledger = await context.get_existing_ledger()

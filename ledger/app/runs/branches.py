@@ -83,7 +83,7 @@ async def notice_endings(
         if claim is None and not is_served:
             raise UnavailableError(
                 f"Branch '{name}' or its proposal has ended, and this login cannot record that.",
-                next_action="start the writer with `apply-ledger work`, then try again",
+                next_action="have a worker started, then try again",
             )
         context.reporter.info(f"Waiting until the end of branch '{name}' is complete and recorded.")
 

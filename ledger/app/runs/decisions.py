@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -67,7 +68,7 @@ async def approve_plan(
         ForbiddenError: The decision needs an approver's token, or the token's owner committed the plan.
         ConflictError: The run's state does not allow the decision, or it has another checksum.
     """
-    _validate_decision_reason(context, reason)
+    validate_decision_reason(context, reason)
     ledger = await context.get_ledger()
     run_id = parse_run_id(run)
     row = await select_run_binding(context, run_id, target)
@@ -79,7 +80,7 @@ async def approve_plan(
     is_lift = approval.rejection is not None and confirm_lift(approval.rejection)
     # The database refuses to approve a rejected run, also one that is rejected after this check.
     kind = EventKind.REJECTION_LIFTED if is_lift else EventKind.PLAN_APPROVED
-    checksum = _select_checksum(approval, expected_checksum)
+    checksum = select_checksum(approval.request.plan_checksum, expected_checksum)
     await ledger.decide_plan(row.id, run_id, kind, checksum, reason=reason, by=_get_decider(context, token))
     return await _get_approval(ledger, row, run_id)
 
@@ -100,13 +101,13 @@ async def reject_plan(
     changes that do not need them go on waiting, as the run that the result names as ``remainder``. For the other
     arguments and the errors, see :func:`approve_plan`.
     """
-    _validate_decision_reason(context, reason)
+    validate_decision_reason(context, reason)
     ledger = await context.get_ledger()
     run_id = parse_run_id(run)
     row = await select_run_binding(context, run_id, target)
     approval = await _get_approval(ledger, row, run_id)
     targets = _resolve_names(only, await ledger.read_plan(row.id, run_id), run) if only else []
-    checksum = _select_checksum(approval, expected_checksum)
+    checksum = select_checksum(approval.request.plan_checksum, expected_checksum)
     decider = _get_decider(context, token)
     await ledger.decide_plan(
         row.id, run_id, EventKind.PLAN_REJECTED, checksum, reason=reason, by=decider, targets=targets
@@ -121,7 +122,8 @@ async def reject_plan(
     return await _get_approval(ledger, row, run_id)
 
 
-def _validate_decision_reason(context: Context, reason: str) -> None:
+def validate_decision_reason(context: Context, reason: str) -> None:
+    """Raise ``UsageError`` if a reason is empty, is too long or cannot go into the ledger."""
     if not reason.strip() or len(reason) > MAX_DECISION_REASON:
         raise UsageError(
             f"A decision needs a reason of 1 to {MAX_DECISION_REASON:,} characters.",
@@ -140,21 +142,34 @@ async def _get_approval(ledger: Ledger, row: BindingRow, run_id: str) -> Approva
     return approval
 
 
-def _select_checksum(approval: Approval, expected: str | None) -> str:
-    return approval.request.plan_checksum if expected is None else parse_checksum(expected)
+def select_checksum(planned: str, expected: str | None) -> str:
+    """Return the checksum to decide on, which defaults to the plan's. Raise ``UsageError`` for a malformed one."""
+    if expected is None:
+        return planned
+    checksum = parse_checksum(expected)
+    if not re.fullmatch(r"[0-9a-f]{64}", checksum):
+        raise UsageError(
+            "The expected checksum does not consist of 64 hexadecimal digits.",
+            next_action="copy all of it from `apply-ledger show RUN`",
+        )
+    return checksum
 
 
 def _get_decider(context: Context, token: SecretStr | None) -> SecretStr | Principal:
-    """Return the approver's token or, if there is none, the caller."""
+    return select_approver_token(context, token) or context.principal
+
+
+def select_approver_token(context: Context, token: SecretStr | None) -> SecretStr | None:
+    """Return the given token, or else that in the caller's settings. Raise ``ForbiddenError`` if it is malformed."""
     if token is None and not context.is_on_behalf:
         token = context.settings.approver_token
     text = token.get_secret_value().strip() if token else ""
     if not text:
-        return context.principal
+        return None
     if parse_token_id(text) is None:  # Another system's secret must not reach the database.
         raise DecisionForbiddenError(
             "The approver's token is not a token of apply-ledger.",
-            next_action="ask for one from `apply-ledger token create NAME --role approver`",
+            next_action="ask the ledger's administrator for a token with the role approver",
         )
     return SecretStr(text)
 

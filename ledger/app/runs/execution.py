@@ -13,6 +13,8 @@ from ledger.app.context import Context
 from ledger.app.destinations import Target, resolve_run_destination
 from ledger.app.lookup import find_run_binding, find_run_directory, parse_run_id, parse_url_option
 from ledger.app.runs.submit import Receipt, build_receipt, select_run_binding
+from ledger.app.settings import Settings
+from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, NotFoundError
 from ledger.database.log import BindingRow
 from ledger.events.commit import Policy
@@ -80,7 +82,12 @@ async def get_run(context: Context, run: str) -> Run:
 async def list_runs(context: Context, *, limit: int | None = None) -> Sequence[Run]:
     """Return the runs of all destinations, newest first, without the IDs of their operations."""
     ledger = await context.get_existing_ledger()
-    return [_add_review_url(context, run) for run in await ledger.list_runs(limit=limit)]
+    return [add_review_url(context.settings, run) for run in await ledger.list_runs(limit=limit)]
+
+
+def describe_missing_worker(binding: DestinationBinding) -> str:
+    """Return the warning for a user with a token, who cannot start a worker."""
+    return f"No worker serves {binding}, so the command waits. Ask the ledger's administrator to start one."
 
 
 def format_run_arguments(name: str, target: Target) -> str:
@@ -154,11 +161,12 @@ async def load_run(context: Context, row: BindingRow, run_id: str) -> Run:
         raise NotFoundError(
             f"There is no run {run_id} on {row.binding}.", next_action="list the runs with `apply-ledger runs`"
         )
-    return _add_review_url(context, run)
+    return add_review_url(context.settings, run)
 
 
-def _add_review_url(context: Context, run: Run) -> Run:
+def add_review_url(settings: Settings, run: Run) -> Run:
+    """Return a run with the address of its review, if its changes wait for a decision."""
     if run.state is not RunState.WAITING and not run.duplicate_of:
         return run
-    url = context.settings.build_review_url(run.binding_id, run.duplicate_of or run.run_id)
+    url = settings.build_review_url(run.binding_id, run.duplicate_of or run.run_id)
     return run.model_copy(update={"review_url": url})

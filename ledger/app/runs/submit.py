@@ -162,7 +162,7 @@ async def select_run_binding(context: Context, run_id: str, target: Target) -> B
         UsageError: None of its bindings matches, or several do.
         ForbiddenError: The caller may not act for the run's source.
     """
-    row = await _match_run_binding(context, run_id, target)
+    row = await match_run_binding(context, run_id, target)
     if context.sources is not None:
         commit = await (await context.get_ledger()).get_run_commit(row.id, run_id)
         if commit is None:  # Another source could commit it before the caller's command arrives.
@@ -171,7 +171,8 @@ async def select_run_binding(context: Context, run_id: str, target: Target) -> B
     return row
 
 
-async def _match_run_binding(context: Context, run_id: str, target: Target) -> BindingRow:
+async def match_run_binding(context: Context, run_id: str, target: Target) -> BindingRow:
+    """Return the same binding as :func:`select_run_binding`, for reading a run of any source."""
     ledger = await context.get_ledger()
     if target.binding_id is not None:
         return await _get_binding(ledger, target.binding_id)
@@ -336,7 +337,7 @@ async def _register_binding(ledger: Ledger, binding: DestinationBinding) -> Bind
     if ledger.is_committer and await ledger.find_worker(binding) is None:
         raise ConfigurationError(
             f"No writer has served {binding} yet, and this login cannot add a destination.",
-            next_action="use the URL and branch that the worker declares, and start `apply-ledger work` first",
+            next_action="use the URL and branch that the worker declares, and have that worker started first",
         )
     return await _get_binding(ledger, await ledger.register_binding(binding))
 

@@ -63,7 +63,7 @@ async def accept_upload(
     if await ledger.count_uncommitted_uploads(commit) >= MAX_UNCOMMITTED_UPLOADS:
         raise ConflictError(
             f"This token has uploaded {MAX_UNCOMMITTED_UPLOADS} plans that were never committed.",
-            next_action="check that `apply-ledger work` reads the commit topic, or ask for a new token",
+            next_action="check that a worker reads the commit topic, or ask for a new token",
         )
     async with _unpack(commit, files) as root:
         listed_files = await asyncio.to_thread(read_run_files, root, commit)

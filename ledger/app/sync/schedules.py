@@ -43,7 +43,7 @@ def describe_missing_name(entry: SyncSettings) -> str:
     """Return why an entry without a name is not scheduled, and what to do about it."""
     return (
         f"It is not scheduled, because its name cannot be read from {entry.config_file}. "
-        "Correct what `apply-ledger doctor` reports, and restart any worker."
+        "Correct what `apply-ledger doctor` reports on the worker's host, and restart any worker."
     )
 
 
@@ -70,7 +70,17 @@ async def trigger_sync(context: Context, name: str, *, retry: bool = True) -> Sy
 
     With ``retry``, the writes that are backing off are tried without further delay.
     """
-    return await _control(context, name, "retry" if retry else "trigger")
+    status = await _control(context, name, "retry" if retry else "trigger")
+    if not status.served:
+        context.reporter.warning(describe_unserved(name, is_remote=context.is_on_behalf))
+    return status
+
+
+def describe_unserved(name: str, *, is_remote: bool) -> str:
+    """Return the note about a schedule without a worker. A remote user can neither start one nor forget a sync."""
+    if is_remote:
+        return "No worker runs this schedule. Ask the ledger's administrator to start one, or to retire the sync."
+    return f"No worker runs this schedule. Start `apply-ledger work`, or retire it: `apply-ledger syncs forget {name}`."
 
 
 async def pause_sync(context: Context, name: str, *, reason: str = "") -> SyncStatus:
@@ -93,7 +103,7 @@ async def _control(context: Context, name: str, action: SyncAction, reason: str 
     context.require_source(status.source)
     if status.schedule is None:
         raise ConflictError(
-            f"Sync '{name}' is not scheduled.", next_action="add a [[sync]] to the settings of `apply-ledger work`"
+            f"Sync '{name}' is not scheduled.", next_action="add a [[sync]] to the settings of the workers"
         )
     if status.paused and action in ("trigger", "retry"):
         raise ConflictError(f"Sync '{name}' is paused.", next_action=f"run `apply-ledger syncs unpause {name}`")

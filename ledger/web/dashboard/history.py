@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
 from typing import Annotated, Literal
 
 from fastapi import APIRouter, Query, Request
-from starlette.responses import Response, StreamingResponse
+from starlette.responses import Response
 
 from ledger.app.lookup import select_bindings_in_use
-from ledger.audit.changes import resolve_filter, stream_csv
+from ledger.audit.changes import iter_pages, resolve_filter, stream_csv
 from ledger.audit.report import stream_report
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.web.auth import CAN_AUDIT
 from ledger.web.dashboard.rendering import PageQuery, render
-from ledger.web.pagination import paginate_changes
+from ledger.web.pagination import paginate_changes, stream_download
 from ledger.web.parameters import BindingFilter, BindingId, ChangeParameters, Cursor
 from ledger.web.service import Service
 
@@ -77,13 +76,8 @@ async def download_history(
     """Send all selected changes as CSV, or as the audit report."""
     ledger, where = service.ledger, query.to_filter()
     [selection] = await resolve_filter(ledger, [await service.get_binding_row(binding_id)], where)
-    chunks = stream_csv(ledger, [selection]) if query.output == "csv" else stream_report(ledger, where, selection)
-    first = await anext(chunks)  # An error up to here still gets its page.
-
-    async def send() -> AsyncIterator[str]:
-        yield _BYTE_ORDER_MARK + first
-        async for chunk in chunks:
-            yield chunk
-
-    headers = {"Content-Disposition": f'attachment; filename="history.{query.output}"'}
-    return StreamingResponse(send(), media_type=f"text/{query.output}", headers=headers)
+    if query.output == "csv":
+        chunks = stream_csv(iter_pages(ledger, [selection]))
+    else:
+        chunks = stream_report(ledger, where, selection)
+    return await stream_download(chunks, query.output, prefix=_BYTE_ORDER_MARK)

@@ -12,6 +12,7 @@ from typing import Any
 import httpx
 from fastapi import FastAPI
 
+from ledger.app.backend.versions import VERSION, VERSION_HEADER
 from ledger.app.context import Context
 from ledger.app.settings import Settings
 from ledger.app.tokens import Role, generate_token
@@ -36,6 +37,7 @@ class Served:
     def client(self, role: Role | None = Role.OPERATOR, **options: Any) -> httpx.AsyncClient:
         """Return a client with the token of ``role``, or without a token."""
         headers = {} if role is None else {"Authorization": f"Bearer {self.tokens[role]}"}
+        headers[VERSION_HEADER] = VERSION
         transport = httpx.ASGITransport(app=self.app, raise_app_exceptions=False)
         return httpx.AsyncClient(transport=transport, base_url=ORIGIN, headers=headers, **options)
 

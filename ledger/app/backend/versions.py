@@ -1,0 +1,25 @@
+"""Whether a client fits its server. Both send their version in a header, except for releases up to 0.4.0."""
+
+from __future__ import annotations
+
+from importlib.metadata import version
+
+from ledger.core.errors import ConfigurationError
+from ledger.core.text import shorten_text
+
+VERSION = version("apply-ledger")
+VERSION_HEADER = "Apply-Ledger-Version"
+
+
+def is_compatible(other: str) -> bool:
+    """Return whether another version has the same routes and models as this one: 1.2.0 fits 1.2.3, but not 1.3.0."""
+    return other.split(".")[:2] == VERSION.split(".")[:2]
+
+
+def build_version_error(*, client: str, server: str) -> ConfigurationError:
+    """Return the error for a client that does not fit its server."""
+    client, server = shorten_text(client, 40), shorten_text(server, 40)
+    return ConfigurationError(
+        f"This client has apply-ledger {client}, which does not fit its server's version {server}.",
+        next_action="install the server's release of apply-ledger here",
+    )

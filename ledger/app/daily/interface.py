@@ -1,0 +1,116 @@
+"""Everything that the daily commands ask of the ledger."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Protocol
+from uuid import UUID
+
+from pydantic import SecretStr
+
+from ledger.app.destinations import Target
+from ledger.app.reports.bindings import BindingView
+from ledger.app.reports.conflicts import ConflictView
+from ledger.app.reports.drift import DriftView
+from ledger.app.reports.history import HistoryReader
+from ledger.app.runs.submit import Receipt
+from ledger.audit.bounds import Bound
+from ledger.audit.changes import ChangeFilter
+from ledger.audit.history import Blame
+from ledger.audit.lookup import Identity
+from ledger.events.commit import PolicyChanges
+from ledger.lifecycle.approvals import Approval, Decision
+from ledger.lifecycle.run import Run
+from ledger.store.syncs import SyncStatus
+from producers.planner.result import Plan
+
+
+class DailyBackend(Protocol):
+    """The ledger, as a team that follows up its runs sees it. ``Application`` describes the arguments and the errors.
+
+    Both implementations return the same models, raise the same errors and send the same notices to the reporter.
+    """
+
+    # Syncs
+
+    async def list_syncs(self) -> Sequence[SyncStatus]:
+        """Return the status of every source, sorted by name."""
+
+    async def get_sync(self, name: str) -> SyncStatus:
+        """Return the status of one sync, or raise ``NotFoundError``."""
+
+    async def trigger_sync(self, name: str) -> None:
+        """Ask for a pass of a scheduled sync, and warn if no worker runs it."""
+
+    async def pause_sync(self, name: str, reason: str) -> None:
+        """Stop scheduling a sync."""
+
+    async def unpause_sync(self, name: str) -> None:
+        """Schedule a sync again."""
+
+    # Runs
+
+    async def list_bindings(self) -> Sequence[BindingView]:
+        """Return the status of all destinations, oldest first."""
+
+    async def list_runs(self, limit: int | None) -> Sequence[Run]:
+        """Return the runs of all destinations, newest first, without the IDs of their operations."""
+
+    async def count_runs(self) -> int:
+        """Return the number of runs of all destinations."""
+
+    async def stop(self, run: str, *, reason: str, target: Target, command_id: UUID | None = None) -> Receipt:
+        """Ask the writer to stop a run after the operation in flight."""
+
+    async def resume(
+        self, run: str, *, reason: str, policy: PolicyChanges, target: Target, command_id: UUID | None = None
+    ) -> Receipt:
+        """Queue a run to continue from its first unfinished operation."""
+
+    async def find_waitable_run(self, run: str, target: Target) -> Receipt | None:
+        """Return a queued run's receipt, or None if this process could neither write the run nor follow a worker."""
+
+    async def plan_revert(self, run: str, target: Target) -> Plan:
+        """Save the plan that undoes a run in this host's ``cache_dir``."""
+
+    # Decisions
+
+    async def approve(
+        self,
+        run: str,
+        *,
+        reason: str,
+        expected_checksum: str | None,
+        target: Target,
+        confirm_lift: Callable[[Decision], bool],
+        token: SecretStr | None = None,
+    ) -> Approval:
+        """Approve a waiting plan, or lift its rejection if ``confirm_lift`` agrees."""
+
+    async def reject(
+        self,
+        run: str,
+        *,
+        reason: str,
+        only: Sequence[str],
+        expected_checksum: str | None,
+        target: Target,
+        token: SecretStr | None = None,
+    ) -> Approval:
+        """Reject a waiting plan, or ``only`` its changes to some objects."""
+
+    # Reports
+
+    async def select_history(self, where: ChangeFilter, *, url: str | None, branch: str | None) -> HistoryReader:
+        """Select the changes that match a filter."""
+
+    async def blame(
+        self, terms: Sequence[str | Identity], *, url: str | None, branch: str | None, at: Bound | None
+    ) -> list[Blame]:
+        """Return the value, owner and last change of each field of an object."""
+
+    async def find_conflicts(self, *, url: str | None, branch: str | None, resolved: bool) -> list[ConflictView]:
+        """Return the open conflicts and, with ``resolved``, those that precedence decides."""
+
+    async def check_drift(self, target: Target, kind: str | None) -> list[DriftView]:
+        """Read one destination and return what differs from its baselines."""

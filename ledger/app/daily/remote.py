@@ -1,0 +1,306 @@
+"""The daily commands of a team that has only the URL of a server and a token.
+
+People give names, and the published routes take IDs. So most commands first have the server resolve a name::
+
+    apply-ledger stop 20261129T1900-0a1b2c3d
+
+    GET  /bindings?run=20261129T1900-0a1b2c3d&one=true    ->  [{"id": 3, ...}]
+    POST /bindings/3/runs/20261129T1900-0a1b2c3d/stop
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from typing import Any
+from uuid import UUID, uuid4
+
+from pydantic import SecretStr, TypeAdapter, ValidationError
+
+from ledger.app.backend.client import ApiClient
+from ledger.app.backend.messages import PackedPlan, RunPage
+from ledger.app.context import Context
+from ledger.app.destinations import Target, get_default_address
+from ledger.app.lookup import parse_run_id, parse_url_option, require_one_binding
+from ledger.app.reports.bindings import BindingView
+from ledger.app.reports.conflicts import ConflictView
+from ledger.app.reports.drift import DriftView
+from ledger.app.reports.history import HistoryReader
+from ledger.app.runs.decisions import (
+    select_approver_token,
+    select_checksum,
+    validate_decision_reason,
+)
+from ledger.app.runs.submit import Receipt, validate_reason
+from ledger.audit.bounds import Bound
+from ledger.audit.changes import PAGE_SIZE, ChangeFilter, FieldChange
+from ledger.audit.history import Blame, History
+from ledger.audit.lookup import Identity, ObjectSelector, parse_selector
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import NotFoundError, UsageError
+from ledger.core.models import MAX_PAGE_SIZE, Page
+from ledger.events.commit import PolicyChanges, SourceName
+from ledger.lifecycle.approvals import Approval, Decision
+from ledger.lifecycle.run import Run
+from ledger.store.history import Node
+from ledger.store.syncs import SyncStatus
+from producers.planner.result import Plan
+
+
+class RemoteDailyBackend:
+    """Implements ``DailyBackend`` on the HTTP API. The server decides what the token may read and do."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._client = ApiClient(context)
+
+    # Syncs
+
+    async def list_syncs(self) -> Sequence[SyncStatus]:
+        return await self._client.get("syncs", list[SyncStatus])
+
+    async def get_sync(self, name: str) -> SyncStatus:
+        [status] = await self._client.get("syncs", list[SyncStatus], name=name)
+        return status
+
+    async def trigger_sync(self, name: str) -> None:
+        await self._client.post(f"{_build_sync_path(name)}/trigger", object)
+
+    async def pause_sync(self, name: str, reason: str) -> None:
+        validate_reason(self._context, reason)
+        await self._client.post(f"{_build_sync_path(name)}/pause", SyncStatus, {"reason": reason})
+
+    async def unpause_sync(self, name: str) -> None:
+        await self._client.post(f"{_build_sync_path(name)}/unpause", SyncStatus)
+
+    # Runs
+
+    async def list_bindings(self) -> Sequence[BindingView]:
+        return await self._client.get("bindings", list[BindingView])
+
+    async def list_runs(self, limit: int | None) -> Sequence[Run]:
+        runs: list[Run] = []
+        cursor = None
+        while limit is None or len(runs) < limit:
+            page_size = MAX_PAGE_SIZE if limit is None else min(limit - len(runs), MAX_PAGE_SIZE)
+            page = await self._client.get("runs", RunPage, messages=True, cursor=cursor, limit=page_size)
+            runs += page.items
+            cursor = page.next
+            if cursor is None:
+                break
+        return runs
+
+    async def count_runs(self) -> int:
+        page = await self._client.get("runs", RunPage, count=True, limit=1)
+        return page.total or 0
+
+    async def stop(self, run: str, *, reason: str, target: Target, command_id: UUID | None = None) -> Receipt:
+        validate_reason(self._context, reason)
+        path = await _find_run_path(self._client, run, target)
+        return await self._client.post(f"{path}/stop", Receipt, {"reason": reason}, key=command_id or uuid4())
+
+    async def resume(
+        self, run: str, *, reason: str, policy: PolicyChanges, target: Target, command_id: UUID | None = None
+    ) -> Receipt:
+        validate_reason(self._context, reason)
+        path = await _find_run_path(self._client, run, self._add_default_address(target))
+        body = {"reason": reason, "policy": policy}
+        return await self._client.post(f"{path}/resume", Receipt, body, key=command_id or uuid4())
+
+    async def find_waitable_run(self, run: str, target: Target) -> Receipt | None:
+        found = await self._client.get(await _find_run_path(self._client, run, target), Run)
+        if found.is_pending and not found.served:
+            return None
+        return Receipt(
+            run_id=found.run_id,
+            commit_id=found.commit.commit_id if found.commit else None,
+            plan_checksum=found.plan_checksum,
+            binding=DestinationBinding(url=found.url, branch=found.branch),
+            binding_id=found.binding_id,
+            command_id=None,
+            first=None,
+            position=None,
+            message=None,
+            served=found.served,
+        )
+
+    async def plan_revert(self, run: str, target: Target) -> Plan:
+        _refuse_config_file(target)
+        path = await _find_run_path(self._client, run, target)
+        packed = await self._client.call(f"{path}/revert", PackedPlan)
+        return await asyncio.to_thread(packed.unpack, self._context.settings.cache_dir)
+
+    # Decisions
+
+    async def approve(
+        self,
+        run: str,
+        *,
+        reason: str,
+        expected_checksum: str | None,
+        target: Target,
+        confirm_lift: Callable[[Decision], bool],
+        token: SecretStr | None = None,
+    ) -> Approval:
+        validate_decision_reason(self._context, reason)
+        client = ApiClient(self._context, select_approver_token(self._context, token))
+        path = await _find_run_path(client, run, target)
+        found = await client.get(path, Run)
+        if found.proposal is not None and found.proposal.is_open:  # A person may have just closed it.
+            await _select_bindings(client, found.url, found.branch, refresh=True)
+            found = await client.get(path, Run)
+        rejection = found.approval.rejection if found.approval else None
+        body = {
+            "reason": reason,
+            "expected_checksum": select_checksum(found.plan_checksum, expected_checksum),
+            # Without this, the request would also lift a rejection that arrives before it, and that nobody has seen.
+            "lift": rejection is not None and confirm_lift(rejection),
+        }
+        return await client.post(f"{path}/approve", Approval, body)
+
+    async def reject(
+        self,
+        run: str,
+        *,
+        reason: str,
+        only: Sequence[str],
+        expected_checksum: str | None,
+        target: Target,
+        token: SecretStr | None = None,
+    ) -> Approval:
+        validate_decision_reason(self._context, reason)
+        client = ApiClient(self._context, select_approver_token(self._context, token))
+        path = await _find_run_path(client, run, target)
+        found = await client.get(path, Run)
+        checksum = select_checksum(found.plan_checksum, expected_checksum)
+        body = {"reason": reason, "expected_checksum": checksum, "only": only}
+        return await client.post(f"{path}/reject", Approval, body)
+
+    # Reports
+
+    async def select_history(self, where: ChangeFilter, *, url: str | None, branch: str | None) -> HistoryReader:
+        bindings = await _select_bindings(self._client, url, branch, only="in_use", refresh=True)
+        return _RemoteHistory(self._client, where, bindings)
+
+    async def blame(
+        self, terms: Sequence[str | Identity], *, url: str | None, branch: str | None, at: Bound | None
+    ) -> list[Blame]:
+        selector = parse_selector(terms)
+        bindings = await _select_bindings(self._client, url, branch, only="in_use", refresh=True)
+        blames = []
+        for node in await _find_nodes(self._client, bindings, selector):
+            blames.append(await self._client.get(f"{_build_node_path(node)}/blame", Blame, at=_format_bound(at)))
+        return blames
+
+    async def find_conflicts(self, *, url: str | None, branch: str | None, resolved: bool) -> list[ConflictView]:
+        conflicts = []
+        for binding in await _select_bindings(self._client, url, branch, only="with_conflicts", refresh=True):
+            path = f"bindings/{binding.id}/conflicts"
+            page = await self._client.get(path, Page[ConflictView], resolved=resolved, all=True)
+            conflicts += page.items
+        return conflicts
+
+    async def check_drift(self, target: Target, kind: str | None) -> list[DriftView]:
+        _refuse_config_file(target)
+        url = self._add_default_address(target).url
+        [binding] = await _select_bindings(self._client, url, target.branch, only="in_use", one=True, refresh=True)
+        return await self._client.get(f"bindings/{binding.id}/drift", list[DriftView], kind=kind)
+
+    def _add_default_address(self, target: Target) -> Target:
+        return replace(target, url=target.url or get_default_address(self._context.environ))
+
+
+@dataclass(frozen=True, slots=True)
+class _RemoteHistory:
+    """Implements ``HistoryReader`` for the selected bindings."""
+
+    client: ApiClient
+    where: ChangeFilter
+    bindings: Sequence[BindingView]
+
+    async def iter_pages(self) -> AsyncIterator[list[FieldChange]]:
+        filters = self._encode_filters()
+        for binding in self.bindings:
+            path = f"bindings/{binding.id}/history"
+            cursor = None
+            while True:
+                page = await self.client.get(path, Page[FieldChange], **filters, cursor=cursor, limit=PAGE_SIZE)
+                if page.items:
+                    yield page.items
+                cursor = page.next
+                if cursor is None:
+                    break
+
+    async def stream_report(self) -> AsyncIterator[str]:
+        binding = require_one_binding(self.bindings)
+        report = await self.client.download(f"bindings/{binding.id}/history", **self._encode_filters(), output="html")
+        yield report.decode()
+
+    async def list_attempts(self, selector: ObjectSelector) -> list[History]:
+        filters = self._encode_run_filters()
+        histories = []
+        for node in await _find_nodes(self.client, self.bindings, selector):
+            histories.append(await self.client.get(f"{_build_node_path(node)}/history", History, **filters, all=True))
+        return histories
+
+    def _encode_run_filters(self) -> dict[str, Any]:
+        where = self.where
+        period = {"from": _format_bound(where.start), "to": _format_bound(where.end)}
+        return period | {"source": where.source, "actor": where.actor}
+
+    def _encode_filters(self) -> dict[str, Any]:
+        filters = self._encode_run_filters()
+        filters["kind"] = self.where.kind
+        filters["among"] = [binding.id for binding in self.bindings]
+        if self.where.selector is not None:
+            filters["object"] = self.where.selector.to_term()
+            filters["object_kind"] = self.where.selector.kind
+        return filters
+
+
+async def _select_bindings(client: ApiClient, url: str | None, branch: str | None, **filters: Any) -> list[BindingView]:
+    address = None if url is None else parse_url_option(url)  # This removes any credentials (G12).
+    return await client.get("bindings", list[BindingView], url=address, branch=branch, **filters)
+
+
+async def _find_run_path(client: ApiClient, run: str, target: Target) -> str:
+    run_id = parse_run_id(run)
+    binding_id = target.binding_id
+    if binding_id is None:
+        [binding] = await _select_bindings(client, target.url, target.branch, run=run_id, one=True)
+        binding_id = binding.id
+    return f"bindings/{binding_id}/runs/{run_id}"
+
+
+async def _find_nodes(client: ApiClient, bindings: Sequence[BindingView], selector: ObjectSelector) -> list[Node]:
+    among = [binding.id for binding in bindings]
+    return await client.get("objects", list[Node], object=selector.to_term(), kind=selector.kind, among=among)
+
+
+def _build_node_path(node: Node) -> str:
+    return f"bindings/{node.binding_id}/objects/{node.key}"
+
+
+def _build_sync_path(name: str) -> str:
+    try:
+        TypeAdapter(SourceName).validate_python(name)
+    except ValidationError:  # It could lead to another route.
+        raise NotFoundError(
+            f"There is no sync '{name}'.", next_action="list the syncs with `apply-ledger syncs`"
+        ) from None
+    return f"syncs/{name}"
+
+
+def _format_bound(bound: Bound | None) -> str | int | None:
+    # Without its fraction, an upper bound would include that whole second.
+    return bound.isoformat(timespec="microseconds") if isinstance(bound, datetime) else bound
+
+
+def _refuse_config_file(target: Target) -> None:
+    if target.config_file is not None:
+        raise UsageError(
+            "--config-file cannot be used with a token, because the ledger's server reads the destination.",
+            next_action="leave it out, and choose the destination with --url and --branch",
+        )

@@ -1,0 +1,55 @@
+"""What a client makes of an older server, of a server's faults, and of the plans that it is sent."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import httpx
+import pytest
+
+from ledger.app.backend.client import ApiClient
+from ledger.app.backend.messages import PackedPlan
+from ledger.app.backend.versions import VERSION
+from ledger.app.context import Context
+from ledger.app.settings import Settings
+from ledger.core.connection import Route
+from ledger.core.errors import ConfigurationError
+from ledger.database.errors import ACCEPT_LOSS, LostEventsError
+from ledger.plan.errors import PlanArtifactError
+from ledger.web.problems import build_problem
+from producers.planner.result import Plan
+
+
+def connect(monkeypatch: pytest.MonkeyPatch, response: httpx.Response) -> ApiClient:
+    """Return the client of a server of version 0.3.0 that always gives this response."""
+
+    def respond(request: httpx.Request) -> httpx.Response:
+        if request.url.path == "/api/v1/openapi.json":
+            return httpx.Response(200, json={"info": {"title": "apply-ledger", "version": "0.3.0"}})
+        return response
+
+    monkeypatch.setattr(Route, "build_client_options", lambda *_: {"transport": httpx.MockTransport(respond)})
+    return ApiClient(Context(Settings(server="https://ledger.example.com")))
+
+
+@pytest.mark.parametrize("status", [200, 404, 422])
+async def test_server_that_sends_no_version_is_asked_for_it(monkeypatch: pytest.MonkeyPatch, status: int) -> None:
+    client = connect(monkeypatch, httpx.Response(status, json=[]))
+    for request in (client.get("bindings", list[object], run="r"), client.call("producer/state", object)):
+        with pytest.raises(ConfigurationError, match=f"{VERSION}, which does not fit its server's version 0.3.0"):
+            await request
+
+
+async def test_fault_of_the_server_is_left_to_its_administrator(monkeypatch: pytest.MonkeyPatch) -> None:
+    problem = build_problem(LostEventsError("Events are lost.", next_action=ACCEPT_LOSS))
+    client = connect(monkeypatch, httpx.Response(problem.status, json=problem.model_dump()))
+    with pytest.raises(LostEventsError, match="Ask the ledger's administrator to do this on the server"):
+        await client.get("runs", object)
+
+
+@pytest.mark.parametrize(("run", "path"), [("../run", "file"), ("tags/../../run", "file"), ("tags/run", "../file")])
+def test_received_plan_stays_in_its_run_directory(tmp_path: Path, run: str, path: str) -> None:
+    packed = PackedPlan(plan=Plan.model_construct(run=run), files={path: b""})
+    with pytest.raises(PlanArtifactError):
+        packed.unpack(tmp_path / "runs")
+    assert not list(tmp_path.rglob("file"))
