@@ -112,7 +112,7 @@ def work_for_a_day(service: Service, cli: CommandLine) -> list[str]:
 
     cli.source(*make_tags("ab", "new"))
     cli.sandbox.faults.add(FaultRule(branch=cli.branch, answer=FaultAnswer.PERMISSION_DENIED, nth=2))
-    session.run(4, *SYNC)
+    session.run(5, *SYNC)
     run_id = re.findall(r"applied  run (\S+)", session.follow(0, "resume"))[0]
     assert "Approved by the approver (token)" in session.run(0, "history", "--branch", cli.branch)
 
@@ -152,7 +152,7 @@ def team(service: Service, tmp_path_factory: pytest.TempPathFactory) -> Team:
     cli.sync()
     cli.source(*make_tags("xw", "other"), name="second")
     cli.sandbox.faults.add(FaultRule(branch=cli.branch, answer=FaultAnswer.PERMISSION_DENIED))
-    failed = cli.sync(code=4)["run"]["run_id"]
+    failed = cli.sync(code=5)["run"]["run_id"]
     edit = 'mutation { BuiltinTagUpdate(data: {hfid: ["y"], description: {value: "by hand"}}) { ok } }'
     url = f"{cli.sandbox.url}/graphql/{cli.branch}"
     httpx.post(url, json={"query": edit}, headers={"X-INFRAHUB-KEY": TOKEN}, trust_env=False)
@@ -267,7 +267,7 @@ def test_run_is_stopped_and_reverted_by_a_team_that_uses_an_alias(service: Servi
     held = cli.sandbox.faults.add(FaultRule(branch=cli.branch, hold="before-answer"))
     run_id = cli.read(0, "commit", *reviewed(cli.plan()))["run_id"]
     try:
-        assert held.wait_until_held(60)
+        assert held.wait_reached(60)
         assert "will stop" in cli.expect(0, "stop", run_id)
         assert "was already requested" in cli.expect(0, "stop", run_id)
     finally:
