@@ -30,12 +30,14 @@ NAMES = {
     r"\d{4}-\d\d-\d\d[T ][\d:.]+(Z|\+00:00| UTC)?": "TIME",
     r"[0-9a-f]{64}|[0-9a-f-]{36}|op_[0-9a-f]{16}": "ID",
     r"team-[0-9a-f]{8}": "TEAM",
-    r"/bindings/\d+": "/bindings/N",
+    r"http://\S+/bindings/\d+": "DASHBOARD",
     r"(the operator|[\w.-]+) \((token|claimed|database login)\)": "PERSON",
     r" +": " ",
 }
-TIMING = re.compile(r"The worker on .* applies this run\.\n|Waiting for run .*\n|(following|reading).*: \d.*\n")
-"""The lines that a fast worker leaves no time for."""
+TIMING = re.compile(
+    r"^(.* applies this run\.|Waiting |[a-z][\w ]*: \d.* (object|operation|row)s?(,|$)).*\n", re.MULTILINE
+)
+"""The notices and progress lines that depend on the speed of the worker."""
 
 
 @dataclass(frozen=True)
@@ -118,7 +120,7 @@ def work_for_a_day(service: Service, cli: CommandLine) -> list[str]:
 
     session.run(0, "revert", run_id)
     session.follow(0, "apply")
-    assert session.run(0, "history", "--branch", cli.branch).count("new → old") == 2
+    assert session.run(0, "history", "--branch", cli.branch).count('"new" → "old"') == 2
     session.run(3, "stop", run_id)
     return session.read_without_names()
 
@@ -153,9 +155,10 @@ def team(service: Service, tmp_path_factory: pytest.TempPathFactory) -> Team:
     cli.source(*make_tags("xw", "other"), name="second")
     cli.sandbox.faults.add(FaultRule(branch=cli.branch, answer=FaultAnswer.PERMISSION_DENIED))
     failed = cli.sync(code=5)["run"]["run_id"]
-    edit = 'mutation { BuiltinTagUpdate(data: {hfid: ["y"], description: {value: "by hand"}}) { ok } }'
+    edit = 'mutation { BuiltinTagUpsert(data: {name: {value: "y"}, description: {value: "by hand"}}) { ok } }'
     url = f"{cli.sandbox.url}/graphql/{cli.branch}"
-    httpx.post(url, json={"query": edit}, headers={"X-INFRAHUB-KEY": TOKEN}, trust_env=False)
+    response = httpx.post(url, json={"query": edit}, headers={"X-INFRAHUB-KEY": TOKEN}, trust_env=False)
+    assert "errors" not in response.json()
     return Team(cli, applied, waiting, failed)
 
 
@@ -164,16 +167,16 @@ def team(service: Service, tmp_path_factory: pytest.TempPathFactory) -> Team:
     [
         ("status", 0, "Changes wait for a decision"),
         ("syncs second -o json", 0, "failing"),
-        ("syncs secnod", 1, "try 'second'"),
+        ("syncs secnod", 1, "Try 'second'"),
         ("syncs pause first", 1, "not scheduled"),
-        ("syncs trigger ../first", 1, "There is no sync"),
+        ("syncs trigger ../runs/a/b", 1, "There is no sync"),
         ("runs --limit 3 -o json", 0, "showing 3 of"),
         ("runs show {waiting} -o json", 0, "/review"),
         ("history", 0, "ams / edge"),
         ("history --kind BuiltinTag --source first --actor 'the operator' --from 2020-01-01 -o csv", 0, "fra / edge"),
         ("history BuiltinTag x -o csv", 0, "description"),
         ("history --to 2020-01-01 -o json", 0, "[\n]"),
-        ("history --source frist -o csv", 1, "'first'"),
+        ("history --source frist -o csv", 1, "did you mean first"),
         ("history --branch nowhere", 64, "No destination"),
         ("history x --source second", 0, "No selected run"),
         ("history name=x -o ndjson", 0, "applied"),
@@ -201,8 +204,7 @@ def test_reports_and_mistakes_are_the_same(
     arguments = shlex.split(command.format(**vars(team), branch=team.cli.branch))
     with_token = team.cli.expect(code, *arguments).replace(service.url, "http://127.0.0.1:8400")
     assert text in with_token
-    if "../" not in command:  # The server is not asked, so no similar name is suggested.
-        assert with_token == service.host.expect(code, *arguments)
+    assert with_token == service.host.expect(code, *arguments)
 
 
 def test_audit_report_is_downloaded(team: Team) -> None:
