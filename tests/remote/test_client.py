@@ -49,7 +49,7 @@ async def test_fault_of_the_server_is_left_to_its_administrator(monkeypatch: pyt
 
 @pytest.mark.parametrize(("run", "path"), [("../run", "file"), ("tags/../../run", "file"), ("tags/run", "../file")])
 def test_received_plan_stays_in_its_run_directory(tmp_path: Path, run: str, path: str) -> None:
-    packed = PackedPlan(plan=Plan.model_construct(run=run), files={path: b""})
+    packed = PackedPlan(plan=Plan.model_construct(run=run), files={path: b""})  # type: ignore[call-arg]
     with pytest.raises(PlanArtifactError):
         packed.unpack(tmp_path / "runs")
     assert not list(tmp_path.rglob("file"))

@@ -266,7 +266,8 @@ def test_run_is_stopped_and_reverted_by_a_team_that_uses_an_alias(service: Servi
     cli = service.add_team(tmp_path)
     cli.variables["INFRAHUB_ADDRESS"] = to_alias(cli.sandbox.url)
     cli.source(*make_tags("abc"))
-    held = cli.sandbox.faults.add(FaultRule(branch=cli.branch, hold="before-answer"))
+    # The write outlasts the half second after which the worker looks for a stop command again.
+    held = cli.sandbox.faults.add(FaultRule(branch=cli.branch, hold="before-answer", delay_before_write=0.6))
     run_id = cli.read(0, "commit", *reviewed(cli.plan()))["run_id"]
     try:
         assert held.wait_reached(60)
