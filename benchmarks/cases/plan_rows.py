@@ -24,6 +24,7 @@ from benchmarks.memory import do_nothing, run_in_subprocess
 from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema
+from ledger.infrahub.authors import Authors, EditedField
 from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer, Protection
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership.rules import Ownership
@@ -173,6 +174,9 @@ class FileDestination(InfrahubReader):
 
     async def find_account(self, name: str, *, group: bool) -> Account | None:
         return None
+
+    async def read_authors(self, edits: Sequence[EditedField]) -> Authors:
+        return {}
 
     async def read_protections(
         self, kind: str, fields: Mapping[str, Sequence[str]], *, exclude_owner: str | None

@@ -138,6 +138,7 @@ class ApplyLoop:
             attempt = AttemptKey(operation_id, ordinal, self._history.count_attempts(operation_id) + 1)
             await self._begin(attempt, operation)  # One transaction: the last outcome and the new marker.
             outcome = await self._send(operation)
+            outcome = outcome.model_copy(update=dict(self._plan.freshness.get_checked_write(operation)))
             self._log.add_outcome(attempt, outcome, is_sure_refusal=self._is_sure_refusal)
             if _has_met_merge(outcome):
                 await self._log.flush()

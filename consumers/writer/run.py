@@ -204,6 +204,8 @@ class _Run:
                 admission = await self._build_admission(destination, destination_policy, server)
                 plan = await admission.admit(raw)
                 decision = "direct" if self._is_delivered else await self._decide(admission, plan.artifact)
+                if decision == "direct":
+                    await self._freshness.check_statements(plan.artifact, plan.schema, destination.reader)
             except Exception as exception:  # noqa: BLE001 - unexpected ones are raised again
                 return await self._end_after(exception)
 

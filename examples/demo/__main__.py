@@ -199,7 +199,7 @@ def write_report(state: Path) -> None:
     run_cli("export", str(export))
     report = run_cli("history", "--export", str(export), "--output", "html")
     require("grace (token)" in report, "the report does not show the approval.")
-    require("It covers the whole period" in report, "the signature does not cover the report.")
+    require("It covers every event in this report" in report, "the signature does not cover the report.")
     path.write_text(report, encoding="utf-8")
     print_line(f"Every change, with its reason and its approver: {path}")
 

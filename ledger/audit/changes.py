@@ -30,6 +30,7 @@ from ledger.database.log import BindingRow
 from ledger.events.commit import format_utc
 from ledger.lifecycle.run import Run
 from ledger.plan.canonical import same_bytes
+from ledger.plan.coverage import EditAuthor
 from ledger.plan.describe import format_value, has_peers
 from ledger.plan.records import asserted_fields
 from ledger.store.changes import ChangeKey, LoggedRun, Selection
@@ -72,10 +73,13 @@ class FieldChange(View):
     action: Action = Field(description="`unlink` means that a peer of the object was deleted.")
     kind: str
     name: str = Field(description="As the operation named the object. Its latest name if a delete only reached it.")
+    found_name: str | None = Field(description="The name that the writer read in Infrahub, if the plan has another.")
     field: str | None = Field(description="Null for an unconfirmed create, which has all of its fields in `new`.")
     old: Any = Field(description="The value that was observed before the write.")
     new: Any
     is_old_known: bool
+    is_old_checked: bool = Field(description="False if `old` is not known, or is only the committer's statement.")
+    edit_author: EditAuthor | None = Field(default=None, description="Who set `old` by hand, according to the plan.")
     peer_ids: list[str | None] | None = Field(description="The node ID of each peer in `new`, where known.")
     confirmed: bool = Field(description="False if it is not known whether the write had an effect.")
     source: str
@@ -107,8 +111,8 @@ class FieldChange(View):
 
 
 def label_equal_values(change: FieldChange | ValueChange) -> str | None:
-    """Return the note to show instead of an old value that equals the new one. Return None for any other change."""
-    if not change.is_old_known or not same_bytes(change.old, change.new):
+    """Return the note to show instead of a checked old value that equals the new one, or else None."""
+    if not change.is_old_checked or not same_bytes(change.old, change.new):
         return None
     # The old value of a link has only the name of its peer, and the new peer may have taken over that name.
     return "same name" if has_peers(change.new) else "unchanged"
@@ -202,7 +206,7 @@ async def load_runs(ledger: Ledger, wanted: Collection[LoggedRun]) -> dict[Logge
     runs = {LoggedRun(run.outcome_binding_id, run.run_id): run for run in found}
     for logged in wanted:
         if logged not in runs:
-            raise _build_missing_row_error(f"run {logged.run_id}")
+            raise build_missing_row_error(f"run {logged.run_id}")
     return {logged: runs[logged] for logged in wanted}
 
 
@@ -222,18 +226,20 @@ def _describe_origin(run: Run, binding: BindingRow) -> dict[str, Any]:
 
 def _decode_row(row: Record) -> dict[str, Any]:
     if row["kind"] is None:
-        raise _build_missing_row_error(f"node {row['node_id']}")
+        raise build_missing_row_error(f"node {row['node_id']}")
     values = dict(row.items())
     values["is_old_known"] = row["old"] is not None
     values["old"] = None if row["old"] is None else json.loads(row["old"])
     values["new"] = json.loads(row["new"])
+    values["edit_author"] = None if row["edit_author"] is None else json.loads(row["edit_author"])
     if row["node_id"] is None:  # An unconfirmed create comes with the line of its plan.
         values["field"] = None
         values["new"] = asserted_fields(values["new"])
     return values
 
 
-def _build_missing_row_error(subject: str) -> TamperingError:
+def build_missing_row_error(subject: str) -> TamperingError:
+    """Return the error for a run or a node that the log has, and the tables do not."""
     return TamperingError(f"The ledger's tables lack the {subject}.", next_action="run `apply-ledger verify`")
 
 
@@ -244,6 +250,7 @@ CSV_COLUMNS = (
     "time", "action", "kind", "name", "field", "old", "new", "confirmed", "source", "run_id", "reason",
     "committer", "committer_proof", "approver", "approver_proof", "releaser", "releaser_proof",
     "proposal_url", "merged_branch", "merged_by", "merged_at", "written_at", "node_id", "url", "branch", "position",
+    "old_checked", "found_name", "stated_edited_by", "stated_edited_at",
 )
 # fmt: on
 _FORMULA = re.compile(r"""[ "]*[-+=@－＋＝＠]""")
@@ -262,6 +269,11 @@ def _list_cells(change: FieldChange) -> list[Any]:
         "new": format_value(change.new, limit=None),
         "confirmed": "yes" if change.confirmed else "no",
     }
+    if change.is_old_known:
+        cells["old_checked"] = "yes" if change.is_old_checked else "no"
+    if author := change.edit_author:
+        cells["stated_edited_by"] = author.account
+        cells["stated_edited_at"] = author.edited_at
     for role in ("committer", "approver", "releaser"):
         if principal := cells[role]:
             cells[role] = principal.name

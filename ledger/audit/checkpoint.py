@@ -44,14 +44,18 @@ def sign_checkpoint(checkpoint: Checkpoint, keys: KeyFolder) -> Checkpoint:
     return checkpoint.model_copy(update={"signatures": signatures})
 
 
-def sign_head(row: BindingRow, keys: KeyFolder) -> Checkpoint:
-    """Return a checkpoint of a binding's head. Raise ``ConfigurationError`` if there is no usable key."""
+def sign_head(row: BindingRow, keys: KeyFolder, read_at: datetime) -> Checkpoint:
+    """Return a checkpoint of a binding's head. Raise ``ConfigurationError`` if there is no usable key.
+
+    It is dated ``read_at``, when ``row`` was read. Writers go on while a log is verified or exported, and a later time
+    would claim that they wrote nothing.
+    """
     unsigned = Checkpoint(
         url=row.url,
         branch=row.branch,
         position=row.head_position,
         head_hash=row.head_hash.hex(),
-        signed_at=format_utc(datetime.now(UTC)),
+        signed_at=format_utc(read_at),
         signatures={},
     )
     return sign_checkpoint(unsigned, keys)
@@ -142,6 +146,7 @@ async def publish_checkpoint(
     from_log = _parse_trusted_checkpoint(last_event, keys)
     # Read the head last. Otherwise a checkpoint that another process has just published could be ahead of it.
     row = await ledger.get_binding_by_id(row.id) or row
+    read_at = datetime.now(UTC)
     if witness is not None:
         await witness.check(ledger, row.binding, [get_signed_head(from_folder)] if from_folder else [])
 
@@ -156,7 +161,7 @@ async def publish_checkpoint(
     # After a rotation, even an idle log needs a checkpoint that the new key has signed.
     if is_idle and from_log is not None and find_signers(from_log, active_keys) == active_keys:
         return await _save(from_log, subfolder, is_new=False)
-    return await _save(await _record_checkpoint(ledger, row, keys), subfolder, is_new=True)
+    return await _save(await _record_checkpoint(ledger, row, keys, read_at), subfolder, is_new=True)
 
 
 async def require_last_saved(ledger: Ledger, row: BindingRow, folder: Path) -> None:
@@ -213,8 +218,8 @@ async def _require_unbroken_chain(ledger: Ledger, row: BindingRow, start: Checkp
         raise _build_refusal(row, "its last event is not the binding's head")
 
 
-async def _record_checkpoint(ledger: Ledger, row: BindingRow, keys: KeyFolder) -> Checkpoint:
-    checkpoint = sign_head(row, keys)
+async def _record_checkpoint(ledger: Ledger, row: BindingRow, keys: KeyFolder, read_at: datetime) -> Checkpoint:
+    checkpoint = sign_head(row, keys, read_at)
     # Two processes can sign the same head. The time gives each event its own id.
     discriminator = f"{checkpoint.position} {checkpoint.signed_at}"
     event = new_event(checkpoint, url=row.url, branch=row.branch, key=discriminator)

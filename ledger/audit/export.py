@@ -111,11 +111,11 @@ async def export_binding(
 
 
 async def sign_export(
-    folder: Path, row: BindingRow, keys: KeyFolder, *, progress: Progress | None = None
+    folder: Path, row: BindingRow, keys: KeyFolder, read_at: datetime, *, progress: Progress | None = None
 ) -> ExportManifest:
     """Verify the log that was just exported from ``row``, and replace its checkpoint with a signature of its head.
 
-    The caller must have checked that this head extends the earlier checkpoints.
+    ``read_at`` is when ``row`` was read. The caller must have checked that this head extends the earlier checkpoints.
 
     Raises:
         TamperingError: The log fails verification. The export is left as it is.
@@ -127,7 +127,7 @@ async def sign_export(
             f"The log of {row.binding} was not signed, because it fails verification.",
             next_action="list the problems with `apply-ledger verify`",
         )
-    checkpoint = sign_head(row, keys)
+    checkpoint = sign_head(row, keys, read_at)
     manifest = _read_manifest(folder).model_copy(update={"signed_position": checkpoint.position})
     with translate_write_errors(folder):
         (folder / CHECKPOINT_FILE).unlink(missing_ok=True)

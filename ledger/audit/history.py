@@ -22,6 +22,7 @@ from ledger.core.principal import Principal, read_principal
 from ledger.events.catalog import Effect
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.claims import rename_keys
+from ledger.plan.coverage import EditAuthor
 from ledger.plan.model import NODE_ID
 from ledger.plan.records import asserted_fields, observed_values
 from ledger.store.history import END_OF_LOG, Action, FieldWrite, Node, Order, Outcome, OutcomeRow, RecordedMerge
@@ -34,6 +35,8 @@ class ValueChange(View):
     old: Any = Field(description="The value that was observed before the write.")
     new: Any
     is_old_known: bool = Field(description="False for a create, and for a plan that recorded no previous values.")
+    is_old_checked: bool = Field(description="False if `old` is not known, or is only the committer's statement.")
+    edit_author: EditAuthor | None = Field(default=None, description="Who set `old` by hand, according to the plan.")
     peer_ids: list[str | None] | None = Field(default=None, description="The node ID of each peer in `new`.")
 
 
@@ -84,6 +87,7 @@ class HistoryEntry(View):
     release: Signoff | None = Field(description="The decision on a plan that only a guard held.")
     resumption: Signoff | None = Field(description="The last resume command before this attempt.")
     cause: Cause | None = Field(description="The deleted object, if the operation is the delete of another one.")
+    found_name: str | None = Field(description="The name that the writer read in Infrahub, if the plan has another.")
     changes: dict[str, ValueChange]
 
 
@@ -303,6 +307,7 @@ def _build_entry(
         release=None if is_approved else grant,
         resumption=resumption,
         cause=Cause.model_validate(row) if is_other_delete else None,
+        found_name=writes[0].found_name if writes else None,
         changes={write.field: ValueChange.model_validate(write) for write in writes} or _list_planned_changes(row),
     )
 
@@ -318,7 +323,10 @@ def _list_planned_changes(row: OutcomeRow) -> dict[str, ValueChange]:
     if row.action == "update" and observed:
         # An update also lists the fields that only name its object.
         planned = {name: value for name, value in planned.items() if name in observed}
+    checked = set() if row.unchecked_fields is None else observed.keys() - row.unchecked_fields
     return {
-        name: ValueChange(old=observed.get(name), new=value, is_old_known=name in observed)
+        name: ValueChange(
+            old=observed.get(name), new=value, is_old_known=name in observed, is_old_checked=name in checked
+        )
         for name, value in planned.items()
     }

@@ -1,4 +1,4 @@
-"""The audit report: one printable HTML file with the selected changes, their counts and the exceptions.
+"""The audit report: one printable HTML file with the selected changes, the rules, the exceptions and the refusals.
 
 The changes are read once. They wait in a temporary file while the summary, which comes before them, is collected. So
 the two always agree, and the memory does not grow with the number of changes.
@@ -21,10 +21,12 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, label_equal_values, load_runs
 from ledger.audit.checkpoint import parse_checkpoint_event
+from ledger.audit.evidence import EvidenceEnd, find_ledger_end, get_export_end
+from ledger.audit.refusals import Refusal, list_refusals
 from ledger.audit.verify import VerifyReport
 from ledger.core.principal import Principal
 from ledger.core.text import escape_text, format_count
-from ledger.events.catalog import EventKind, LossAccepted, PolicyChanged, Precedence, StoredEvent
+from ledger.events.catalog import ApprovalRules, EventKind, LossAccepted, PolicyChanged, Precedence, StoredEvent
 from ledger.events.loaded import parse_body
 from ledger.lifecycle.run import Run
 from ledger.plan.claims import ClaimChange
@@ -38,17 +40,27 @@ MAX_EXAMPLES = 10
 
 _RUNS_PER_QUERY = 500
 _CHUNK_LENGTH = 256 * 1024
-_NOT_SETTINGS = {"set_by"}
+_SETTING_TITLES = {
+    "require_approval": "A second person must approve",
+    "approve_deletes": "Sources whose deletes always need approval",
+    "max_deletes": "Most objects that one plan may delete",
+    "deliver": "How writes must reach the branch",
+    "require_authentication": "Names must be proven",
+    "require_scope": "Only sources with a scope may write",
+    "scopes": "Kinds that each source may write",
+    "precedence": "Which source wins a conflict",
+}
 
 Write = list[FieldChange]
 """The fields of one object that one operation has written."""
 
 
 class SignedHead(NamedTuple):
-    """The event that a checkpoint signs, and whether that covers the period. A verification names its own keys."""
+    """The event that a checkpoint signs, and whether that covers the selected ones. A verification names its keys."""
 
     position: int
     hash: str
+    covers_events: bool
     covers_period: bool
     keys: Sequence[str] = ()
 
@@ -81,13 +93,21 @@ class ReleasedGuards(NamedTuple):
     is_waived: bool = False
 
 
+class UncheckedRun(NamedTuple):
+    """A run without a freshness check, or with a number of ``old_values`` that only its plan states."""
+
+    run: Run
+    was_check_off: bool
+    old_values: int
+
+
 class SettingChange(NamedTuple):
     """One setting that a ``policy.changed`` event has changed."""
 
     event: StoredEvent
     setting: str
-    old: Any
-    new: Any
+    old: str
+    new: str
 
 
 @dataclass
@@ -97,6 +117,7 @@ class Summary:
     Attributes:
         counts: The number of writes of each action, and of their ``fields``, by day and source.
         claimed_names: The number of runs, by the name that was claimed and the role in which it was.
+        first_rules, last_rules: The text of each setting at the start and at the end of the period.
     """
 
     runs: set[LoggedRun] = field(default_factory=set)
@@ -105,6 +126,11 @@ class Summary:
     released_guards: list[ReleasedGuards] = field(default_factory=list)
     forced_conflicts: list[ForcedConflict] = field(default_factory=list)
     claimed_names: Counter[tuple[Principal, str]] = field(default_factory=Counter)
+    unchecked_values: Counter[LoggedRun] = field(default_factory=Counter)
+    unchecked_runs: list[UncheckedRun] = field(default_factory=list)
+    refusals: list[Refusal] = field(default_factory=list)
+    first_rules: dict[str, str] = field(default_factory=dict)
+    last_rules: dict[str, str] = field(default_factory=dict)
     policy_changes: list[SettingChange] = field(default_factory=list)
     unknown_writes: list[FieldChange] = field(default_factory=list)
     losses: list[tuple[StoredEvent, LossAccepted]] = field(default_factory=list)
@@ -119,6 +145,9 @@ class Summary:
         first = write[0]
         self.runs.add(first.logged_run)
         self.counts[first.time.date(), first.source].update({first.action: 1, "fields": len(write)})
+        for change in write:
+            if change.is_old_known and not change.is_old_checked:
+                self.unchecked_values[first.logged_run] += 1
         if not first.confirmed:
             self.unknown_writes.append(first)
         if first.action == "delete" and first.approver is None:
@@ -149,7 +178,10 @@ async def stream_report(
 
     Raises:
         TamperingError: An event is malformed, or the tables contradict each other.
+        NotFoundError: The period starts after the evidence ends.
     """
+    evidence = await find_ledger_end(ledger, selection) if verification is None else get_export_end(verification)
+    evidence.require_start(where.start)
     parts: Any = _create_environment().get_template("report.html").module
     summary = Summary()
     with tempfile.TemporaryFile("w+", encoding="utf-8") as rows:
@@ -160,11 +192,12 @@ async def stream_report(
             rows.write(await asyncio.to_thread(parts.rows, writes, previous))
             previous = writes[-1]
         await _add_runs(ledger, selection, summary)
-        summary.policy_changes = await _list_policy_changes(ledger, selection)
+        await _add_policy(ledger, selection, summary)
+        summary.refusals = await list_refusals(ledger, selection)
         summary.losses = await _list_losses(ledger, selection)
-        checkpoint = await _find_signed_head(ledger, selection, verification)
+        checkpoint = await _find_signed_head(ledger, where, selection, verification)
 
-        yield str(parts.start(where, selection, summary, checkpoint, verification, now=datetime.now(UTC)))
+        yield str(parts.start(where, selection, summary, evidence, checkpoint, verification, now=datetime.now(UTC)))
         rows.seek(0)
         while chunk := rows.read(_CHUNK_LENGTH):
             yield chunk
@@ -190,6 +223,7 @@ async def _add_runs(ledger: Ledger, selection: Selection, summary: Summary) -> N
     selects_all_objects = selection.kind is None and selection.node_keys is None
     for start in range(0, len(candidates), _RUNS_PER_QUERY):
         runs = await load_runs(ledger, candidates[start : start + _RUNS_PER_QUERY])
+        unchecked = await ledger.find_unchecked_runs(list(runs))
         for logged, run in runs.items():
             if not selection.includes_run(run.source, run.committer, run.approver, run.releaser):
                 continue
@@ -197,6 +231,9 @@ async def _add_runs(ledger: Ledger, selection: Selection, summary: Summary) -> N
             summary.forced_conflicts += forced
             if selects_all_objects or forced or logged in summary.runs:
                 summary.add_run(run, await _list_waived_holds(ledger, run))
+                old_values = summary.unchecked_values[logged]
+                if logged in unchecked or old_values:
+                    summary.unchecked_runs.append(UncheckedRun(run, logged in unchecked, old_values))
 
 
 async def _list_waived_holds(ledger: Ledger, run: Run) -> Sequence[Hold]:
@@ -229,20 +266,56 @@ async def _list_forced_conflicts(ledger: Ledger, selection: Selection, run: Run)
     return conflicts
 
 
-async def _list_policy_changes(ledger: Ledger, selection: Selection) -> list[SettingChange]:
-    changes = []
-    before = PolicyChanged(precedence=Precedence()).model_dump(mode="json", exclude=_NOT_SETTINGS)
+async def _add_policy(ledger: Ledger, selection: Selection, summary: Summary) -> None:
+    rules = _describe_policy(PolicyChanged(precedence=Precedence()))  # The defaults hold until one is recorded.
+    summary.first_rules = rules
     kinds = [EventKind.POLICY_CHANGED]
     for event in await ledger.list_events_of_kinds(selection.binding.id, 0, selection.until, kinds, limit=None):
         policy = parse_body(event)
-        if policy is None:
+        if not isinstance(policy, PolicyChanged):
             continue
-        settings = policy.model_dump(mode="json", exclude=_NOT_SETTINGS)
-        if event.position > selection.after:
-            changed = [name for name in before | settings if before.get(name) != settings.get(name)]
-            changes += [SettingChange(event, name, before.get(name), settings.get(name)) for name in changed]
-        before = settings
-    return changes
+        before, rules = rules, _describe_policy(policy)
+        if event.position <= selection.after:
+            summary.first_rules = rules
+        else:
+            changed = [name for name in rules if before[name] != rules[name]]
+            summary.policy_changes += [SettingChange(event, name, before[name], rules[name]) for name in changed]
+    summary.last_rules = rules
+
+
+def _describe_policy(policy: PolicyChanged) -> dict[str, str]:
+    return {name: _describe_setting(value) for name, value in policy if name != "set_by"}
+
+
+def _describe_setting(value: Any) -> str:
+    match value:
+        case ApprovalRules():
+            return _describe_approval_rules(value)
+        case Precedence():
+            general = {"all fields": value.sources} if value.sources else {}
+            orders = general | value.kinds | value.fields
+            return _describe_setting({subject: " before ".join(order) for subject, order in orders.items()})
+        case dict():
+            return "; ".join(f"{key}: {_describe_setting(item)}" for key, item in value.items()) or "not set"
+        case list():
+            return ", ".join(value) or "none"
+        case bool():
+            return "yes" if value else "no"
+        case _:
+            return str(value)
+
+
+def _describe_approval_rules(rules: ApprovalRules) -> str:
+    clauses = []
+    if rules.deletes:
+        clauses.append("deletes")
+    if rules.forced_conflicts:
+        clauses.append("forced conflicts")
+    if rules.more_than is not None:
+        clauses.append(f"changes of more than {format_count(rules.more_than, 'object')}")
+    if rules.kinds:
+        clauses.append(f"changes of {', '.join(rules.kinds)}")
+    return "; ".join(clauses)
 
 
 async def _list_losses(ledger: Ledger, selection: Selection) -> list[tuple[StoredEvent, LossAccepted]]:
@@ -257,7 +330,7 @@ async def _list_losses(ledger: Ledger, selection: Selection) -> list[tuple[Store
 
 
 async def _find_signed_head(
-    ledger: Ledger, selection: Selection, verification: VerifyReport | None
+    ledger: Ledger, where: ChangeFilter, selection: Selection, verification: VerifyReport | None
 ) -> SignedHead | None:
     """Return the checkpoint that a verification has trusted or, without a verification, the last one in the log."""
     binding = selection.binding
@@ -266,17 +339,20 @@ async def _find_signed_head(
         if position is None:
             return None
         [signed] = await ledger.list_events(binding.id, after=position - 1, until=position, limit=1)
-        signed_hash = signed.hash.hex()
+        signed_hash, signed_at = signed.hash.hex(), str(verification.signed_at)
     else:
         event = await ledger.get_last_checkpoint_event(binding.id, until=binding.head_position)
         if event is None:
             return None
         checkpoint = parse_checkpoint_event(event)
         position, signed_hash, keys = checkpoint.position, checkpoint.head_hash, list(checkpoint.signatures)
+        signed_at = checkpoint.signed_at
     # A checkpoint cannot cover the event that records it.
     kinds = set(EventKind) - {EventKind.CHECKPOINT_PUBLISHED}
     unsigned = await ledger.list_events_of_kinds(binding.id, position, selection.until, kinds, limit=1)
-    return SignedHead(position, signed_hash, covers_period=not unsigned, keys=keys)
+    signature = EvidenceEnd(position, datetime.fromisoformat(signed_at), "when the log was signed")
+    covers_period = not unsigned and signature.covers(where.end)
+    return SignedHead(position, signed_hash, covers_events=not unsigned, covers_period=covers_period, keys=keys)
 
 
 def _create_environment() -> Environment:
@@ -289,7 +365,7 @@ def _create_environment() -> Environment:
         lstrip_blocks=True,
     )
     environment.filters |= {"value": partial(format_value, limit=None), "count": format_count}
-    environment.globals["label_equal_values"] = label_equal_values
+    environment.globals.update(label_equal_values=label_equal_values, setting_titles=_SETTING_TITLES)
     return environment
 
 

@@ -499,7 +499,7 @@ class _LogVerifier:
         elif not self._matches(checkpoint):
             message = f"The log up to here is not the one that was signed at {checkpoint.signed_at}."
             report.add_problem(Check.CHECKPOINTS, checkpoint.position, message)
-        elif checkpoint.position > (report.signed_position or 0):
+        elif (checkpoint.position, checkpoint.signed_at) > (report.signed_position or 0, report.signed_at or ""):
             report.signed_position, report.signed_at = checkpoint.position, checkpoint.signed_at
             report.signed_by = [str(key) for key in find_signers(checkpoint, self._keys)]
 

@@ -123,7 +123,8 @@ def history(
     For one object, the table and the JSON formats also have the attempts that wrote nothing. WHEN is an event position,
     or an ISO 8601 date or time (UTC by default).
 
-    Old and new values come from the stored plans. Infrahub is asked only whether an open branch has been merged.
+    Old and new values come from the stored plans. An old value is marked as unchecked unless the writer has seen it.
+    Infrahub is asked only whether an open branch has been merged.
     """
     for option in ("--key", "--checkpoint", "--accept-unsigned"):
         require_with(context, option, "--export")
@@ -229,7 +230,7 @@ def _describe_change(change: FieldChange) -> dict[str, Any]:
         "time": format_time(change.time),
         "action": change.action if change.confirmed else f"{change.action} (in doubt)",
         "kind": change.kind,
-        "name": change.name,
+        "name": change.name + _format_found_name(change),
         "changes": _format_change(change.field or "all fields", change),
     }
 
@@ -438,7 +439,12 @@ def _describe_field(field: FieldBlame) -> dict[str, Any]:
 
 
 def _format_changes(entry: HistoryEntry) -> str | None:
-    return ", ".join(_format_change(name, change) for name, change in entry.changes.items()) or entry.error
+    changes = ", ".join(_format_change(name, change) for name, change in entry.changes.items())
+    return changes + _format_found_name(entry) if changes else entry.error
+
+
+def _format_found_name(write: HistoryEntry | FieldChange) -> str:
+    return f" (found in Infrahub as {write.found_name})" if write.found_name else ""
 
 
 def _format_change(name: str, change: ValueChange | FieldChange) -> str:
@@ -447,4 +453,9 @@ def _format_change(name: str, change: ValueChange | FieldChange) -> str:
         return f"{name}: {new}"
     if label := label_equal_values(change):
         return f"{name}: {new} ({label})"
-    return f"{name}: {format_value(change.old)} → {new}"
+    old = format_value(change.old)
+    if not change.is_old_checked:
+        old += " (unchecked)"
+    if change.edit_author:
+        return f"{name}: {old} → {new} (the old value was {change.edit_author.describe_statement()})"
+    return f"{name}: {old} → {new}"

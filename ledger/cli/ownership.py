@@ -30,8 +30,8 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan.describe import format_object, format_value
 
 _CONFLICT_COLUMNS = ("object", "source", "value", "status")
-_DRIFT_COLUMNS = ("object", "status", "field", "written", "current", "source", "run_id")
-_FOLDED = ("object", "value", "written", "current")
+_DRIFT_COLUMNS = ("object", "status", "field", "written", "current", "edited_by", "source", "run_id")
+_FOLDED = ("object", "value", "written", "current", "edited_by")
 
 ownership = typer.Typer(help="Release or transfer everything that a source claims.", no_args_is_help=True)
 
@@ -163,7 +163,7 @@ def drift(
 ) -> None:
     """Read the destination and list what differs from the values that the ledger last wrote.
 
-    The list includes deleted objects.
+    The list names the Infrahub account that made each edit, where Infrahub tells. It includes deleted objects.
     """
     found = call_app(context, lambda app: check_drift(app, target, kind=kind))
     if output is not OutputFormat.TABLE:
@@ -178,4 +178,5 @@ def drift(
 
 def _build_row(item: DriftView, *value_columns: str) -> dict[str, object]:
     row = dict(item, object=format_object(item.kind, item.identity))
+    row["edited_by"] = str(item.edit_author) if item.edit_author else None
     return row | {name: format_value(row[name]) for name in value_columns}

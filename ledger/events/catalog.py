@@ -114,7 +114,19 @@ class RunResumed(Body, ProofFields):
     freshness: Freshness | None = None
 
 
-class OperationApplied(Body):
+class CheckedWrite(Body):
+    """Where the freshness check has found something else than the plan states, although the plan is fresh.
+
+    Attributes:
+        unchecked_fields: The fields whose old value in the plan is not the one that it read.
+        found_names: The key of each object that has another name at the destination, by node id.
+    """
+
+    unchecked_fields: list[str] = Field(default_factory=list, exclude_if=lambda value: not value)
+    found_names: dict[str, dict[str, Any]] = Field(default_factory=dict, exclude_if=lambda value: not value)
+
+
+class OperationApplied(CheckedWrite):
     """The destination confirmed the write. ``sent_ms`` is relative to the run's latest start or resumption.
 
     ``removed`` is the number of objects that a delete removed, its cascade included. ``omitted_fields`` are the
@@ -139,7 +151,7 @@ class OperationSkipped(Body):
     reason: str
 
 
-class OperationFailed(Body):
+class OperationFailed(CheckedWrite):
     """The operation failed and is known to have written nothing."""
 
     error: str
@@ -149,7 +161,7 @@ class OperationFailed(Body):
     remedy: Remedy = Field(default=Remedy.RETRY, strict=False)
 
 
-class OperationUnknown(Body):
+class OperationUnknown(CheckedWrite):
     """The operation may have written.
 
     ``sent`` is False if the request is known not to have been sent. ``rejected`` is True if the destination answered

@@ -18,6 +18,7 @@ from typing import Any
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub import queries
+from ledger.infrahub.authors import Authors, EditedField, fetch_authors
 from ledger.infrahub.branches import Branch, BranchClient
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.gateway import InfrahubGateway, TransportFactory, open_gateway
@@ -193,6 +194,10 @@ class InfrahubReader:
         for batch in iter_batches(fields.items(), self._page_size):
             protections += await query.read(dict(batch), exclude_owner)
         return protections
+
+    async def read_authors(self, edits: Iterable[EditedField]) -> Authors:
+        """Return who made some manual edits. An author that cannot be read is left out, and is no error."""
+        return await fetch_authors(self._gateway, await self.schema(), edits)
 
     async def _read_pages(
         self, kind: str, query: str, fields: FieldSelection, page_factor: int = 1

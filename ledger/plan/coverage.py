@@ -29,7 +29,7 @@ from ledger.plan.canonical import (
     derive_operation_id,
     same_bytes,
 )
-from ledger.plan.describe import escape_name, format_object, format_values
+from ledger.plan.describe import MAX_NAME_LENGTH, escape_name, format_object, format_values
 from ledger.plan.errors import build_finding
 from ledger.plan.files import COVERAGE_FILE
 from ledger.plan.holds import HoldCause
@@ -105,6 +105,21 @@ class FieldConflict(StrictModel):
         return format_values(kind, self.field, [self.value, self.owner_value])
 
 
+class EditAuthor(StrictModel):
+    """The Infrahub account that last changed a field by hand, and the time in UTC by Infrahub's clock."""
+
+    account: str = Field(max_length=MAX_NAME_LENGTH)
+    edited_at: str = Field(pattern=r"^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:]{8}(\.[0-9]{1,6})?(Z|\+00:00)$")
+
+    def __str__(self) -> str:
+        day, time = self.edited_at.split("T")
+        return f"{escape_name(self.account)} at {day} {time[:8]} UTC"
+
+    def describe_statement(self) -> str:
+        """Return the clause for an author that comes from a plan. The writer does not check it."""
+        return f"edited in Infrahub by {self}, according to the plan"
+
+
 class MappingEntry(StrictModel):
     """The index in ``schema_mapping`` and the source endpoint of a mapping entry."""
 
@@ -132,6 +147,7 @@ class CoverageLine(StrictModel):
         inherited: The changed fields whose observed value was a default or came from a profile.
         protected: The changed fields that another owner has protected, with the owners' names if known.
         undone_edits: The manual edits that the write undoes: fields, or the deletion of the object.
+        edit_authors: Who made those edits, by field, as far as Infrahub told the planner.
         is_branch_agnostic: The plan is not for the default branch, but this write takes effect on all branches.
         conflicts: The values that differ from those of their owners.
         shared_with: The other sources that map the object of an update.
@@ -158,6 +174,7 @@ class CoverageLine(StrictModel):
     inherited: list[str] = Field(default_factory=list)
     protected: dict[str, list[str]] = Field(default_factory=dict)
     undone_edits: list[str] = Field(default_factory=list)
+    edit_authors: dict[str, EditAuthor] = Field(default_factory=dict)
     is_branch_agnostic: bool = False
     conflicts: list[FieldConflict] = Field(default_factory=list)
     shared_with: list[str] = Field(default_factory=list)
@@ -246,6 +263,8 @@ class CoverageLine(StrictModel):
             record["entry"] = vars(self.entry).copy()
         if self.differences:
             record["differences"] = {name: dict(difference) for name, difference in self.differences.items()}
+        if self.edit_authors:
+            record["edit_authors"] = {name: dict(author) for name, author in self.edit_authors.items()}
         if self.conflicts:
             record["conflicts"] = [conflict.model_dump(exclude_defaults=True) for conflict in self.conflicts]
         return record

@@ -43,6 +43,16 @@ _SECRET_NAME = re.compile(
 )
 """Field names that suggest a secret. The pattern is broad on purpose, because masking too much is harmless."""
 
+_COMMUNITY = re.compile(r"communit(?:y|ies)")
+_SNMP_NAME = re.compile(r"snmp|(?<![a-z])(?:r[ow]|read|write|trap|string)(?![a-z])")
+_BGP_NAME = re.compile(r"bgp|(?<![a-z])(?:send|large|extended)(?![a-z])")
+_BGP_COMMUNITY = re.compile(
+    r"(?:(?:target|origin|rt|soo|large):)?[\d.*]+L?(?::[\d.*]+){1,2}"
+    r"|no[_-]?(?:export(?:[_-]subconfed)?|advertise|peer)|local[_-]as|blackhole|graceful[_-]shutdown|additive",
+    re.IGNORECASE,
+)
+"""A standard, extended or large community, such as ``65000:100``, or the name of a well-known one."""
+
 _CAMEL_CASE_BOUNDARY = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
 
 
@@ -50,18 +60,43 @@ _CAMEL_CASE_BOUNDARY = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
 class SecretFields:
     """The rule that decides which fields are masked.
 
-    If the schema has the attribute, its kind decides. Otherwise the field name decides.
+    If the schema has the attribute, its kind decides. Otherwise :func:`looks_secret` does.
     """
 
     schema: DestinationSchema | None = None
 
-    def is_secret(self, kind: str, field: str) -> bool:
+    def is_secret(self, kind: str, field: str, value: Any) -> bool:
         """Return whether the value of ``kind.field`` must be masked."""
         definition = self.schema.kinds.get(kind) if self.schema is not None else None
         attribute = definition.attributes.get(field) if definition is not None else None
         if attribute is not None:
             return attribute.is_secret
-        return is_secret_name(field)
+        return looks_secret(field, value)
+
+
+def looks_secret(field: str, value: Any) -> bool:
+    """Return whether a field is named like a secret, and does not hold a BGP community.
+
+    An SNMP community is a password, whereas a reviewer must see a BGP community. If the name does not say which of the
+    two a field holds, as with ``community``, the form of its value decides.
+    """
+    if not is_secret_name(field):
+        return False
+    name = _CAMEL_CASE_BOUNDARY.sub("_", field).lower()
+    is_other_secret = is_secret_name(_COMMUNITY.sub("", name))
+    if is_other_secret or _SNMP_NAME.search(name):
+        return True
+    return not (_BGP_NAME.search(name) or _has_only_bgp_communities(value))
+
+
+def _has_only_bgp_communities(value: Any) -> bool:
+    if isinstance(value, list):
+        return all(map(_has_only_bgp_communities, value))
+    if isinstance(value, str):
+        return all(map(_BGP_COMMUNITY.fullmatch, value.replace(",", " ").split()))
+    if is_reference(value):
+        return "bgp" in value["peer_kind"].lower() or _has_only_bgp_communities(list(value["identity"].values()))
+    return value is None
 
 
 @lru_cache(maxsize=4096)
@@ -117,7 +152,7 @@ def _list_name_parts(kind: str, identity: Mapping[str, Any], secrets: SecretFiel
         value = identity[field]
         if value in (None, "", _DEFAULT_NAMESPACE):
             continue
-        if secrets.is_secret(kind, field):
+        if secrets.is_secret(kind, field, value):
             values.append(SENSITIVE)
         elif is_reference(value):
             peer_names.extend(_list_name_parts(value["peer_kind"], value["identity"], secrets))
@@ -182,7 +217,7 @@ def format_value(value: Any, *, limit: int | None = MAX_VALUE_LENGTH) -> str:
 def format_field(kind: str, field: str, value: Any, *, secrets: SecretFields | None = None) -> str:
     """Format the value of a field, masking secrets at any depth."""
     secrets = secrets or SecretFields()
-    if secrets.is_secret(kind, field):
+    if secrets.is_secret(kind, field, value):
         return SENSITIVE
     return _format_peers(value, secrets) if _has_peers(value) else format_value(value)
 
@@ -214,7 +249,7 @@ def format_fields(kind: str, values: Mapping[str, Any]) -> str:
 def mask_value(field: str, value: Any, *, kind: str = "", secrets: SecretFields | None = None) -> Any:
     """Return the value of a field, with secrets masked in the identities of peers too."""
     secrets = secrets or SecretFields()
-    if secrets.is_secret(kind, field):
+    if secrets.is_secret(kind, field, value):
         return SENSITIVE
     if is_reference(value):
         identity = mask_fields(value["identity"], kind=value["peer_kind"], secrets=secrets)

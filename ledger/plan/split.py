@@ -169,6 +169,7 @@ def _mark_skipped(line: CoverageLine, reason: str) -> CoverageLine:
         "peer_ids": {},
         "inherited": [],
         "undone_edits": [],
+        "edit_authors": {},
         "conflicts": [conflict for conflict in line.conflicts if conflict.is_lost],  # A skipped change wins nothing.
     }
     return line.model_copy(update=values)

@@ -18,7 +18,7 @@ from ledger.plan.canonical import canonical_json_text
 from ledger.plan.model import RemovedObject, get_node_id
 from ledger.plan.records import get_removed_fields
 from ledger.projections.names import Name, NodeIndex
-from ledger.projections.outcomes import FieldWriteRow, Outcome
+from ledger.projections.outcomes import FieldWriteRow, OldValue, Outcome
 from ledger.projections.page import Transaction
 
 _NULL = "null"
@@ -62,6 +62,8 @@ async def _record_nodes(tx: Transaction, outcome: Outcome, cascade: Collection[R
         has_key = get_node_id(item.identity) is None
         if has_key or item.id not in index:
             index.add_lookup_name(item.id, Name.build(item.kind, item.identity), outcome.position)
+        if found := outcome.found_names.get(item.id):
+            index.add_search_name(item.id, Name.build(item.kind, found))
         if outcome.is_applied:
             index.mark_deleted(item.id, outcome.position)
     await index.save()
@@ -79,14 +81,14 @@ def _build_removal_rows(
     outcome: Outcome, item: RemovedObject, last_writes: Iterable[FieldWriteRow]
 ) -> list[FieldWriteRow]:
     """Return a row for each field that the plan observed on a deleted object, or that the ledger has written."""
-    old_values: dict[str, str | None] = {
-        field: canonical_json_text(value) for field, value in get_removed_fields(item).items()
-    }
+    old_values = {}
+    for field, value in get_removed_fields(item).items():  # A delete is checked in every freshness mode.
+        old_values[field] = OldValue(canonical_json_text(value), is_checked=field not in outcome.unchecked_fields)
     for last in last_writes:
         if last.run_id == outcome.run_id:  # The run has written it since the plan observed it.
-            old_values[last.field] = last.new
+            old_values[last.field] = OldValue(last.new, is_checked=True)
         elif last.new != _NULL:
-            old_values.setdefault(last.field, None)  # The plan leaves out nulls and defaults, so it may be either.
+            old_values.setdefault(last.field, OldValue())  # It may be null or a default, which the plan leaves out.
     return [outcome.build_row(item.id, field, old=old, new=_NULL) for field, old in old_values.items()]
 
 
@@ -96,5 +98,6 @@ def _build_unlink_row(outcome: Outcome, last: FieldWriteRow, removed: Collection
     kept = [index for index, peer_id in enumerate(peer_ids) if peer_id not in removed]
     is_many = isinstance(value, list)  # Its peers are in the order of peer_ids.
     remaining = [value[index] for index in kept] if is_many else None
-    row = outcome.build_row(last.node_id, last.field, old=last.new, new=canonical_json_text(remaining))
+    old = OldValue(last.new, is_checked=True)  # The ledger wrote it, and the writer saw the link that is lost.
+    row = outcome.build_row(last.node_id, last.field, old=old, new=canonical_json_text(remaining))
     return row._replace(action="unlink", peer_ids=[peer_ids[index] for index in kept])

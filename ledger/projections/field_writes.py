@@ -20,7 +20,7 @@ from ledger.lifecycle.retries import MIN_REPEATS
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.records import observed_values
 from ledger.projections.names import Name, NodeIndex
-from ledger.projections.outcomes import FieldWriteRow, Outcome
+from ledger.projections.outcomes import FieldWriteRow, OldValue, Outcome
 from ledger.projections.page import Transaction
 
 _LastWrites = Mapping[tuple[str, str], FieldWriteRow]
@@ -46,11 +46,13 @@ class _Run(NamedTuple):
 
     Attributes:
         has_partial_updates: Whether the plan's updates send a part of an identity only if it changes.
+        is_checked: Whether the run has last started or resumed with a freshness check.
         previous_start: The position at which the source's last fully applied run started, or 0.
         update_coverage: The coverage line of the main update, for each node that has a step among the outcomes.
     """
 
     has_partial_updates: bool
+    is_checked: bool
     previous_start: int
     update_coverage: Mapping[str | None, dict[str, Any]]
 
@@ -61,10 +63,14 @@ class _Observation(NamedTuple):
     Attributes:
         differing: The value of each field that differed from the planned one.
         is_complete: Whether every other field is known to have had the planned value.
+        is_checked: Whether the writer has compared this with the destination.
+        authors: The ``edit_authors`` of the coverage line.
     """
 
     differing: dict[str, Any]
     is_complete: bool
+    is_checked: bool
+    authors: dict[str, Any]
 
 
 async def fold_writes(tx: Transaction, outcomes: Sequence[Outcome]) -> None:
@@ -119,6 +125,8 @@ def _update_index(index: NodeIndex, outcomes: Iterable[Outcome]) -> list[_NodeWr
                 index.mark_created(node_id, outcome.position)
         elif not was_indexed:
             index.add_lookup_name(node_id, name, outcome.position)
+        if found := outcome.found_names.get(node_id):
+            index.add_search_name(node_id, Name.build(name.kind, found))
     return writes
 
 
@@ -129,6 +137,8 @@ async def _read_run(tx: Transaction, outcomes: Sequence[Outcome]) -> _Run:
     first = outcomes[0]
     body = await tx.get_plan_body(first.checksum)
     previous_start = await tx.session.fetch_value("last_applied_start", tx.binding_id, first.source, first.position)
+    log_position = first.branch_position or first.position
+    freshness = await tx.session.fetch_value("fold_read_freshness", first.log_binding_id, first.run_id, log_position)
 
     update_coverage: dict[str | None, dict[str, Any]] = {}
     node_ids = [outcome.operation.destination_id for outcome in outcomes if _is_step_of_update(outcome)]
@@ -138,6 +148,7 @@ async def _read_run(tx: Transaction, outcomes: Sequence[Outcome]) -> _Run:
             update_coverage[line["destination_id"]] = line
     return _Run(
         has_partial_updates=body is not None and json.loads(body).get("partial_updates") is True,
+        is_checked=freshness == "fresh",
         previous_start=previous_start or 0,
         update_coverage=update_coverage,
     )
@@ -195,23 +206,31 @@ def _build_node_rows(write: _NodeWrite, run: _Run, last_writes: _LastWrites) -> 
 def _get_observation(outcome: Outcome, run: _Run) -> _Observation:
     operation = outcome.operation
     coverage = run.update_coverage.get(operation.destination_id) if _is_step_of_update(outcome) else outcome.coverage
-    return _Observation(observed_values(coverage), is_complete=operation.action == "update" and coverage is not None)
+    is_update = operation.action == "update"
+    return _Observation(
+        differing=observed_values(coverage),
+        is_complete=is_update and coverage is not None,
+        is_checked=is_update and run.is_checked,
+        authors=(coverage or {}).get("edit_authors", {}),
+    )
 
 
 def _find_old_value(
     outcome: Outcome, field: str, new: str, observation: _Observation, last: FieldWriteRow | None
-) -> str | None:
-    """Return what a field held before a write, or None if that is not known.
+) -> OldValue:
+    """Return what a field held before a write.
 
     A write by an earlier run proves nothing, because someone may have edited the field since.
     """
     if last is not None and last.run_id == outcome.run_id:
-        return last.new
+        return OldValue(last.new, is_checked=True)
     if field in outcome.unchanged_fields:
-        return new
+        return OldValue(new, is_checked=True)
+    is_checked = observation.is_checked and field not in outcome.unchecked_fields
     if field in observation.differing:
-        return canonical_json_text(observation.differing[field])
-    return new if observation.is_complete else None
+        author = canonical_json_text(observation.authors[field]) if field in observation.authors else None
+        return OldValue(canonical_json_text(observation.differing[field]), is_checked, author)
+    return OldValue(new, is_checked) if observation.is_complete else OldValue()
 
 
 def _count_repeats(outcome: Outcome, new: str, last: FieldWriteRow | None, run: _Run) -> int:

@@ -70,6 +70,7 @@ class NodeIndex:
         self._nodes: dict[str, _NodeRow] = {}
         self._changed_nodes: dict[str, _NodeRow] = {}
         self._changed_names: dict[tuple[str, bytes], _NameRow] = {}
+        self._search_names: list[_NameRow] = []
 
     @classmethod
     async def load(cls, tx: Transaction, node_ids: Iterable[str], names: Iterable[Name] = ()) -> Self:
@@ -87,6 +88,7 @@ class NodeIndex:
         """Write the changes."""
         await self._upsert("fold_save_nodes", list(self._changed_nodes.values()))
         await self._upsert("fold_save_names", list(self._changed_names.values()))
+        await self._upsert("fold_add_search_names", self._search_names)
 
     def __contains__(self, node_id: str) -> bool:
         return node_id in self._nodes
@@ -119,6 +121,11 @@ class NodeIndex:
         self._changed_names[node_id, name.key] = row
         if self._nodes[node_id].deleted_position is None:
             self._holders[name.key] = node_id
+
+    def add_search_name(self, node_id: str, name: Name) -> None:
+        """Let people find a node under a name that no plan has used. Its position is 0, and no reference follows it."""
+        text, identity = format_name(name.identity), canonical_json_text(name.identity)
+        self._search_names.append(_NameRow(node_id, name.key, name.kind, identity, text, text.casefold(), 0))
 
     def set_display_name(self, node_id: str, name: Name, position: int) -> None:
         """Make a name the one under which a node is shown."""

@@ -6,13 +6,15 @@ from admitted plans, and admission refuses the value of a Password attribute (G1
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from ledger.events.catalog import EventKind, OperationApplied
+from ledger.events.catalog import CheckedWrite, EventKind, OperationApplied
 from ledger.events.loaded import LoadedEvent
+from ledger.plan.canonical import Identity
+from ledger.plan.describe import format_name
 from ledger.plan.model import PlannedOperation
 from ledger.projections.branches import MergeReplay
 from ledger.projections.names import Name, list_peer_names
@@ -32,6 +34,9 @@ class FieldWriteRow(NamedTuple):
             not know. Only a write to a relationship has this list, and the row of a deleted object does not.
         confirmed: Whether the destination confirmed the write. If not, it may or may not have happened.
         repeats: How many runs of the source in a row, including this one, have had to write this value.
+        is_old_checked: False if ``old`` is not known, or is only the plan's statement.
+        edit_author: Who had set ``old`` by hand according to the plan, as JSON text.
+        found_name: The name that the freshness check read, if the plan has another.
     """
 
     binding_id: int
@@ -48,6 +53,17 @@ class FieldWriteRow(NamedTuple):
     confirmed: bool
     repeats: int
     branch_position: int
+    is_old_checked: bool = False
+    edit_author: str | None = None
+    found_name: str | None = None
+
+
+class OldValue(NamedTuple):
+    """The ``old``, ``is_old_checked`` and ``edit_author`` of a row. The default is a value that is not known."""
+
+    text: str | None = None
+    is_checked: bool = False
+    author: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +72,7 @@ class Outcome:
 
     Attributes:
         binding_id: The binding on which it takes effect.
+        log_binding_id: The binding whose log has its event.
         position: The position of its event or, if that is in the log of a merged branch, of the merge.
         branch_position: The position of its event in the log of a merged branch, or 0.
         checksum: The checksum of its plan.
@@ -65,11 +82,13 @@ class Outcome:
         may_have_written: Whether it is applied or unknown, as opposed to failed or skipped.
         node_id: The node, if the event or the plan has its id. A create that is not applied has none.
         omitted_fields: The relationships that are null in the payload and were not sent. Known only if it is applied.
+        unchecked_fields, found_names: As in ``CheckedWrite``.
         unchanged_fields: The fields that had the written value before the run began. Known only if it is applied.
         is_adopted: Whether it is a create whose object somebody else may have made.
     """
 
     binding_id: int
+    log_binding_id: int
     position: int
     branch_position: int
     recorded_at: datetime
@@ -84,6 +103,8 @@ class Outcome:
     may_have_written: bool
     node_id: str | None
     omitted_fields: Sequence[str]
+    unchecked_fields: Sequence[str]
+    found_names: Mapping[str, Identity]
     unchanged_fields: Sequence[str] = ()
     is_adopted: bool = False
 
@@ -92,12 +113,13 @@ class Outcome:
         node_id: str,
         field: str,
         *,
-        old: str | None,
+        old: OldValue,
         new: str,
         peer_ids: list[str | None] | None = None,
         repeats: int = 1,
     ) -> FieldWriteRow:
         """Return a row for one field that this outcome wrote, or may have written."""
+        found = self.found_names.get(node_id)
         return FieldWriteRow(
             binding_id=self.binding_id,
             node_id=node_id,
@@ -107,12 +129,15 @@ class Outcome:
             source=self.source,
             recorded_at=self.recorded_at,
             action=self.operation.action,
-            old=old,
+            old=old.text,
             new=new,
             peer_ids=peer_ids,
             confirmed=self.is_applied,
             repeats=repeats,
             branch_position=self.branch_position,
+            is_old_checked=old.is_checked,
+            edit_author=old.author,
+            found_name=None if found is None else format_name(found),
         )
 
 
@@ -128,9 +153,11 @@ def parse_outcomes(binding_id: int, events: Iterable[LoadedEvent], merge: MergeR
         except ValueError:
             continue
         applied = loaded.body if isinstance(loaded.body, OperationApplied) else None
+        checked = loaded.body if isinstance(loaded.body, CheckedWrite) else CheckedWrite()
         outcomes.append(
             Outcome(
                 binding_id=binding_id,
+                log_binding_id=merge.binding_id if merge else binding_id,
                 position=merge.position if merge else event.position,
                 branch_position=event.position if merge else 0,
                 recorded_at=event.recorded_at,
@@ -145,6 +172,8 @@ def parse_outcomes(binding_id: int, events: Iterable[LoadedEvent], merge: MergeR
                 may_have_written=event.kind in (EventKind.OPERATION_APPLIED, EventKind.OPERATION_UNKNOWN),
                 node_id=applied.node_id if applied else lines.planned_node_id,
                 omitted_fields=applied.omitted_fields if applied else (),
+                unchecked_fields=checked.unchecked_fields,
+                found_names=checked.found_names,
                 unchanged_fields=applied.unchanged_fields if applied else (),
                 is_adopted=applied is not None and applied.adopted,
             )

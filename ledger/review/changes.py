@@ -25,7 +25,6 @@ from ledger.plan.describe import (
     format_values,
     has_peers,
     is_reference,
-    is_secret_name,
     mask_value,
 )
 from ledger.plan.model import NODE_ID, PlannedOperation, get_step_values
@@ -138,7 +137,7 @@ def _is_cleared(resource: Resource, name: str) -> bool:
 def format_change(resource: Resource, change: FieldChange) -> ChangeText:
     """Format the change of one field, masking secret values (G12)."""
     name, observed, desired = change.field, change.observed, change.desired
-    if is_secret_name(name):
+    if change.mask_values() == SENSITIVE:
         return ChangeText(SENSITIVE)
     if resource.action == "create" and observed is NOT_RECORDED:
         return _format_new_value(resource.kind, name, desired)

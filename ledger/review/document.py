@@ -129,6 +129,8 @@ def _build_changes(resource: Resource) -> list[dict[str, Any]]:
                 record[name] = mask_value(change.field, value)
         if change.field in resource.protected:
             record["protected"] = {"owners": resource.protected[change.field]}
+        if resource.line is not None and change.field in resource.line.edit_authors:
+            record["edit_author"] = resource.line.edit_authors[change.field].model_dump()
         changes.append(record)
     return changes
 

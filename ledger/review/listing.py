@@ -11,7 +11,7 @@ from pydantic import BaseModel, Field
 
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import ClaimChange
-from ledger.plan.coverage import CoverageLine
+from ledger.plan.coverage import CoverageLine, EditAuthor
 from ledger.plan.describe import format_name, format_object, format_value, mask_fields, mask_value
 from ledger.plan.holds import HoldCause
 from ledger.plan.model import PlannedOperation
@@ -44,6 +44,7 @@ class FieldDiff(BaseModel):
     new: str | None = None
     diff: Sequence[str] = Field(default=(), description="The lines or peers that differ, shortened.")
     warning: str | None = None
+    edit_author: EditAuthor | None = Field(default=None, description="Who set `old` by hand, according to the plan.")
 
 
 class ObjectChange(BaseModel):
@@ -190,6 +191,8 @@ def _list_changed_fields(resource: Resource) -> list[FieldDiff]:
             diff.new = SAME_NAME_NOTE
         if name in resource.protected:
             diff.warning = describe_protection(resource.protected[name])
+        if resource.line is not None:
+            diff.edit_author = resource.line.edit_authors.get(name)
         fields.append(diff)
     return fields
 

@@ -14,7 +14,7 @@ from rich.text import Text
 
 from ledger.core.text import escape_text, shorten_text
 from ledger.lifecycle.approvals import Approval
-from ledger.plan.coverage import COVERAGE_ACTIONS, ConflictStatus
+from ledger.plan.coverage import COVERAGE_ACTIONS, ConflictStatus, CoverageLine
 from ledger.plan.describe import (
     MAX_PARTS,
     escape_name,
@@ -384,10 +384,19 @@ def print_undone_edits(printer: Printer, resources: Sequence[Resource], *, detai
     lines = []
     for resource in resources:
         if resource.line is not None and resource.line.undone_edits:
-            edits = shorten_text(", ".join(resource.line.undone_edits))
+            edits = _describe_edits(resource.line)
             lines.append(f"{format_object(resource.kind, resource.identity)}: {edits}")
     bullets = _format_bullets(sorted(lines), detail=detail)
     printer.add_section(f"Manual edits that this plan undoes ({len(lines):,})", "bold yellow", bullets)
+
+
+def _describe_edits(line: CoverageLine) -> str:
+    fields_by_note: dict[str, list[str]] = {}
+    for name in line.undone_edits:
+        author = line.edit_authors.get(name)
+        note = f" ({author.describe_statement()})" if author else ""
+        fields_by_note.setdefault(note, []).append(name)
+    return shorten_text("; ".join(", ".join(names) + note for note, names in fields_by_note.items()))
 
 
 def _format_bullets(

@@ -71,6 +71,11 @@ class ChangeQueries:
         """Return the runs that started, resumed or were merged after one position and up to another."""
         return [LoggedRun(*row) for row in await self._session.fetch_all("started_runs", binding_id, after, until)]
 
+    async def find_unchecked_runs(self, runs: Sequence[LoggedRun]) -> set[LoggedRun]:
+        """Return those of some runs that have started or resumed without a freshness check."""
+        log_ids, run_ids = [run.log_id for run in runs], [run.run_id for run in runs]
+        return {LoggedRun(*row) for row in await self._session.fetch_all("unchecked_runs", log_ids, run_ids)}
+
     async def list_run_sources(self) -> list[str]:
         """Return the sources of all runs, sorted."""
         return [row["source"] for row in await self._session.fetch_all("run_sources")]

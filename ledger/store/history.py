@@ -15,6 +15,7 @@ from ledger.core.principal import Proof
 from ledger.database.connections import Record, Session, build_record
 from ledger.events.catalog import Effect
 from ledger.plan.canonical import object_key
+from ledger.plan.coverage import EditAuthor
 from ledger.store.servers import ServerQueries
 
 END_OF_LOG = 2**62
@@ -135,6 +136,9 @@ class FieldWrite:
     confirmed: bool = False
     repeats: int = 1
     branch_position: int = 0
+    is_old_checked: bool = False
+    edit_author: EditAuthor | None = None
+    found_name: str | None = None
 
     @property
     def order(self) -> Order:
@@ -149,6 +153,7 @@ class OutcomeRow:
     Attributes:
         node_id, kind, name: The object that the operation names. A delete can reach others.
         line, coverage: The decoded lines of the plan, only if ``field_write`` may have no rows for the outcome.
+        unchecked_fields: The old values in ``coverage`` that the writer did not find. None if it checked none.
         approval, resumption: The body of the last such event before the outcome, with its time under ``at``.
     """
 
@@ -176,6 +181,7 @@ class OutcomeRow:
     name: str
     line: dict[str, Any] | None
     coverage: dict[str, Any] | None
+    unchecked_fields: list[str] | None
     approval: dict[str, Any] | None
     resumption: dict[str, Any] | None
 
@@ -297,7 +303,8 @@ class HistoryQueries(ServerQueries):
         """Return the outcomes at these positions, newest first. A run's approval may be in ``merged_into``."""
         outcomes = []
         for row in await self._session.fetch_all("outcomes", binding_id, list(positions), merged_into):
-            decoded = {name: _decode(row[name]) for name in ("line", "coverage", "approval", "resumption")}
+            documents = ("line", "coverage", "unchecked_fields", "approval", "resumption")
+            decoded = {name: _decode(row[name]) for name in documents}
             outcomes.append(build_record(OutcomeRow, row, **decoded))
         return outcomes
 
@@ -382,4 +389,6 @@ def _parse_node(row: Record) -> Node:
 
 def _parse_write(row: Record) -> FieldWrite:
     values = {**row, "old": _decode(row["old"]), "new": _decode(row["new"])}
+    if row["edit_author"] is not None:
+        values["edit_author"] = EditAuthor.model_validate_json(row["edit_author"])
     return FieldWrite(**values, is_old_known=row["old"] is not None)

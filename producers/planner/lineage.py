@@ -2,7 +2,7 @@
 
 Infrahub stores two accounts with each value, its *source* and its *owner*, and can mark the value as *protected*. This
 metadata is called lineage. It has nothing to do with the ledger's sources and their ownership of fields.
-The two ``mark_`` functions ask Infrahub about a finished plan, and put warnings for the reviewer on its coverage lines.
+The ``mark_`` functions ask Infrahub about a finished plan, and put warnings for the reviewer on its coverage lines.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 
 from ledger.core.errors import ConfigurationError
+from ledger.infrahub.authors import EditedField
 from ledger.infrahub.nodes import Protection
 from ledger.infrahub.reader import InfrahubReader
 from ledger.lifecycle.approval_rules import find_agnostic_targets
@@ -98,6 +99,21 @@ def _keeps_peer(line: CoverageLine, protection: Protection, destination: Destina
         return False
     peer = destination.get_ref(protection.peer_id)
     return peer is not None and peer.to_json() in line.differences[protection.field].desired
+
+
+async def mark_edit_authors(
+    coverage: list[CoverageLine], edits: Sequence[EditedField], reader: InfrahubReader
+) -> list[CoverageLine]:
+    """Return the coverage lines, with ``edit_authors`` set. Infrahub forgets an author once the plan is applied."""
+    if not edits:
+        return coverage
+    authors = await reader.read_authors(edits)
+    marked = []
+    for line in coverage:
+        node_id = line.destination_id or ""
+        own = {name: authors[node_id, name] for name in line.undone_edits if (node_id, name) in authors}
+        marked.append(line.model_copy(update={"edit_authors": own}) if own else line)
+    return marked
 
 
 async def mark_branch_agnostic(

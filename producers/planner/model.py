@@ -21,6 +21,7 @@ from diffsync.enum import DiffSyncFlags
 
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema, Kind
+from ledger.infrahub.authors import EditedField
 from ledger.infrahub.cascades import DeleteGraph
 from ledger.infrahub.nodes import NodeKey, PeerPointer
 from ledger.plan.canonical import canonical_json_text
@@ -421,6 +422,7 @@ class ComputedPlan:
         blockers: What is in the way of each blocked delete of a sync. See ``DeletePlan``.
         unwritable: The objects with a difference that Infrahub would accept and then ignore.
         kept_edits: The number of fields in which ``on_drift`` keeps a manual edit.
+        edited_fields: The fields whose manual edits the plan undoes.
         matches, drafts, problems: How the plan came about, for callers that add to it or explain it.
     """
 
@@ -436,6 +438,7 @@ class ComputedPlan:
     blockers: Mapping[str, Set[str]] = field(default_factory=dict)
     unwritable: Sequence[DesiredObject] = ()
     kept_edits: int = 0
+    edited_fields: Sequence[EditedField] = ()
     matches: Matches
     drafts: Sequence[Draft]
     problems: Problems

@@ -26,7 +26,7 @@ from producers.planner.coverage import build_coverage
 from producers.planner.declared import Declaration, match_declared_objects
 from producers.planner.diff import Diff, compute_diff
 from producers.planner.extract.records import SourceRecord
-from producers.planner.lineage import mark_branch_agnostic, mark_protected
+from producers.planner.lineage import mark_branch_agnostic, mark_edit_authors, mark_protected
 from producers.planner.match.duplicates import merge_duplicates, merge_identical_rows, skip_rows_with_several_nodes
 from producers.planner.match.enrichment import add_enriching_rows
 from producers.planner.match.matcher import match_rows
@@ -135,6 +135,7 @@ async def decide_plan(
 
     # What else must a reviewer know?
     coverage = await mark_protected(computed.coverage, request.reader, context.destination, lineage)
+    coverage = await mark_edit_authors(coverage, computed.edited_fields, request.reader)
     coverage = await mark_branch_agnostic(coverage, computed.operations, request.reader)
     computed = await in_thread(note_copied_components, context, replace(computed, coverage=coverage))
 
@@ -238,6 +239,7 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
         blockers=ordered.delete_plan.blockers,
         unwritable=[item for item in resolution.written.values() if item.unwritable],
         kept_edits=sum(len(item.kept_edits) for item in resolution.written.values()),
+        edited_fields=undone.fields,
         matches=diff.matches,
         drafts=ordered.drafts,
         problems=problems,

@@ -13,7 +13,7 @@ with run_of_person as (
     where $10::text in (r.actor, r.approved_by, r.released_by)
 ), write as (
     select w.position, w.branch_position, w.node_id as node_key, w.field, w.node_id, log.id as log_id, w.run_id,
-           w.recorded_at, w.action, w.old, w.new, w.peer_ids, w.confirmed
+           w.recorded_at, w.action, w.old, w.new, w.peer_ids, w.confirmed, w.is_old_checked, w.edit_author, w.found_name
     from ledger.field_write w
     cross join lateral (
         select case w.branch_position when 0 then $1::bigint else (
@@ -35,7 +35,8 @@ with run_of_person as (
     -- It has no node, and so no rows in field_write. One row without a field stands for the whole object.
     select place.position, place.branch_position, encode(o.object_key, 'hex') as node_key, '' as field, o.node_id,
            o.binding_id as log_id, o.run_id, o.recorded_at, o.action, null::jsonb as old, p.line::jsonb as new,
-           null::text[] as peer_ids, false as confirmed
+           null::text[] as peer_ids, false as confirmed, false as is_old_checked, null::jsonb as edit_author,
+           null::text as found_name
     from ledger.operation o
     cross join lateral (
         select o.position, 0::bigint as branch_position
@@ -65,7 +66,8 @@ with run_of_person as (
     limit $11
 )
 select c.position, c.branch_position, c.node_key, c.field, c.node_id, c.log_id, c.run_id, c.action, c.old, c.new,
-       c.peer_ids, c.confirmed, c.recorded_at as written_at, object.kind, object.name,
+       c.peer_ids, c.confirmed, c.is_old_checked, c.edit_author, c.found_name,
+       c.recorded_at as written_at, object.kind, object.name,
        case c.branch_position when 0 then c.recorded_at else (
            select recorded_at from ledger.event where binding_id = $1 and position = c.position) end as time
 from page c
@@ -84,6 +86,15 @@ order by c.position, c.branch_position, c.node_key, c.field;
 -- The runs that started or resumed on binding $1, or were merged into it, at positions ($2, $3].
 select distinct log_binding_id as log_id, run_id from ledger.effective_event
 where binding_id = $1 and position > $2 and position <= $3 and kind in ('run.started', 'run.resumed');
+
+-- name: unchecked_runs
+-- Those of the runs $2, in the logs $1, that have started or resumed without a freshness check.
+select log_id, run_id from unnest($1::bigint[], $2::text[]) as wanted (log_id, run_id)
+where exists (
+    select from ledger.event
+    where binding_id = wanted.log_id and run_id = wanted.run_id and kind in ('run.started', 'run.resumed')
+      and body::json #>> '{freshness,result}' is distinct from 'fresh'
+    offset 0);
 
 -- name: run_sources
 select distinct source from ledger.run order by source;

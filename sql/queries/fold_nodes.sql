@@ -16,7 +16,7 @@ cross join lateral (
     select m.node_id, m.position, n.object_key = m.object_key as is_current
     from ledger.node_name m
     cross join lateral (select * from ledger.node where binding_id = $1 and node_id = m.node_id limit 1) n
-    where m.binding_id = $1 and m.object_key = wanted.object_key and n.deleted_position is null
+    where m.binding_id = $1 and m.object_key = wanted.object_key and m.position > 0 and n.deleted_position is null
     offset 0
 ) holder
 -- A name that passed to another node on a merged branch has the same position for both.
@@ -33,6 +33,17 @@ set name = excluded.name, identity = excluded.identity, object_key = excluded.ob
 insert into ledger.node_name (binding_id, node_id, object_key, kind, identity, name, search_name, position)
 select $1, * from unnest($2::text[], $3::bytea[], $4::text[], $5::jsonb[], $6::text[], $7::text[], $8::bigint[])
 on conflict (binding_id, node_id, object_key) do update set position = excluded.position;
+
+-- name: fold_add_search_names
+insert into ledger.node_name (binding_id, node_id, object_key, kind, identity, name, search_name, position)
+select $1, * from unnest($2::text[], $3::bytea[], $4::text[], $5::jsonb[], $6::text[], $7::text[], $8::bigint[])
+on conflict do nothing;
+
+-- name: fold_read_freshness
+-- The result of the freshness check with which run $2 last started or resumed before position $3.
+select body::json #>> '{freshness,result}' from ledger.event
+where binding_id = $1 and run_id = $2 and position < $3 and kind in ('run.started', 'run.resumed')
+order by position desc limit 1;
 
 -- name: fold_read_updates
 -- The coverage lines of plan $1 that update one of the nodes $2. This scans the plan, and only steps need it.

@@ -75,9 +75,9 @@ order by o.recorded_at desc;
 select distinct kind from ledger.node where binding_id = any ($1::bigint[]) order by kind;
 
 -- name: node_names
--- The names of the nodes $2, oldest first.
+-- The names that plans have used for the nodes $2, oldest first.
 select node_id, object_key, name, identity from ledger.node_name
-where binding_id = $1 and node_id = any ($2::text[])
+where binding_id = $1 and node_id = any ($2::text[]) and position > 0
 order by position, object_key;
 
 -- name: node_positions
@@ -120,7 +120,8 @@ order by o.position;
 select o.position, o.recorded_at, o.outcome, o.rejected, o.action, o.run_id, o.operation_id, o.ordinal, o.attempt,
        o.source, r.reason, o.error, o.message, o.node_id, o.kind, o.name, p.line, c.line as coverage,
        r.actor, r.actor_proof, r.actor_via, r.details #>> '{commit,subject}' as actor_subject,
-       o.effect, o.observed_position, approval.signoff as approval, resumption.signoff as resumption
+       o.effect, o.observed_position, approval.signoff as approval, resumption.signoff as resumption,
+       checked.unchecked_fields
 from ledger.operation o
 join ledger.run r using (binding_id, run_id)
 left join lateral (
@@ -134,6 +135,15 @@ left join lateral (
     where plan_checksum = decode(r.plan_checksum, 'hex') and operation_id = o.operation_id and p.line is not null
     limit 1
 ) c on true
+left join lateral (
+    select case when start.body::json #>> '{freshness,result}' = 'fresh'
+                then coalesce(outcome.body::json -> 'unchecked_fields', '[]') end as unchecked_fields
+    from ledger.event start
+    join ledger.event outcome on (outcome.binding_id, outcome.position) = (o.binding_id, o.position)
+    where (start.binding_id, start.run_id) = (o.binding_id, o.run_id) and start.kind in ('run.started', 'run.resumed')
+      and start.position < o.position and o.action = 'update' and c.line is not null
+    order by start.position desc limit 1
+) checked on true
 left join lateral (
     select body::jsonb || jsonb_build_object('at', recorded_at, 'needs_approver', (
         select body::jsonb -> 'needs_approver' from ledger.event
@@ -176,7 +186,7 @@ order by m.position;
 -- name: writes_at
 -- The writes to node $2 at the positions $3.
 select node_id, field, position, action, run_id, source, recorded_at, old, new, peer_ids, confirmed, repeats,
-       branch_position
+       branch_position, is_old_checked, edit_author, found_name
 from ledger.field_write
 where binding_id = $1 and node_id = $2 and position = any ($3::bigint[])
 order by field;
@@ -185,7 +195,7 @@ order by field;
 -- For each field of the nodes $2, the last confirmed create or update up to position $3, and the writes after it.
 -- A name can pass to another field at the sorted positions $4, so each period between them is treated on its own.
 select node_id, field, position, action, run_id, source, recorded_at, old, new, peer_ids, confirmed, repeats,
-       branch_position
+       branch_position, is_old_checked, edit_author, found_name
 from (
     select *, max(position) filter (where confirmed and action <> 'unlink')
               over (partition by node_id, field, width_bucket(position, $4::bigint[])) as latest
@@ -210,7 +220,7 @@ with write as (
     select * from ledger.field_write where binding_id = $1 and run_id = $2 and branch_position > 0 and action <> 'unlink'
 )
 select node_id, field, position, action, run_id, source, recorded_at, old, new, peer_ids, confirmed, repeats,
-       branch_position
+       branch_position, is_old_checked, edit_author, found_name
 from write where peer_ids is not null
 order by position, branch_position;
 

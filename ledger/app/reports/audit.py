@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
@@ -241,6 +242,7 @@ async def export(
     ledger = await context.get_existing_ledger()
     await try_noticing_endings(context, url)
     row = await select_binding(ledger, url, branch)
+    read_at = datetime.now(UTC)
     with context.reporter.progress("events") as show:
         manifest = await export_binding(ledger, row, folder, progress=partial(show, "exporting"))
         keys = KeyFolder(context.settings.checkpoint_keys)
@@ -248,7 +250,7 @@ async def export(
             if row.head_position and keys.list_active_keys():
                 await require_last_saved(ledger, row, context.settings.checkpoint_dir)
                 await context.witness.check(ledger, row.binding)
-                manifest = await sign_export(folder, row, keys, progress=partial(show, "verifying"))
+                manifest = await sign_export(folder, row, keys, read_at, progress=partial(show, "verifying"))
         except ConfigurationError as error:  # An auditor may export, but is kept away from the private keys.
             context.reporter.warning(f"The head of the export was not signed. {error.message}")
         except (TamperingError, LostEventsError) as error:

@@ -31,6 +31,7 @@ from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.core.models import Position
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.database.log import BindingRow
+from ledger.infrahub.authors import EditedField
 from ledger.infrahub.nodes import (
     NodeLookup,
     ObservedObject,
@@ -41,6 +42,7 @@ from ledger.infrahub.nodes import (
 )
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership.baseline import Baseline
+from ledger.plan.coverage import EditAuthor
 from ledger.plan.values import is_blank
 from ledger.store.history import FieldWrite, Node, Order
 from ledger.store.ledger import Ledger
@@ -61,6 +63,9 @@ class DriftView(NodeView):
     repeats: int = Field(description="The number of consecutive runs of the source that wrote this same value.")
     status: Literal["changed", "deleted"]
     current: Any = Field(description="The destination's value.")
+    edit_author: EditAuthor | None = Field(
+        default=None, description="Who set it. Infrahub does not tell who has removed a link or an object."
+    )
 
 
 async def check_drift(context: Context, target: Target = Target(), *, kind: str | None = None) -> list[DriftView]:
@@ -119,7 +124,7 @@ async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, ki
     unclaimed_runs = await ledger.find_runs_without_claims(row.id)
     await lookup.resolve(_list_peers_without_id(objects, unclaimed_runs))
     links = await asyncio.to_thread(_collect_links, objects, unclaimed_runs, lookup, schema)
-    comparison = _Comparison(lookup, links)
+    comparison = _Comparison(reader, lookup, links)
 
     kinds = schema.kinds if kind is None else schema.concrete_kinds(kind)
     selected = [(item.node, item) for item in objects.values() if item.node and item.fields and item.kind in kinds]
@@ -319,6 +324,12 @@ class _Links:
         """Return the expected peers of an end, for display."""
         return [peer.reference for peer in self._peers[end].values()] + self._peers_without_id[end]
 
+    def find_unexpected(self, end: _End, peer_ids: set[str]) -> frozenset[str]:
+        """Return those of some peers that are certainly not expected."""
+        if self._peers_without_id[end]:
+            return frozenset()
+        return frozenset(peer_ids - self._peers[end].keys())
+
     def matches(self, end: _End, peer_ids: set[str]) -> bool:
         """Return whether these are the expected peers. One without an id may have been renamed, so any will do."""
         expected = self._peers[end].keys()
@@ -378,6 +389,7 @@ def _collect_links(
 class _Comparison:
     """Compares batches of objects with the destination."""
 
+    reader: InfrahubReader
     lookup: NodeLookup
     links: _Links
 
@@ -393,9 +405,19 @@ class _Comparison:
 
         # Naming the current peers takes requests, so the values of the whole batch are described at once.
         values = await self.lookup.describe([(observed_by_id[item.id], name) for _, item, name in drifted])
+        edits = [self._build_edit(observed_by_id[item.id], name) for _, item, name in drifted]
+        authors = await self.reader.read_authors(edits)
         for (node, item, name), value in zip(drifted, values, strict=True):
-            found.append(_build_view(node, item, name, self._describe_baseline(item, name), value))
+            view = _build_view(node, item, name, self._describe_baseline(item, name), value)
+            found.append(view.model_copy(update={"edit_author": authors.get((item.id, name))}))
         return found
+
+    def _build_edit(self, observed: ObservedObject, name: str) -> EditedField:
+        if name in observed.attributes or name in observed.inherited:
+            return EditedField(observed.kind, observed.id, name)
+        peer_ids = {peer.id for peer in get_pointers(observed, name)}
+        added_peers = self.links.find_unexpected(_End(observed.id, name), peer_ids)
+        return EditedField(observed.kind, observed.id, name, added_peers)
 
     def _has_baseline(self, item: _KnownObject, observed: ObservedObject, name: str) -> bool:
         if name in observed.attributes:

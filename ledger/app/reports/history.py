@@ -24,6 +24,7 @@ from ledger.app.reports.audit import open_exported
 from ledger.app.runs.branches import try_noticing_endings
 from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
 from ledger.audit.changes import ChangeFilter, resolve_filter
+from ledger.audit.evidence import get_export_end
 from ledger.audit.history import Blame, History, HistoryEntry, get_blame, get_history
 from ledger.audit.lookup import Identity, ObjectSelector, find_nodes, parse_selector, require_known_kind
 from ledger.audit.report import stream_report
@@ -140,7 +141,7 @@ async def open_history(
     """Select changes in the ledger, or in an export after verifying it.
 
     Raises:
-        NotFoundError: There is no such object, kind, source or person.
+        NotFoundError: There is no such object, kind, source or person, or the export ends before the period.
         TamperingError: The export has failed its verification.
     """
     if export is not None:
@@ -155,6 +156,10 @@ async def open_history(
             context.reporter.info(" ".join(["The export has passed verification.", *report.describe_proof()]))
             for limit in report.describe_limits():
                 context.reporter.warning(limit)
+            evidence = get_export_end(report)
+            evidence.require_start(where.start)
+            if not evidence.covers(where.end):
+                context.reporter.warning(evidence.describe())
             rows = await select_bindings(ledger, report.url, report.branch)
             yield SelectedHistory(ledger, where, await resolve_filter(ledger, rows, where), report)
         return

@@ -30,6 +30,7 @@ from enum import IntEnum, auto
 from itertools import product
 from typing import Any
 
+from ledger.infrahub.authors import EditedField
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.holds import Hold
 from ledger.plan.ids import NodeId, get_node_target
@@ -61,11 +62,13 @@ class UndoneEdits:
         notes: What the write of each row undoes, for the reviewer: fields, or the deletion.
         holds: Those of the writes that ``on_drift`` does not allow without a decision.
         needs: For each object that is created again, that the release of its old claim needs the create.
+        fields: The edited fields of existing objects.
     """
 
     notes: Mapping[SourceRecord, Set[str]]
     holds: StageHolds
     needs: Sequence[Need]
+    fields: Sequence[EditedField] = ()
 
 
 def collect_drift_policies(context: PlanningContext) -> DriftPolicies:
@@ -126,12 +129,16 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
         return UndoneEdits(notes={}, holds=StageHolds(), needs=())
     notes: dict[SourceRecord, set[str]] = {}
     holds: dict[SourceRecord, Hold] = {}
+    fields = []
     judge = DriftJudge(context, matches)
     for draft in drafts:
         for name in _list_fields_to_judge(context, draft):
             verdict = judge.judge_field(draft.desired, name)
             if verdict >= (Verdict.UNDO if context.is_sync else Verdict.HOLD):
                 notes.setdefault(draft.record, set()).add(name)
+                if draft.node is not None:
+                    added_peers = judge.find_added_peers(draft.desired, name)
+                    fields.append(EditedField(draft.node.kind, draft.node.id, name, added_peers))
             # If a write still has a difference to keep, that is an identifier, or a document's explicit request.
             if verdict in (Verdict.HOLD, Verdict.KEEP):
                 holds[draft.record] = _HOLD
@@ -148,7 +155,7 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
         # Only the claim on the old node shows the deletion, so it must not be released before the create.
         if not context.overwrites_drift:  # What a restore has lost is no edit, even if its create is skipped.
             needs.append(Need(get_node_target(NodeId(deleted_id)), draft.operation.target))
-    return UndoneEdits(notes, StageHolds(writes=holds), needs)
+    return UndoneEdits(notes, StageHolds(writes=holds), needs, fields)
 
 
 def note_kept(item: DesiredObject, name: str) -> DesiredObject:
@@ -196,6 +203,15 @@ class DriftJudge:
         """Return the peers that a list is not to gain or lose."""
         verdicts = self._judge_peers(item.row, item.node, name, item.peers[name])
         return {peer for peer, verdict in verdicts.items() if verdict is Verdict.KEEP}
+
+    def find_added_peers(self, item: DesiredObject, name: str) -> frozenset[str]:
+        """Return the ids of the peers that a person has linked, and that the write of a field removes."""
+        node = item.node
+        if node is None or name not in item.peers or name in node.inherited:
+            return frozenset()
+        verdicts = self._judge_peers(item.row, node, name, item.peers[name])
+        edited = {peer for peer, verdict in verdicts.items() if verdict is not Verdict.WRITE}
+        return frozenset(peer.id for peer in edited.intersection(node.get_pointers(name)))
 
     def keeps_identifier(self, row: Row, node: NodeRecord, name: str) -> bool:
         """Return whether a node keeps an attribute or a single peer that is part of its name."""

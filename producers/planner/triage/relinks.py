@@ -153,6 +153,7 @@ def _build_repair(
         "protected": {name: owners for name, owners in line.protected.items() if name in missing},
         "inherited": [name for name in line.inherited if name in missing],
         "undone_edits": [],
+        "edit_authors": {},
         "conflicts": [conflict for conflict in line.conflicts if conflict.is_lost],
     }
     return Change(operation.target, node.kind, operation, line=line.model_copy(update=narrowed))

@@ -18,6 +18,7 @@ from ledger.events.catalog import (
     ApprovalRequested,
     Body,
     EventKind,
+    Freshness,
     NewEvent,
     OperationApplied,
     OperationFailed,
@@ -45,6 +46,7 @@ from tests.support.ledgers.events import BRANCH, RUN, URL
 from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully
 
 BINDING = DestinationBinding(url=URL, branch=BRANCH)
+_FRESH = Freshness(mode="objects", result="fresh")
 
 
 @dataclass(frozen=True)
@@ -183,6 +185,7 @@ class Recorder:
             base_position=self.base_position,
             actor=by,
             reason=reason,
+            freshness=_FRESH,
         )
         return await self.event("run.started", body, plan.run_id, n=0)
 
@@ -215,7 +218,7 @@ class Recorder:
     async def resumed(self, plan: RecordedPlan, ordinal: int) -> AppendResult:
         """Submit a resume command and append ``run.resumed``."""
         await self.submit_resume(plan, by="somebody", reason="again")
-        body = RunResumed(actor="somebody", reason="again", from_ordinal=ordinal, policy=Policy())
+        body = RunResumed(actor="somebody", reason="again", from_ordinal=ordinal, policy=Policy(), freshness=_FRESH)
         return await self.event("run.resumed", body, plan.run_id, n=f"resume-{ordinal}")
 
     async def outcome(

@@ -16,13 +16,14 @@ from typing import Literal
 
 from consumers.writer.admission.freshness.deletes import DeleteCheck
 from consumers.writer.admission.freshness.observations import lacks_observed_values
+from consumers.writer.admission.freshness.statements import StatementCheck
 from consumers.writer.admission.freshness.writes import WriteCheck
 from consumers.writer.history import RunHistory
 from ledger.core.errors import Finding, RefusalError
 from ledger.core.schema import DestinationSchema
-from ledger.events.catalog import Freshness
+from ledger.events.catalog import CheckedWrite, Freshness
 from ledger.events.commit import FreshnessMode
-from ledger.infrahub.nodes import NodeReader
+from ledger.infrahub.nodes import NodeLookup, NodeReader
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact
 
@@ -45,6 +46,7 @@ class FreshnessMonitor:
         self._mode: FreshnessMode = "none"
         self._writes: WriteCheck | None = None  # Stays None in mode "none".
         self._deletes: DeleteCheck | None = None  # Stays None if the plan executes no delete.
+        self._statements = StatementCheck()
         self._check_scope: Callable[[int], Awaitable[list[Finding]]] | None = None
         self._batch = range(0)  # The ordinals that the last check covers.
         self._batch_read_at = 0.0
@@ -82,6 +84,17 @@ class FreshnessMonitor:
         findings += await self._writes.check_remaining()
         self._set_result("stale" if findings else "fresh")
         return findings
+
+    async def check_statements(self, artifact: PlanArtifact, schema: DestinationSchema, reader: NodeReader) -> None:
+        """Compare the old values and the names of a plan that has passed :meth:`check_plan` and is about to run."""
+        operations = artifact.operations[self._history.done :]
+        if self._mode == "none":
+            operations = [operation for operation in operations if operation.is_executed_delete]
+        await self._statements.check(NodeLookup(reader, schema), artifact, operations)
+
+    def get_checked_write(self, operation: PlannedOperation) -> CheckedWrite:
+        """Return what :meth:`check_statements` has found for an operation."""
+        return self._statements.get_result(operation)
 
     def watch_scope(self, check: Callable[[int], Awaitable[list[Finding]]]) -> None:
         """Call a check of the scope with the size of each batch, in every mode."""

@@ -1,0 +1,157 @@
+"""Which of a plan's old values and names the destination bears out, for the history (ADR 0054).
+
+A plan can be fresh and still be wrong about the past, because nodes and peers are compared by id. Say a hand-made plan
+moves the device ``lab-1`` out of the site ``attic``, and carries the ids of ``core-1`` and ``ams``. It is applied.
+Its outcome records that the device was found as ``core-1``, and that the old value of ``site`` is unchecked.
+
+Nothing is refused here. A name also differs if somebody has renamed the object or its parent since planning.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import structlog
+
+from ledger.events.catalog import MAX_BODY_BYTES, CheckedWrite
+from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
+from ledger.infrahub.nodes import NodeLookup, PeerPointer, iter_batches, list_peers
+from ledger.plan.canonical import Identity, canonical_identity, canonical_json_bytes
+from ledger.plan.describe import format_name
+from ledger.plan.errors import UnserializablePayloadValueError
+from ledger.plan.model import PlannedOperation
+from ledger.plan.read import PlanArtifact
+from ledger.plan.records import get_removed_fields
+
+_log = structlog.get_logger(__name__)
+
+_CHUNK_SIZE = 2_000
+"""The number of objects that are read and compared together."""
+
+_MAX_NAMES_BYTES = MAX_BODY_BYTES // 2
+"""The room for names in one outcome. Only a cascade of many hundred misnamed objects exceeds it."""
+
+
+class _Statement(NamedTuple):
+    """What a plan says about an existing node: its name and some of its values before the run."""
+
+    node: PeerPointer
+    identity: Identity
+    values: dict[str, Any]
+    is_removed: bool = False
+
+
+class StatementCheck:
+    """Compares a fresh plan's statements with the destination once, before the run's own writes change it."""
+
+    def __init__(self) -> None:
+        self._unchecked_fields: dict[str, set[str]] = defaultdict(set)  # By node id.
+        self._found_names: dict[str, Identity] = {}
+
+    async def check(self, lookup: NodeLookup, artifact: PlanArtifact, operations: Sequence[PlannedOperation]) -> None:
+        """Read the objects that some operations update or delete.
+
+        Raises:
+            DestinationUnavailableError: A later attempt may succeed.
+        """
+        statements = await asyncio.to_thread(_list_statements, artifact, operations)
+        for chunk in iter_batches(statements, _CHUNK_SIZE):
+            try:
+                await self._check_names(lookup, chunk)
+                await self._check_values(lookup, chunk)
+            except DestinationUnavailableError:
+                raise
+            except DestinationReadError as error:  # A name can contain a peer that the token may not view.
+                _log.warning("old values are recorded as unchecked", error=str(error))
+                for statement in chunk:
+                    self._unchecked_fields[statement.node.id].update(statement.values)
+
+    def get_result(self, operation: PlannedOperation) -> CheckedWrite:
+        """Return what the outcome of an operation records."""
+        node_ids = [removed.id for removed in operation.cascade or ()] or [operation.target]
+        unchecked: set[str] = set()
+        names = {}
+        size = 0
+        for node_id in node_ids:
+            unchecked.update(self._unchecked_fields.get(node_id, ()))
+            if identity := self._found_names.get(node_id):
+                size += len(canonical_json_bytes({node_id: identity}))
+                if size <= _MAX_NAMES_BYTES:
+                    names[node_id] = identity
+        return CheckedWrite(unchecked_fields=sorted(unchecked), found_names=names)
+
+    async def _check_names(self, lookup: NodeLookup, statements: Sequence[_Statement]) -> None:
+        identities = await lookup.identify([statement.node for statement in statements])
+        for statement in statements:
+            node = statement.node
+            found = identities.get(node.id)
+            if found is not None and not _is_same_name(statement.identity, found):
+                with suppress(UnserializablePayloadValueError):  # No event can hold such a name.
+                    self._found_names[node.id] = canonical_identity(found, kind=node.kind)
+
+    async def _check_values(self, lookup: NodeLookup, statements: Sequence[_Statement]) -> None:
+        nodes = await lookup.read((item.node.kind, item.node.id, item.values) for item in statements if item.values)
+        links = []
+        for statement in statements:
+            node = nodes.get(statement.node.id)
+            for name, value in statement.values.items():
+                if node is not None and (name in node.one or name in node.many):
+                    links.append((statement, node, name))
+                elif node is None or name not in node.attributes or not lookup.matches(node, name, value):
+                    self._unchecked_fields[statement.node.id].add(name)
+
+        # A delete names its peers by their keys. An update names them as its source does, which takes a search.
+        to_search = []
+        current_values = await lookup.describe([(node, name) for _, node, name in links])
+        for (statement, node, name), current in zip(links, current_values, strict=True):
+            stated = statement.values[name]
+            if _encode_peers(stated) == _encode_peers(current):
+                continue
+            if statement.is_removed or not all(isinstance(peer, Mapping) for peer in list_peers(stated)):
+                self._unchecked_fields[node.id].add(name)
+            else:
+                to_search.append((node, name, stated))
+        await lookup.resolve(stated for _, _, stated in to_search)
+        for node, name, stated in to_search:
+            if not lookup.matches(node, name, stated):
+                self._unchecked_fields[node.id].add(name)
+
+
+def _list_statements(artifact: PlanArtifact, operations: Sequence[PlannedOperation]) -> list[_Statement]:
+    targets = {operation.target for operation in operations if operation.destination_id}
+    if not targets:
+        return []
+    statements = []
+    for change in artifact.content.changes:
+        operation = change.operation
+        if operation is None or change.target not in targets:
+            continue
+        for removed in change.cascade:
+            fields = get_removed_fields(removed)
+            links = {name: fields[name] for name in removed.links}  # Any wrong attribute has made the plan stale.
+            statements.append(_Statement(PeerPointer(removed.kind, removed.id), removed.identity, links, True))
+        if operation.action == "update" and operation.destination_id:
+            observed = change.observed
+            identity = {name: observed.get(name, value) for name, value in operation.identity.items()}
+            # To send a field without an observed value is to state that it stays the same.
+            sent = operation.field_values
+            if artifact.manifest.partial_updates:
+                sent = {name: value for name, value in sent.items() if name not in identity}
+            node = PeerPointer(operation.kind, operation.destination_id)
+            statements.append(_Statement(node, identity, sent | observed))
+    return statements
+
+
+def _is_same_name(stated: Identity, found: Identity) -> bool:
+    """Return whether a plan's name is the real one. Its source may put a parent in front, as in ``ams / sw1``."""
+    stated_name, found_name = format_name(stated), format_name(found)
+    return stated_name == found_name or stated_name.endswith(f" / {found_name}")
+
+
+def _encode_peers(value: Any) -> set[str]:
+    return {json.dumps(peer, sort_keys=True) for peer in list_peers(value)}

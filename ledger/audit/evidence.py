@@ -1,0 +1,64 @@
+"""Where the evidence for a history ends (ADR 0054).
+
+Say the last event of an export is from 20 December, and its head was signed on the 29th. That proves that nothing was
+recorded in the nine days between, and says nothing about January. Without a trusted signature, the evidence ends on
+the 20th, because anybody can change the date in an export's manifest.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from ledger.audit.bounds import Bound
+from ledger.audit.verify import VerifyReport
+from ledger.core.errors import NotFoundError
+from ledger.store.changes import Selection
+from ledger.store.ledger import Ledger
+
+
+class EvidenceEnd(NamedTuple):
+    """The last known event, the time up to which no other followed it, and a clause that explains that time."""
+
+    position: int
+    time: datetime
+    cause: str
+
+    def covers(self, bound: Bound | None) -> bool:
+        """Return whether the evidence reaches a position or a time. None is an open end, which nothing reaches."""
+        if bound is None:
+            return False
+        return bound <= self.position if isinstance(bound, int) else bound <= self.time
+
+    def describe(self) -> str:
+        """Return the sentence for a reader."""
+        return f"Nothing is known after {self.time.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC, {self.cause}."
+
+    def require_start(self, start: Bound | None) -> None:
+        """Raise ``NotFoundError`` if a period starts after the evidence, because it would look like a quiet one."""
+        if start is not None and not self.covers(start):
+            raise NotFoundError(
+                f"The period starts after the evidence ends. {self.describe()}",
+                next_action="choose an earlier period, or make a new export when the period is over",
+            )
+
+
+def get_export_end(verification: VerifyReport) -> EvidenceEnd:
+    """Return the end of a verified export. Raise ``NotFoundError`` if it has no events."""
+    position = verification.head_position
+    if verification.signed_at is not None and not verification.unsigned_events:
+        return EvidenceEnd(position, datetime.fromisoformat(verification.signed_at), "when the exported log was signed")
+    if verification.head_recorded_at is None:
+        raise NotFoundError("The export has no events.", next_action="export a destination that has runs")
+    cause = "the time of the export's last event, which no trusted key has signed"
+    return EvidenceEnd(position, verification.head_recorded_at, cause)
+
+
+async def find_ledger_end(ledger: Ledger, selection: Selection) -> EvidenceEnd:
+    """Return the end of what a selection has seen of the database: the present, unless it lacks an event by now."""
+    now = datetime.now(UTC)
+    position = selection.until if selection.lag else selection.binding.head_position
+    first_missing = await ledger.get_recorded_at(selection.binding.id, position + 1)
+    if first_missing is None:
+        return EvidenceEnd(position, now, "when the ledger was read")
+    return EvidenceEnd(position, first_missing, "the time of the first event that could not be included")

@@ -1,0 +1,83 @@
+"""The plans that the writer refused or a person rejected in a period, for the audit report."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+from ledger.audit.changes import build_missing_row_error
+from ledger.events.catalog import EventKind, PlanDecided, PlanRefused, StoredEvent
+from ledger.events.loaded import parse_body
+from ledger.lifecycle.run import Run
+from ledger.plan.describe import format_object
+from ledger.plan.model import PlannedOperation
+from ledger.store.changes import Selection
+from ledger.store.ledger import Ledger
+from ledger.store.runs import RunFilter
+
+_MAX_EXAMPLES = 5
+_EVENTS_PER_QUERY = 200
+_KINDS = (EventKind.PLAN_REFUSED, EventKind.PLAN_REJECTED)
+
+
+class Refusal(NamedTuple):
+    """One ``plan.refused`` or ``plan.rejected``.
+
+    Attributes:
+        rejection: The person's decision. None if the writer has refused the plan.
+        examples, total: The first few of the writer's findings or of the rejected writes, and their full number.
+    """
+
+    position: int
+    time: datetime
+    run: Run
+    rejection: PlanDecided | None
+    examples: Sequence[str]
+    total: int
+
+
+async def list_refusals(ledger: Ledger, selection: Selection) -> list[Refusal]:
+    """Return those of the selected period, source and person, oldest first. A refused plan's objects are not stored.
+
+    Raises:
+        TamperingError: An event is malformed, or the tables lack its run.
+    """
+    binding_id, after = selection.binding.id, selection.after
+    refusals = []
+    while events := await ledger.list_events_of_kinds(binding_id, after, selection.until, _KINDS, _EVENTS_PER_QUERY):
+        where = RunFilter(binding_id=binding_id, run_ids=[str(event.run_id) for event in events])
+        runs = {run.run_id: run for run in await ledger.list_runs(where, limit=None)}
+        for event in events:
+            if event.run_id not in runs:
+                raise build_missing_row_error(f"run {event.run_id}")
+            run, body = runs[event.run_id], parse_body(event)
+            rejecter = body.principal if isinstance(body, PlanDecided) else None
+            if not selection.includes_run(run.source, run.committer, run.approver, run.releaser, rejecter):
+                continue
+            if isinstance(body, PlanRefused):
+                refusals.append(_describe_refusal(event, run, body))
+            elif isinstance(body, PlanDecided):
+                refusals.append(await _describe_rejection(ledger, event, run, body))
+        after = events[-1].position
+    return refusals
+
+
+def _describe_refusal(event: StoredEvent, run: Run, refused: PlanRefused) -> Refusal:
+    examples = [finding.message for finding in refused.findings[:_MAX_EXAMPLES]]
+    total = refused.truncation.total if refused.truncation else len(refused.findings)
+    return Refusal(event.position, event.recorded_at, run, None, examples, total)
+
+
+async def _describe_rejection(ledger: Ledger, event: StoredEvent, run: Run, rejection: PlanDecided) -> Refusal:
+    targets = set(rejection.targets)
+    examples = []
+    total = 0
+    async for line in ledger.iter_plan_lines(rejection.plan_checksum):
+        operation = PlannedOperation.model_validate_json(line)
+        is_rejected = not targets or operation.target in targets
+        if is_rejected and operation.step is None and not operation.is_recorded_delete:
+            total += 1
+            if total <= _MAX_EXAMPLES:
+                examples.append(f"{operation.action} {format_object(operation.kind, operation.identity)}")
+    return Refusal(event.position, event.recorded_at, run, rejection, examples, total)
