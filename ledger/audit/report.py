@@ -36,7 +36,7 @@ from ledger.store.changes import LoggedRun, Selection
 from ledger.store.ledger import Ledger
 
 MAX_EXAMPLES = 10
-"""The number of deleted objects that the summary names for each run. The list of changes has them all."""
+"""The number of objects that an exception names for each run. The list of changes has them all."""
 
 _RUNS_PER_QUERY = 500
 _CHUNK_LENGTH = 256 * 1024
@@ -66,11 +66,17 @@ class SignedHead(NamedTuple):
 
 
 @dataclass
-class Deletes:
-    """The number of objects that a run has deleted, and a change of each of the first few."""
+class ObjectSample:
+    """A number of objects that a run has written, and a change of each of the first few."""
 
     count: int = 0
     examples: list[FieldChange] = field(default_factory=list)
+
+    def add(self, change: FieldChange) -> None:
+        """Count the object of a change."""
+        self.count += 1
+        if self.count <= MAX_EXAMPLES:
+            self.examples.append(change)
 
 
 class ForcedConflict(NamedTuple):
@@ -122,7 +128,8 @@ class Summary:
 
     runs: set[LoggedRun] = field(default_factory=set)
     counts: dict[tuple[date, str], Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
-    unapproved_deletes: dict[LoggedRun, Deletes] = field(default_factory=lambda: defaultdict(Deletes))
+    unapproved_deletes: dict[LoggedRun, ObjectSample] = field(default_factory=lambda: defaultdict(ObjectSample))
+    misnamed: dict[LoggedRun, ObjectSample] = field(default_factory=lambda: defaultdict(ObjectSample))
     released_guards: list[ReleasedGuards] = field(default_factory=list)
     forced_conflicts: list[ForcedConflict] = field(default_factory=list)
     claimed_names: Counter[tuple[Principal, str]] = field(default_factory=Counter)
@@ -151,10 +158,9 @@ class Summary:
         if not first.confirmed:
             self.unknown_writes.append(first)
         if first.action == "delete" and first.approver is None:
-            deletes = self.unapproved_deletes[first.logged_run]
-            deletes.count += 1
-            if deletes.count <= MAX_EXAMPLES:
-                deletes.examples.append(first)
+            self.unapproved_deletes[first.logged_run].add(first)
+        if first.found_name is not None:
+            self.misnamed[first.logged_run].add(first)
 
     def add_run(self, run: Run, waived: Sequence[Hold]) -> None:
         """Note the guards that were waived or released for a run, and the names in it that nothing proves."""

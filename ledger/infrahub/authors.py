@@ -2,8 +2,8 @@
 
 Infrahub keeps the account and the time of the last change with each attribute and each link, until the next one. Say
 a sync has tagged a device ``red``, and Ada adds ``blue``. The author of that edit is on the link to ``blue``. If she
-removes ``red`` instead, no link is left to say so, and the edit has no author. The node's own metadata is no substitute,
-because edits of other fields, migrations and background tasks change it too.
+removes ``red`` instead, no link is left to say so, and the edit has no author. The node's own metadata is no
+substitute, because edits of other fields, migrations and background tasks change it too.
 """
 
 from __future__ import annotations
@@ -25,7 +25,8 @@ from ledger.plan.describe import escape_name
 
 _log = structlog.get_logger(__name__)
 
-_METADATA = "updated_at updated_by { display_label }"
+_METADATA = "updated_at updated_by { name { value } }"
+"""An account's name is unique. Its display label is free text, and could be the name of another."""
 
 
 class EditedField(NamedTuple):
@@ -91,5 +92,5 @@ def _list_metadata(kind: Kind, edit: EditedField, field: Mapping[str, Any]) -> l
 
 def _parse_author(metadata: Mapping[str, Any]) -> EditAuthor:
     edited_at = datetime.fromisoformat(metadata["updated_at"]).astimezone(UTC)
-    account = escape_name(metadata["updated_by"]["display_label"])
+    account = escape_name(metadata["updated_by"]["name"]["value"])
     return EditAuthor(account=account, edited_at=edited_at.isoformat(timespec="microseconds"))

@@ -31,7 +31,7 @@ from tests.support.ledgers.audit_scenario import commit, make_covered_plan, tag
 from tests.support.ledgers.branches import close_branch, open_branch
 from tests.support.ledgers.recorded_runs import BINDING, Recorder
 from tests.support.ledgers.tampering import edit
-from tests.support.plans.operations import create
+from tests.support.plans.operations import create, update
 
 ALL = ChangeFilter()
 
@@ -75,10 +75,10 @@ async def test_changes_are_what_was_or_may_have_been_written(projected: Ledger) 
 
 async def test_filters_select_by_period_source_person_and_object(projected: Ledger) -> None:
     found = await read(projected)
-    update = [item for item in found if item.run_id == "run-update"]
-    assert await read(projected, ChangeFilter(update[0].time, update[-1].time)) == update
-    assert await read(projected, ChangeFilter(source="library")) == update
-    assert await read(projected, ChangeFilter(actor="bob")) == update
+    updated = [item for item in found if item.run_id == "run-update"]
+    assert await read(projected, ChangeFilter(updated[0].time, updated[-1].time)) == updated
+    assert await read(projected, ChangeFilter(source="library")) == updated
+    assert await read(projected, ChangeFilter(actor="bob")) == updated
     assert await read(projected, ChangeFilter(actor="bob", source="netbox")) == []
     assert await read(projected, ALL.with_object(["blue"])) == [item for item in found if item.name == "blue"]
 
@@ -158,7 +158,7 @@ async def test_report_marks_a_value_that_was_written_again(projected: Ledger) ->
 async def test_report_counts_whole_writes_and_lists_those_in_doubt(projected: Ledger) -> None:
     report = await read_report(projected)
     assert "Total 3 3 0 0 14" in report["all"]
-    assert report.keys() == {"all", "claimed", "unknown"}
+    assert report.keys() == {"all", "rules", "unchecked", "claimed", "unknown"}
     assert report["unknown"].count("update red") == 2
     assert "ada" not in (await read_report(projected, ChangeFilter(source="library")))["claimed"]
 
@@ -172,6 +172,8 @@ async def test_report_says_how_far_the_checkpoint_covers_it(
     [row] = await ledger.list_bindings()
     await publish_checkpoint(ledger, row, keys, tmp_path)
     assert re.search(rf"{row.head_hash.hex()} key audit:\w+ It covers", (await read_report(ledger))["all"])
+    assert "the whole period" not in (await read_report(ledger))["all"]
+    assert "the whole period" in (await read_report(ledger, ChangeFilter(end=row.head_position)))["all"]
     await tags.run("a", tag("blue"))
     assert "It does not cover" in (await read_report(ledger))["all"]
 
@@ -202,6 +204,8 @@ async def test_report_lists_exceptions_that_wrote_nothing(recording: Recorder, p
     report = await read_report(ledger, ChangeFilter(start, end))
     assert re.search("Run tags-2 of b.* red BuiltinTag color", report["forced"])
     assert re.findall(r"max_deletes \d+ \d+", report["policy"]) == ["max_deletes 5 500"]
+    assert "max_deletes 5 500 (1 change)" in report["rules"]
+    assert "max_deletes 500 " in (await read_report(ledger, ChangeFilter(start=end + 1)))["rules"]
     assert "set_by" not in report["policy"]
     assert "eve (claimed) failover" in report["losses"]
     assert "forced" not in await read_report(ledger, ALL.with_object(["blue"]))
@@ -235,3 +239,51 @@ async def test_released_delete_is_an_exception_and_an_approved_one_is_not(
     assert "blue BuiltinTag blue-child BuiltinTag" in report["deletes"]
     assert "Released by grace (claimed) it is risky fine" in report["guards"]
     assert "grace releaser" in report["claimed"]
+
+
+async def test_report_from_the_database_ends_at_the_present(projected: Ledger) -> None:
+    last = (await read(projected))[-1].time
+    future = last + timedelta(days=30)
+    for end, is_cut in [(last, False), (future, True), (None, True)]:
+        report = (await read_report(projected, ChangeFilter(end=end)))["all"]
+        assert ("Audit report Nothing is known after" in report) == is_cut
+    with pytest.raises(NotFoundError, match="starts after the evidence ends"):
+        await read_report(projected, ChangeFilter(start=future))
+
+
+async def test_report_lists_what_was_refused_or_rejected(recording: Recorder) -> None:
+    ledger = recording.ledger
+    stale = make_covered_plan("run-stale", "a", [tag("red")])
+    await recording.commit(stale, store=False)
+    refused_at = (await recording.refused(stale)).last_position
+    held = make_covered_plan("run-held", "b", [delete_tags("blue"), delete_tags("green")])
+    await recording.commit(held)
+    await recording.requested(held, "mass_delete")
+    await ledger.decide_plan(
+        1,
+        held.run_id,
+        EventKind.PLAN_REJECTED,
+        held.checksum,
+        reason="in use",
+        by=Principal(name="grace"),
+        targets=["node-blue"],
+    )
+
+    text = (await read_report(ledger))["refusals"]
+    assert "Refused by the writer, with 1 operation planned It failed." in text
+    assert "Rejected in part by grace (claimed) : in use delete BuiltinTag 'blue' rejected" in text
+    for where in (ChangeFilter(source="b"), ChangeFilter(start=refused_at + 1)):
+        assert "run-stale" not in (await read_report(ledger, where))["refusals"]
+
+
+async def test_merged_write_keeps_the_check_of_its_run_on_the_branch(recording: Recorder) -> None:
+    ledger, binding = recording.ledger, BINDING.with_branch("week1")
+    binding_id = await ledger.register_binding(binding)
+    lease = await recording.writer.claim(binding_id, owner="tests", ttl=60, settle=0, host="host")
+    branch = Recorder(ledger, recording.writer, binding_id, lease, binding)
+    await open_branch(branch, recording)
+    operation = update("BuiltinTag", {"name": "red"}, {"name": "red", "note": "new"}, destination_id="node-red")
+    await branch.whole_run(make_covered_plan("run-1", "a", [operation], {"red": {"note": "old"}}))
+    await close_branch(branch, recording, merged=True)
+    assert {change.is_old_checked for change in await read(ledger)} == {True}
+    assert "unchecked" not in await read_report(ledger)

@@ -30,7 +30,7 @@ def test_history_of_a_period_is_the_same_from_a_verified_export(cli: CommandLine
     apply_source(cli, "hot", "summer")
     branch = ("--branch", cli.branch)
     last = run_json(cli, "history", *branch)[-1]
-    period = ("--from", last["time"], "--to", last["time"][:10])
+    period = ("--from", last["time"], "--to", "2999-01-01")
 
     table = cli.run("history", *period, *branch).stdout
     assert ('description: "warm" → "hot"' in table, "summer" in table, "first import" in table) == (True, True, False)
@@ -43,9 +43,11 @@ def test_history_of_a_period_is_the_same_from_a_verified_export(cli: CommandLine
     assert cli.run("export", "evidence", *branch).returncode == 0
     offline = {"APPLY_LEDGER_DATA_DIR": "nowhere", "APPLY_LEDGER_CHECKPOINT_KEYS": "nowhere"}
     from_export = ("history", *period, "--export", "evidence", "--key", key["key"])
-    assert cli.run(*from_export, **offline).stdout == table
+    listed = cli.run(*from_export, **offline)
+    assert (listed.stdout, "Nothing is known after" in listed.stderr) == (table, True)
     report = cli.run(*from_export, "--output", "html", **offline).stdout
-    assert ("passed verification" in report, "It covers the whole period" in report) == (True, True)
+    assert ("passed verification" in report, "It covers the whole period" in report) == (True, False)
+    assert "when the exported log was signed" in report.partition("<h2>")[0]
 
     events = cli.folder / "evidence" / "events.ndjson"
     events.write_text(events.read_text().replace("summer", "winter"))
@@ -239,3 +241,19 @@ def test_worker_publishes_checkpoints_if_it_has_a_key(cli: CommandLine) -> None:
         ).returncode
         == 0
     )
+
+
+@pytest.mark.slow
+def test_commands_show_the_author_of_an_edit_and_an_unchecked_old_value(cli: CommandLine) -> None:
+    apply_source(cli, "first", "import")
+    branch = ("--branch", cli.branch)
+    node_id = run_json(cli, "history", *branch)[0]["node_id"]
+    cli.sandbox.store.update(node_id, {"description": "second"}, branch=cli.branch, account="ada")
+    assert "ada at 20" in cli.run("drift", *branch).stdout
+    planned = cli.plan()
+    assert "description (edited in Infrahub by ada at" in cli.run("show", planned["run"]).stdout
+
+    cli.summary(cli.apply(planned, "--freshness", "none"), 0)
+    for terms in ([], ["red"]):
+        table = cli.run("history", *terms, *branch).stdout
+        assert '"second" (unchecked) → "first" (the old value was edited in Infrahub by ada at' in table

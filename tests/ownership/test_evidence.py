@@ -1,80 +1,180 @@
-"""The order of evidence for a row: its id, its current key, and the key under which its source claimed a node.
-
-The row has the id 1 and the name ``sw``. Each test gives that id, that name and that claimed name to some nodes.
-"""
+"""What the history takes from a plan: old values, names and the authors of edits."""
 
 from __future__ import annotations
 
+import csv
+from pathlib import Path
+from typing import Any
+
 import pytest
 
-from ledger.events.catalog import Precedence
-from ledger.ownership.rules import ObjectOwnership, Ownership
-from ledger.plan.claims import Claim
-from ledger.plan.model import collect_removed
+from ledger.app.reports.drift import find_drift
+from ledger.audit.changes import ChangeFilter, FieldChange, list_changes, resolve_filter, stream_csv
+from ledger.audit.history import get_history
+from ledger.audit.report import stream_report
+from ledger.events.commit import Policy
+from ledger.lifecycle.held_changes import fingerprint_plan
+from ledger.plan.coverage import CoverageLine, Difference, MappingEntry, Providers
+from ledger.plan.model import PlannedOperation
 from ledger.plan.read import load_plan_artifact
-from tests.support.harness.lab import Inventory, Lab
+from ledger.store.changes import Selection
+from ledger.store.ledger import Ledger
+from scripts.servers.sandbox import FaultAnswer, FaultRule
+from tests.support.harness.lab import Inventory, Lab, review
+from tests.support.plans.committed import save
+from tests.support.plans.operations import delete_nodes, executed_delete, one, update
 
-NEW, PROBLEM = "a new node", "a problem"
-
-# The node with the row's id, with its key and with its remembered key, and the node that the row then describes.
-# A node cannot have the key both now and only in the past.
-UNCONTESTED = [
-    (None, None, None, NEW),
-    (None, None, "a", "a"),
-    (None, "a", None, "a"),
-    (None, "a", "b", "a"),
-    ("a", None, None, "a"),
-    ("a", None, "a", "a"),
-    ("a", None, "b", "a"),
-    ("a", "a", None, "a"),
-    ("a", "a", "b", "a"),
-]
-
-# If the id says a and the key says b, it matters what else is known about b.
-CONTESTED = {"row is gone": "a", "row is renamed": "a", "made by hand": PROBLEM, "no id": PROBLEM, "shared": PROBLEM}
-TABLE = [
-    *((*row, "no id") for row in UNCONTESTED),
-    *(("a", "b", remembered, node, fate) for remembered in (None, "a", "c") for fate, node in CONTESTED.items()),
-]
+UNCHECKED = Policy(freshness="none")
+ALL = ChangeFilter()
 
 
-@pytest.mark.parametrize("has_rival", [False, True], ids=["alone", "another source owns the names"])
-@pytest.mark.parametrize(("by_id", "by_key", "remembered", "expected", "fate"), TABLE)
-async def test_row_describes_the_node_of_its_strongest_evidence(
-    lab: Lab, by_id: str | None, by_key: str | None, remembered: str | None, expected: str, fate: str, has_rival: bool
-) -> None:
-    inventory: Inventory = {"Host": {"sw": {"id": 1, "note": "row 1"}}}
-    if fate == "row is renamed":
-        inventory["Host"]["elsewhere"] = {"id": 2}
-    labels, states = {}, {}
-    for label in "abc":
-        name = "sw" if label == by_key else label
-        node_id = lab.pipeline.add("LabHost", name=name)
-        labels[node_id] = label
-        state = states[node_id] = ObjectOwnership(kind="LabHost", created_by="s")
-        is_holder = label == by_key != by_id
-        if (has_rival and not is_holder) or (is_holder and fate == "shared"):
-            state.set_claim("rival", build_claim(name), Precedence())
-        if is_holder and fate == "made by hand":
-            continue
-        row_id = "1" if label == by_id else None
-        if is_holder and fate != "no id":
-            row_id = "2"
-        state.set_claim("s", build_claim("sw" if label == remembered else name, row_id), Precedence())
-
-    ownership = Ownership(states, Precedence(), position=0)
-    run = await lab.plan("s", inventory, config={"track_renames": True}, ownership=ownership, continue_on_error=True)
-
-    plans = [load_plan_artifact(part.run_dir) for part in (run, run.held) if part]
-    operations = [operation for plan in plans for operation in plan.operations]
-    written = [item for item in operations if item.field_values.get("note") == "row 1"]
-    described = [labels.get(item.target, NEW) for item in written] or [PROBLEM]
-    assert described == [expected]
-    deleted = {labels[node_id] for node_id in collect_removed(operations)}
-    assert deleted == ({"b"} if fate == "row is gone" and not has_rival else set())
-    if fate == "shared":
-        assert any("which is used by rival" in problem.message for problem in run.findings)
+def hosts(**fields: Any) -> Inventory:
+    return {"Campus": {"ams": {}, "ber": {}}, "Tag": {"red": {}, "blue": {}}, "Host": {"h": fields}}
 
 
-def build_claim(name: str, row_id: str | None = None) -> Claim:
-    return Claim(identity={"name": name}, rows={"Host": row_id} if row_id else {}, values={"name": name})
+async def select(lab: Lab, ledger: Ledger, where: ChangeFilter = ALL) -> Selection:
+    row = await ledger.get_binding(lab.pipeline.binding)
+    assert row is not None
+    [selection] = await resolve_filter(ledger, [row], where)
+    return selection
+
+
+async def read_changes(lab: Lab, where: ChangeFilter = ALL) -> list[FieldChange]:
+    async with lab.pipeline.open_ledger() as ledger:
+        changes = await list_changes(ledger, await select(lab, ledger, where))
+    return [change for change in changes if change.action != "create"]
+
+
+async def read_report_and_last_row(lab: Lab) -> tuple[str, dict[str, str]]:
+    async with lab.pipeline.open_ledger() as ledger:
+        selection = await select(lab, ledger)
+        report = "".join([chunk async for chunk in stream_report(ledger, ALL, selection)])
+        table = "".join([chunk async for chunk in stream_csv(ledger, [selection])])
+    return report, list(csv.DictReader(table.splitlines()))[-1]
+
+
+def forge(lab: Lab, operation: PlannedOperation, observed: dict[str, Any], **peer_ids: list[str]) -> Path:
+    desired = operation.field_values
+    line = CoverageLine(
+        kind=operation.kind,
+        identity=operation.identity,
+        action="update",
+        operation_id=operation.operation_id,
+        destination_id=operation.destination_id,
+        differences={name: Difference(observed=value, desired=desired[name]) for name, value in observed.items()},
+        peer_ids=peer_ids,
+        entry=MappingEntry(index=0, name="hosts"),
+        providers=Providers(source="jsonl", destination="infrahub"),
+    )
+    pipeline = lab.pipeline
+    return save(pipeline.root, "forged", [operation], binding=pipeline.binding, coverage=[line], partial_updates=True)
+
+
+async def test_real_change_is_not_shown_as_unchanged_without_a_check(lab: Lab) -> None:
+    node_id = lab.pipeline.add("LabHost", name="h", note="real")
+    operation = update("LabHost", {"name": "h"}, {"name": "h", "note": "new"}, destination_id=node_id)
+    await lab.pipeline.apply(forge(lab, operation, {"note": "new"}), policy=UNCHECKED)
+
+    report, row = await read_report_and_last_row(lab)
+    assert ("(unchanged)" in report, "(unchecked)" in report, row["old_checked"]) == (False, True, "no")
+    assert "<td>off</td><td>1</td>" in report
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("first", "second"), [(Policy(), UNCHECKED), (UNCHECKED, Policy())])
+async def test_each_attempt_of_a_run_has_its_own_check(lab: Lab, first: Policy, second: Policy) -> None:
+    await lab.sync("a", {"Host": {"g": {"note": "old"}, "h": {"note": "old"}}})
+    run = await lab.plan("a", {"Host": {"g": {"note": "new"}, "h": {"note": "new"}}})
+    lab.pipeline.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401, nth=2, branch=lab.pipeline.branch))
+    await lab.pipeline.apply(run, policy=first)
+    await lab.pipeline.resume(run.run_id, second)
+
+    changes = await read_changes(lab)
+    expected = [first != UNCHECKED, second != UNCHECKED]
+    assert [change.is_old_checked for change in changes] == expected
+    async with lab.pipeline.open_ledger() as ledger:
+        [node] = await ledger.list_nodes([lab.pipeline.binding_id], [changes[-1].node_key])
+        applied, failed, _ = (await get_history(ledger, node)).entries
+    assert [entry.changes["note"].is_old_checked for entry in (failed, applied)] == expected
+
+
+async def test_update_with_invented_names_is_found_under_the_real_one(lab: Lab) -> None:
+    ams = lab.pipeline.add("LabCampus", name="ams")
+    lab.pipeline.add("LabCampus", name="ber")
+    node_id = lab.pipeline.add("LabHost", name="manual", note="old", place=ams)
+    name, place = {"name": "harmless"}, one("place", "LabCampus", name="ber")
+    operation = update("LabHost", name, name | {"note": "new"}, place, destination_id=node_id)
+    observed = {"note": "old", "place": {"peer_kind": "LabCampus", "identity": {"name": "attic"}}}
+    assert (await lab.pipeline.apply(forge(lab, operation, observed, place=[ams]))).ending == "run.applied"
+
+    changes = await read_changes(lab, ALL.with_object(["manual"]))
+    assert [(item.name, item.found_name, item.field, item.is_old_checked) for item in changes] == [
+        ("harmless", "manual", "note", True),
+        ("harmless", "manual", "place", False),
+    ]
+    report, row = await read_report_and_last_row(lab)
+    assert ('id="misnamed"' in report, "<td>on</td><td>1</td>" in report, row["found_name"]) == (True, True, "manual")
+
+
+async def test_delete_is_checked_in_every_mode(lab: Lab) -> None:
+    red = lab.pipeline.add("LabTag", name="red")
+    node_id = lab.pipeline.add("LabHost", name="manual", tags=[red])
+    [host] = delete_nodes(lab.pipeline.sandbox.store.branches[lab.pipeline.branch], node_id).cascade or ()
+    invented = host.model_copy(update={"identity": {"name": "harmless"}, "peer_identities": {red: {"name": "scrap"}}})
+    policy = Policy(freshness="none", allow_deletes=True)
+    with_unknown_link = host.model_copy(update={"links": host.links | {"approved_by": {red: "LabTag"}}})
+    for removed, ending in [(with_unknown_link, "plan.refused"), (invented, "run.applied")]:
+        outcome = await lab.pipeline.apply(lab.pipeline.hand_made(executed_delete(removed)), policy=policy)
+        assert outcome.ending == ending
+
+    changes = await read_changes(lab, ALL.with_object(["manual"]))
+    assert [(item.field, item.is_old_checked) for item in changes] == [("name", True), ("tags", False)]
+
+
+@pytest.mark.slow
+async def test_source_with_its_own_keys_gets_no_marks(lab: Lab) -> None:
+    def build_inventory(tagged: str) -> Inventory:
+        rows = {name: {"id": name, "place": "ams", "note": tagged} for name in "fg"}
+        return {"Campus": {"ams": {}}, "Host": rows, "Tag": {"red": {"hosts": [tagged]}}}
+
+    await lab.sync("a", build_inventory("f"), by_place=True)
+    await lab.sync("a", build_inventory("g"), by_place=True)
+    changes = [change for change in await read_changes(lab) if change.is_old_known]
+    assert {(change.is_old_checked, change.found_name) for change in changes} == {(True, None)}
+
+
+@pytest.mark.slow
+async def test_author_of_an_edit_outlasts_the_sync_that_undoes_it(lab: Lab) -> None:
+    await lab.sync("a", hosts(note="a", mtu=1, place="ams", tags=["red"]))
+    lab.edit("h", account="ada", note="mine")
+    lab.edit("h", account="bob", place=lab.find("ber").id, tags=[lab.find("red").id, lab.find("blue").id])
+    async with lab.pipeline.open_reader() as reader, lab.pipeline.open_ledger() as ledger:
+        drift = await find_drift(ledger, (await select(lab, ledger)).binding, reader, None)
+    authors = {item.field: item.edit_author for item in drift if item.edit_author}
+    assert {name: author.account for name, author in authors.items()} == {"note": "ada", "place": "bob", "tags": "bob"}
+
+    await lab.sync("a", hosts(note="a", mtu=2, place="ams", tags=["red"]))
+    assert {change.field: change.edit_author for change in await read_changes(lab)} == authors | {"mtu": None}
+    report, row = await read_report_and_last_row(lab)
+    assert f"by {authors['note']}, according to the plan" in report
+    assert (row["stated_edited_by"], row["old_checked"], 'id="unchecked"' in report) == ("bob", "yes", False)
+
+
+async def test_removed_link_is_not_blamed_on_the_author_of_another(lab: Lab) -> None:
+    await lab.sync("a", hosts(tags=["red", "blue"]))
+    lab.edit("h", account="ada", tags=[lab.find("blue").id])
+    run = await lab.plan("a", hosts(tags=["red"]))
+    [line] = [line for line in load_plan_artifact(run.run_dir).coverage or () if line.undone_edits]
+    assert line.edit_authors == {}
+
+
+async def test_unreadable_author_neither_fails_a_plan_nor_makes_it_another_request(lab: Lab) -> None:
+    await lab.sync("a", hosts(note="a"))
+    lab.edit("h", account="ada", note="mine")
+    named = await lab.plan("a", hosts(note="a"))
+    fault = {"operation": "query", "contains": "query Authors", "count": None, "branch": lab.pipeline.branch}
+    lab.pipeline.sandbox.faults.add(FaultRule.model_validate(fault | {"answer": FaultAnswer.UNAVAILABLE_503}))
+    nameless = await lab.plan("a", hosts(note="a"))
+
+    assert ["edit_author" in str(review(run)) for run in (named, nameless)] == [True, False]
+    assert len({fingerprint_plan(load_plan_artifact(run.run_dir)) for run in (named, nameless)}) == 1

@@ -86,3 +86,26 @@ def test_schema_decides_when_available() -> None:
     secrets = SecretFields(lab_schema())
     assert format_field("LabDevice", "secret", "hunter2", secrets=secrets) == SENSITIVE
     assert format_field("LabDevice", "name", "password", secrets=secrets) == '"password"'
+
+
+@pytest.mark.rules("G12")
+@pytest.mark.parametrize(
+    ("name", "value", "is_shown"),
+    [
+        ("bgp_community", "65535:666", True),
+        ("bgpCommunities", ["CUSTOMER-ROUTES"], True),
+        ("send_community", "both", True),
+        ("community", "65535:666", True),
+        ("export_communities", ["65000:1:2 no-export", "target:10.0.0.1:5"], True),
+        ("communities", [{"peer_kind": "RoutingBGPCommunity", "identity": {"name": "blackhole-v4"}}], True),
+        ("community", {"peer_kind": "SnmpCommunityV2", "identity": {"name": "public"}}, False),
+        ("community", "public", False),
+        ("snmp_community", "123:456", False),
+        ("roCommunity", "123:456", False),
+        ("community_string", "123:456", False),
+        ("bgp_community_password", "123:456", False),
+    ],
+)
+def test_bgp_community_is_shown_and_an_snmp_one_is_not(name: str, value: object, is_shown: bool) -> None:
+    assert mask_value(name, value) == (value if is_shown else SENSITIVE)
+    assert (SENSITIVE not in format_fields("AnyKind", {name: value})) == is_shown

@@ -43,6 +43,8 @@ def _compile_attribute_field(kind: KindModel, name: str, field: str) -> Callable
         return lambda node: node.is_default(name)
     if field == "updated_at":
         return lambda node: node.changed_at.get(name)
+    if field == "updated_by":
+        return lambda node: _get_editor(node.editors, node.changed_at.get(name))
     if field in ("is_protected", "is_from_profile"):
         return lambda _node: False
     if field in ("label", "color", "description") and name in kind.choices:
@@ -51,6 +53,10 @@ def _compile_attribute_field(kind: KindModel, name: str, field: str) -> Callable
     if kind.attributes[name].kind in ("IPHost", "IPNetwork"):
         return lambda node: _get_address_part(node.read(name), field)
     return lambda _node: None
+
+
+def _get_editor(editors: dict[str | None, str], changed_at: str | None) -> dict[str, Any] | None:
+    return None if changed_at is None else {"name": {"value": editors.get(changed_at, "admin")}}
 
 
 def _get_address_part(value: str | None, field: str) -> Any:
@@ -247,6 +253,8 @@ def _find_supplying_profile(branch: BranchStore, link: _Link, peer: Node) -> dic
 def _get_edge_property(branch: BranchStore, name: str, link: _Link | None, peer: Node) -> Any:
     if link is not None and name == "updated_at":
         return link.since
+    if link is not None and name == "updated_by":
+        return _get_editor(peer.editors | link.holder.editors, link.since)
     if link is not None and name == "source":
         return _find_supplying_profile(branch, link, peer)
     return False if name == "is_protected" else None

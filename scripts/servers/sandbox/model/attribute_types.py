@@ -82,19 +82,20 @@ class AttributeFamily:
     update: GraphQLInputObjectType
 
 
-def _build_interface(name: str) -> GraphQLInterfaceType:
+def _build_interface(name: str, **own_fields: GraphQLField) -> GraphQLInterfaceType:
     """Build one of Infrahub's built-in interfaces. Nothing implements them, because the sandbox has no accounts."""
     fields = {
         "id": GraphQLField(GraphQLString),
         "hfid": GraphQLField(GraphQLList(GraphQLNonNull(GraphQLString))),
         "display_label": GraphQLField(GraphQLString),
     }
-    return GraphQLInterfaceType(name, fields)
+    return GraphQLInterfaceType(name, fields | own_fields)
 
 
 LINEAGE_OWNER = _build_interface("LineageOwner")
 LINEAGE_SOURCE = _build_interface("LineageSource")
-ACCOUNT = _build_interface("CoreGenericAccount")
+_ACCOUNT_NAME = GraphQLObjectType("AccountName", {"value": GraphQLField(GraphQLString)})
+ACCOUNT = _build_interface("CoreGenericAccount", name=GraphQLField(_ACCOUNT_NAME))
 
 GENERIC_POOL_INPUT = GraphQLInputObjectType(
     "GenericPoolInput",

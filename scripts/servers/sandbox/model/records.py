@@ -17,6 +17,7 @@ class Node:
         extra_edges: For each slot and peer, the number of duplicate edges left by racing writes.
         linked_at: When an edge last changed, from either end. Queries report it as an update, but merges do not.
         created_by: The id of the token's account if a mutation created it, and None if it was put into the store.
+        editors: The name of the account behind a change, by its time. Any other change is the administrator's.
         copies: The number of objects that racing creates stored under this id.
         as_written: True for the copy returned by a mutation, in which a null does not fall back to the default.
     """
@@ -28,6 +29,7 @@ class Node:
         "created_at",
         "created_by",
         "defaults",
+        "editors",
         "extra_edges",
         "id",
         "kind",
@@ -51,6 +53,7 @@ class Node:
         self.changed_at: dict[str, str | None] = {}
         self.created_at: str | None = timestamp
         self.created_by: str | None = None
+        self.editors: dict[str | None, str] = {}
         self.updated_at: str | None = timestamp
         self.linked_at = ""
         self.unique_keys: tuple[tuple[Any, ...], ...] = ()
@@ -67,6 +70,7 @@ class Node:
         other.changed_at = dict(self.changed_at)
         other.created_at = self.created_at
         other.created_by = self.created_by
+        other.editors = dict(self.editors)
         other.updated_at = self.updated_at
         other.linked_at = self.linked_at
         other.unique_keys = self.unique_keys

@@ -244,11 +244,16 @@ class SandboxStore:
         with self.lock:
             return self.get_writer(branch).create(kind, self._build_input(kind, fields)).id
 
-    def update(self, node_id: str, fields: Mapping[str, Any], *, branch: str = DEFAULT_BRANCH) -> None:
-        """Change an object as another client would."""
+    def update(
+        self, node_id: str, fields: Mapping[str, Any], *, branch: str = DEFAULT_BRANCH, account: str | None = None
+    ) -> None:
+        """Change an object as another client would, by default with the administrator's account."""
         with self.lock:
             node = self.branches[branch].nodes[node_id]
+            last_update = node.updated_at
             self.get_writer(branch).update(node, self._build_input(node.kind.name, fields))
+            if account is not None and node.updated_at != last_update:
+                node.editors[node.updated_at] = account
 
     def delete(self, node_id: str, *, branch: str = DEFAULT_BRANCH) -> None:
         """Delete an object as another client would, with the server's checks and cascades."""
