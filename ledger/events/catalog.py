@@ -118,12 +118,18 @@ class CheckedWrite(Body):
     """Where the freshness check has found something else than the plan states, although the plan is fresh.
 
     Attributes:
-        unchecked_fields: The fields whose old value in the plan is not the one that it read.
+        unchecked_fields: The fields whose old value in the plan is not the one that it read, by node id.
         found_names: The key of each object that has another name at the destination, by node id.
+        is_unchecked: There was more to list than an event can hold, so no old value counts as checked.
     """
 
-    unchecked_fields: list[str] = Field(default_factory=list, exclude_if=lambda value: not value)
+    unchecked_fields: dict[str, list[str]] = Field(default_factory=dict, exclude_if=lambda value: not value)
     found_names: dict[str, dict[str, Any]] = Field(default_factory=dict, exclude_if=lambda value: not value)
+    is_unchecked: bool = Field(default=False, exclude_if=lambda value: not value)
+
+    def confirms(self, node_id: str, field: str) -> bool:
+        """Return whether the check, if there was one, has read the old value that the plan gives for a field."""
+        return not self.is_unchecked and field not in self.unchecked_fields.get(node_id, ())
 
 
 class OperationApplied(CheckedWrite):

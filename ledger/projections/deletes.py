@@ -62,7 +62,7 @@ async def _record_nodes(tx: Transaction, outcome: Outcome, cascade: Collection[R
         has_key = get_node_id(item.identity) is None
         if has_key or item.id not in index:
             index.add_lookup_name(item.id, Name.build(item.kind, item.identity), outcome.position)
-        if found := outcome.found_names.get(item.id):
+        if found := outcome.check.found_names.get(item.id):
             index.add_search_name(item.id, Name.build(item.kind, found))
         if outcome.is_applied:
             index.mark_deleted(item.id, outcome.position)
@@ -83,7 +83,7 @@ def _build_removal_rows(
     """Return a row for each field that the plan observed on a deleted object, or that the ledger has written."""
     old_values = {}
     for field, value in get_removed_fields(item).items():  # A delete is checked in every freshness mode.
-        old_values[field] = OldValue(canonical_json_text(value), is_checked=field not in outcome.unchecked_fields)
+        old_values[field] = OldValue(canonical_json_text(value), is_checked=outcome.check.confirms(item.id, field))
     for last in last_writes:
         if last.run_id == outcome.run_id:  # The run has written it since the plan observed it.
             old_values[last.field] = OldValue(last.new, is_checked=True)

@@ -125,7 +125,7 @@ def _update_index(index: NodeIndex, outcomes: Iterable[Outcome]) -> list[_NodeWr
                 index.mark_created(node_id, outcome.position)
         elif not was_indexed:
             index.add_lookup_name(node_id, name, outcome.position)
-        if found := outcome.found_names.get(node_id):
+        if found := outcome.check.found_names.get(node_id):
             index.add_search_name(node_id, Name.build(name.kind, found))
     return writes
 
@@ -226,7 +226,7 @@ def _find_old_value(
         return OldValue(last.new, is_checked=True)
     if field in outcome.unchanged_fields:
         return OldValue(new, is_checked=True)
-    is_checked = observation.is_checked and field not in outcome.unchecked_fields
+    is_checked = observation.is_checked and outcome.check.confirms(outcome.operation.target, field)
     if field in observation.differing:
         author = canonical_json_text(observation.authors[field]) if field in observation.authors else None
         return OldValue(canonical_json_text(observation.differing[field]), is_checked, author)

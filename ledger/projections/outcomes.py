@@ -6,14 +6,13 @@ from admitted plans, and admission refuses the value of a Password attribute (G1
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, NamedTuple
 
 from ledger.events.catalog import CheckedWrite, EventKind, OperationApplied
 from ledger.events.loaded import LoadedEvent
-from ledger.plan.canonical import Identity
 from ledger.plan.describe import format_name
 from ledger.plan.model import PlannedOperation
 from ledger.projections.branches import MergeReplay
@@ -82,7 +81,7 @@ class Outcome:
         may_have_written: Whether it is applied or unknown, as opposed to failed or skipped.
         node_id: The node, if the event or the plan has its id. A create that is not applied has none.
         omitted_fields: The relationships that are null in the payload and were not sent. Known only if it is applied.
-        unchecked_fields, found_names: As in ``CheckedWrite``.
+        check: Where the writer found other names or old values than the plan has.
         unchanged_fields: The fields that had the written value before the run began. Known only if it is applied.
         is_adopted: Whether it is a create whose object somebody else may have made.
     """
@@ -103,8 +102,7 @@ class Outcome:
     may_have_written: bool
     node_id: str | None
     omitted_fields: Sequence[str]
-    unchecked_fields: Sequence[str]
-    found_names: Mapping[str, Identity]
+    check: CheckedWrite
     unchanged_fields: Sequence[str] = ()
     is_adopted: bool = False
 
@@ -119,7 +117,7 @@ class Outcome:
         repeats: int = 1,
     ) -> FieldWriteRow:
         """Return a row for one field that this outcome wrote, or may have written."""
-        found = self.found_names.get(node_id)
+        found = self.check.found_names.get(node_id)
         return FieldWriteRow(
             binding_id=self.binding_id,
             node_id=node_id,
@@ -153,7 +151,6 @@ def parse_outcomes(binding_id: int, events: Iterable[LoadedEvent], merge: MergeR
         except ValueError:
             continue
         applied = loaded.body if isinstance(loaded.body, OperationApplied) else None
-        checked = loaded.body if isinstance(loaded.body, CheckedWrite) else CheckedWrite()
         outcomes.append(
             Outcome(
                 binding_id=binding_id,
@@ -172,8 +169,7 @@ def parse_outcomes(binding_id: int, events: Iterable[LoadedEvent], merge: MergeR
                 may_have_written=event.kind in (EventKind.OPERATION_APPLIED, EventKind.OPERATION_UNKNOWN),
                 node_id=applied.node_id if applied else lines.planned_node_id,
                 omitted_fields=applied.omitted_fields if applied else (),
-                unchecked_fields=checked.unchecked_fields,
-                found_names=checked.found_names,
+                check=loaded.body if isinstance(loaded.body, CheckedWrite) else CheckedWrite(),
                 unchanged_fields=applied.unchanged_fields if applied else (),
                 is_adopted=applied is not None and applied.adopted,
             )

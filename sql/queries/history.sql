@@ -136,8 +136,8 @@ left join lateral (
     limit 1
 ) c on true
 left join lateral (
-    select case when start.body::json #>> '{freshness,result}' = 'fresh'
-                then coalesce(outcome.body::json -> 'unchecked_fields', '[]') end as unchecked_fields
+    select case when start.body::json #>> '{freshness,result}' = 'fresh' and outcome.body::json -> 'is_unchecked' is null
+                then coalesce(outcome.body::json -> 'unchecked_fields' -> o.node_id, '[]') end as unchecked_fields
     from ledger.event start
     join ledger.event outcome on (outcome.binding_id, outcome.position) = (o.binding_id, o.position)
     where (start.binding_id, start.run_id) = (o.binding_id, o.run_id) and start.kind in ('run.started', 'run.resumed')

@@ -116,19 +116,19 @@ async def test_update_with_invented_names_is_found_under_the_real_one(lab: Lab) 
     assert ('id="misnamed"' in report, "<td>on</td><td>1</td>" in report, row["found_name"]) == (True, True, "manual")
 
 
-async def test_delete_is_checked_in_every_mode(lab: Lab) -> None:
+@pytest.mark.parametrize("is_room_left", [True, False])
+async def test_delete_is_checked_in_every_mode(lab: Lab, monkeypatch: pytest.MonkeyPatch, is_room_left: bool) -> None:
+    if not is_room_left:
+        monkeypatch.setattr("consumers.writer.admission.freshness.statements._MAX_RESULT_BYTES", 10)
     red = lab.pipeline.add("LabTag", name="red")
     node_id = lab.pipeline.add("LabHost", name="manual", tags=[red])
     [host] = delete_nodes(lab.pipeline.sandbox.store.branches[lab.pipeline.branch], node_id).cascade or ()
     invented = host.model_copy(update={"identity": {"name": "harmless"}, "peer_identities": {red: {"name": "scrap"}}})
     policy = Policy(freshness="none", allow_deletes=True)
-    with_unknown_link = host.model_copy(update={"links": host.links | {"approved_by": {red: "LabTag"}}})
-    for removed, ending in [(with_unknown_link, "plan.refused"), (invented, "run.applied")]:
-        outcome = await lab.pipeline.apply(lab.pipeline.hand_made(executed_delete(removed)), policy=policy)
-        assert outcome.ending == ending
+    await lab.pipeline.apply(lab.pipeline.hand_made(executed_delete(invented)), policy=policy)
 
-    changes = await read_changes(lab, ALL.with_object(["manual"]))
-    assert [(item.field, item.is_old_checked) for item in changes] == [("name", True), ("tags", False)]
+    changes = await read_changes(lab, ALL.with_object(["manual" if is_room_left else node_id]))
+    assert [(item.field, item.is_old_checked) for item in changes] == [("name", is_room_left), ("tags", False)]
 
 
 @pytest.mark.slow
@@ -137,8 +137,8 @@ async def test_source_with_its_own_keys_gets_no_marks(lab: Lab) -> None:
         rows = {name: {"id": name, "place": "ams", "note": tagged} for name in "fg"}
         return {"Campus": {"ams": {}}, "Host": rows, "Tag": {"red": {"hosts": [tagged]}}}
 
-    await lab.sync("a", build_inventory("f"), by_place=True)
-    await lab.sync("a", build_inventory("g"), by_place=True)
+    await lab.sync("a", build_inventory("f"), by_place=True, settings={"hosts": {"reference_by": "id"}})
+    await lab.sync("a", build_inventory("g"), by_place=True, settings={"hosts": {"reference_by": "id"}})
     changes = [change for change in await read_changes(lab) if change.is_old_known]
     assert {(change.is_old_checked, change.found_name) for change in changes} == {(True, None)}
 

@@ -164,8 +164,6 @@ class DeleteCheck:
 
     def _compare_links(self, reviewed: RemovedObject, current: RemovedObject) -> Iterator[Finding]:
         """Report changed links, except those that the plan drops by deleting the peer or by writing its end."""
-        for name in sorted(reviewed.links.keys() - self._schema.kinds[current.kind].relationships.keys()):
-            yield self._report_changed(reviewed, name, expected="a relationship", found="none in the schema")
         for name, relationship in sorted(self._schema.kinds[current.kind].relationships.items()):
             before, now = reviewed.links.get(name, {}), current.links.get(name, {})  # Peer kinds by node id.
             for peer, kind in sorted(now.items() - before.items()):  # A peer under another kind was not reviewed.

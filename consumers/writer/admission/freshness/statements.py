@@ -33,8 +33,8 @@ _log = structlog.get_logger(__name__)
 _CHUNK_SIZE = 2_000
 """The number of objects that are read and compared together."""
 
-_MAX_NAMES_BYTES = MAX_BODY_BYTES // 2
-"""The room for names in one outcome. Only a cascade of many hundred misnamed objects exceeds it."""
+_MAX_RESULT_BYTES = MAX_BODY_BYTES // 2
+"""The room in one outcome. Only a cascade with many hundred differing objects exceeds it."""
 
 
 class _Statement(NamedTuple):
@@ -74,16 +74,20 @@ class StatementCheck:
     def get_result(self, operation: PlannedOperation) -> CheckedWrite:
         """Return what the outcome of an operation records."""
         node_ids = [removed.id for removed in operation.cascade or ()] or [operation.target]
-        unchecked: set[str] = set()
-        names = {}
+        fields, names = {}, {}
         size = 0
         for node_id in node_ids:
-            unchecked.update(self._unchecked_fields.get(node_id, ()))
-            if identity := self._found_names.get(node_id):
-                size += len(canonical_json_bytes({node_id: identity}))
-                if size <= _MAX_NAMES_BYTES:
-                    names[node_id] = identity
-        return CheckedWrite(unchecked_fields=sorted(unchecked), found_names=names)
+            unchecked = sorted(self._unchecked_fields.get(node_id, ()))
+            identity = self._found_names.get(node_id)
+            if unchecked or identity:
+                size += len(canonical_json_bytes([{node_id: unchecked}, {node_id: identity}]))
+            if size > _MAX_RESULT_BYTES:
+                return CheckedWrite(found_names=names, is_unchecked=True)
+            if unchecked:
+                fields[node_id] = unchecked
+            if identity:
+                names[node_id] = identity
+        return CheckedWrite(unchecked_fields=fields, found_names=names)
 
     async def _check_names(self, lookup: NodeLookup, statements: Sequence[_Statement]) -> None:
         identities = await lookup.identify([statement.node for statement in statements])
@@ -132,9 +136,8 @@ def _list_statements(artifact: PlanArtifact, operations: Sequence[PlannedOperati
         if operation is None or change.target not in targets:
             continue
         for removed in change.cascade:
-            fields = get_removed_fields(removed)
-            links = {name: fields[name] for name in removed.links}  # Any wrong attribute has made the plan stale.
-            statements.append(_Statement(PeerPointer(removed.kind, removed.id), removed.identity, links, True))
+            node = PeerPointer(removed.kind, removed.id)
+            statements.append(_Statement(node, removed.identity, get_removed_fields(removed), is_removed=True))
         if operation.action == "update" and operation.destination_id:
             observed = change.observed
             identity = {name: observed.get(name, value) for name, value in operation.identity.items()}

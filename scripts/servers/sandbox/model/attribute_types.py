@@ -82,7 +82,7 @@ class AttributeFamily:
     update: GraphQLInputObjectType
 
 
-def _build_interface(name: str, **own_fields: GraphQLField) -> GraphQLInterfaceType:
+def _build_interface(name: str, /, **own_fields: GraphQLField) -> GraphQLInterfaceType:
     """Build one of Infrahub's built-in interfaces. Nothing implements them, because the sandbox has no accounts."""
     fields = {
         "id": GraphQLField(GraphQLString),
