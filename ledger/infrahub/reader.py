@@ -195,7 +195,7 @@ class InfrahubReader:
             protections += await query.read(dict(batch), exclude_owner)
         return protections
 
-    async def read_authors(self, edits: Iterable[EditedField]) -> Authors:
+    async def read_authors(self, edits: Sequence[EditedField]) -> Authors:
         """Return who made some manual edits. An author that cannot be read is left out, and is no error."""
         return await fetch_authors(self._gateway, await self.schema(), edits)
 

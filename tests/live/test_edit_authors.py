@@ -34,7 +34,7 @@ def editor(live_infrahub: LiveInfrahub) -> Iterator[LiveInfrahub]:
 
 
 def test_drift_review_and_history_name_the_account(live_program: LiveProgram, editor: LiveInfrahub) -> None:
-    rows = {
+    rows: dict[str, list[dict[str, object]]] = {
         "tags": [{"name": "author-red"}, {"name": "author-blue"}],
         "groups": [
             {"name": "author-top", "description": "synced", "parent": None, "members": []},

@@ -32,6 +32,10 @@ def hosts(**fields: Any) -> Inventory:
     return {"Campus": {"ams": {}, "ber": {}}, "Tag": {"red": {}, "blue": {}}, "Host": {"h": fields}}
 
 
+def edit_host(lab: Lab, account: str, **fields: Any) -> None:
+    lab.pipeline.sandbox.store.update(lab.find("h").id, fields, branch=lab.pipeline.branch, account=account)
+
+
 async def select(lab: Lab, ledger: Ledger, where: ChangeFilter = ALL) -> Selection:
     row = await ledger.get_binding(lab.pipeline.binding)
     assert row is not None
@@ -122,7 +126,7 @@ async def test_delete_is_checked_in_every_mode(lab: Lab, monkeypatch: pytest.Mon
         monkeypatch.setattr("consumers.writer.admission.freshness.statements._MAX_RESULT_BYTES", 10)
     red = lab.pipeline.add("LabTag", name="red")
     node_id = lab.pipeline.add("LabHost", name="manual", tags=[red])
-    [host] = delete_nodes(lab.pipeline.sandbox.store.branches[lab.pipeline.branch], node_id).cascade or ()
+    [host] = delete_nodes(lab.pipeline.sandbox.store.branches[lab.pipeline.branch], node_id).cascade or []
     invented = host.model_copy(update={"identity": {"name": "harmless"}, "peer_identities": {red: {"name": "scrap"}}})
     policy = Policy(freshness="none", allow_deletes=True)
     await lab.pipeline.apply(lab.pipeline.hand_made(executed_delete(invented)), policy=policy)
@@ -146,8 +150,8 @@ async def test_source_with_its_own_keys_gets_no_marks(lab: Lab) -> None:
 @pytest.mark.slow
 async def test_author_of_an_edit_outlasts_the_sync_that_undoes_it(lab: Lab) -> None:
     await lab.sync("a", hosts(note="a", mtu=1, place="ams", tags=["red"]))
-    lab.edit("h", account="ada", note="mine")
-    lab.edit("h", account="bob", place=lab.find("ber").id, tags=[lab.find("red").id, lab.find("blue").id])
+    edit_host(lab, account="ada", note="mine")
+    edit_host(lab, account="bob", place=lab.find("ber").id, tags=[lab.find("red").id, lab.find("blue").id])
     async with lab.pipeline.open_reader() as reader, lab.pipeline.open_ledger() as ledger:
         drift = await find_drift(ledger, (await select(lab, ledger)).binding, reader, None)
     authors = {item.field: item.edit_author for item in drift if item.edit_author}
@@ -162,7 +166,7 @@ async def test_author_of_an_edit_outlasts_the_sync_that_undoes_it(lab: Lab) -> N
 
 async def test_removed_link_is_not_blamed_on_the_author_of_another(lab: Lab) -> None:
     await lab.sync("a", hosts(tags=["red", "blue"]))
-    lab.edit("h", account="ada", tags=[lab.find("blue").id])
+    edit_host(lab, account="ada", tags=[lab.find("blue").id])
     run = await lab.plan("a", hosts(tags=["red"]))
     [line] = [line for line in load_plan_artifact(run.run_dir).coverage or () if line.undone_edits]
     assert line.edit_authors == {}
@@ -170,7 +174,7 @@ async def test_removed_link_is_not_blamed_on_the_author_of_another(lab: Lab) -> 
 
 async def test_unreadable_author_neither_fails_a_plan_nor_makes_it_another_request(lab: Lab) -> None:
     await lab.sync("a", hosts(note="a"))
-    lab.edit("h", account="ada", note="mine")
+    edit_host(lab, account="ada", note="mine")
     named = await lab.plan("a", hosts(note="a"))
     fault = {"operation": "query", "contains": "query Authors", "count": None, "branch": lab.pipeline.branch}
     lab.pipeline.sandbox.faults.add(FaultRule.model_validate(fault | {"answer": FaultAnswer.UNAVAILABLE_503}))

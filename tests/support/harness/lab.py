@@ -111,9 +111,9 @@ class Lab:
         (node,) = (node for node in objects if node.values["name"] == name)
         return node
 
-    def edit(self, name: str, /, account: str | None = None, **fields: Any) -> None:
+    def edit(self, name: str, /, **fields: Any) -> None:
         """Change an object as a person would. Peers are given by node id."""
-        self.pipeline.sandbox.store.update(self.find(name).id, fields, branch=self.pipeline.branch, account=account)
+        self.pipeline.sandbox.store.update(self.find(name).id, fields, branch=self.pipeline.branch)
 
     def get_peers(self, name: str, field: str) -> set[str]:
         nodes, node = self.pipeline.sandbox.store.branches[self.pipeline.branch].nodes, self.find(name)

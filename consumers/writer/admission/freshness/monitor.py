@@ -87,7 +87,7 @@ class FreshnessMonitor:
 
     async def check_statements(self, artifact: PlanArtifact, schema: DestinationSchema, reader: NodeReader) -> None:
         """Compare the old values and the names of a plan that has passed :meth:`check_plan` and is about to run."""
-        operations = artifact.operations[self._history.done :]
+        operations = list(artifact.operations[self._history.done :])
         if self._mode == "none":
             operations = [operation for operation in operations if operation.is_executed_delete]
         await self._statements.check(NodeLookup(reader, schema), artifact, operations)

@@ -74,7 +74,8 @@ class StatementCheck:
     def get_result(self, operation: PlannedOperation) -> CheckedWrite:
         """Return what the outcome of an operation records."""
         node_ids = [removed.id for removed in operation.cascade or ()] or [operation.target]
-        fields, names = {}, {}
+        fields: dict[str, list[str]] = {}
+        names: dict[str, Identity] = {}
         size = 0
         for node_id in node_ids:
             unchecked = sorted(self._unchecked_fields.get(node_id, ()))
