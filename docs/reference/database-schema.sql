@@ -296,6 +296,9 @@ CREATE TABLE ledger.field_write (
     confirmed boolean NOT NULL,
     repeats integer NOT NULL,
     branch_position bigint NOT NULL,
+    is_old_checked boolean DEFAULT false NOT NULL,
+    edit_author jsonb,
+    found_name text,
     CONSTRAINT field_write_action_check CHECK ((action = ANY (ARRAY['create'::text, 'update'::text, 'delete'::text, 'unlink'::text])))
 );
 ALTER TABLE ONLY ledger.field_write

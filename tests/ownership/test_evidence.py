@@ -17,6 +17,7 @@ from ledger.lifecycle.held_changes import fingerprint_plan
 from ledger.plan.coverage import CoverageLine, Difference, MappingEntry, Providers
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import load_plan_artifact
+from ledger.review.listing import ChangeList
 from ledger.store.changes import Selection
 from ledger.store.ledger import Ledger
 from scripts.servers.sandbox import FaultAnswer, FaultRule
@@ -181,4 +182,8 @@ async def test_unreadable_author_neither_fails_a_plan_nor_makes_it_another_reque
     nameless = await lab.plan("a", hosts(note="a"))
 
     assert ["edit_author" in str(review(run)) for run in (named, nameless)] == [True, False]
+    artifact = load_plan_artifact(named.run_dir)
+    listing = ChangeList(artifact.operations, artifact.coverage or ())
+    [note] = listing.build_change(listing.filter("", None, "update")[0]).fields
+    assert str(note.edit_author).startswith("ada at ")
     assert len({fingerprint_plan(load_plan_artifact(run.run_dir)) for run in (named, nameless)}) == 1
