@@ -171,7 +171,7 @@ def drift(
     elif found:
         # An entry without a field is a deleted object, which has no values to show.
         rows = [_build_row(item, "written", "current") if item.field else _build_row(item) for item in found]
-        print_table(rows, _DRIFT_COLUMNS, spare=("run_id",), folded=_FOLDED)
+        print_table(rows, _DRIFT_COLUMNS, spare=("run_id", "source"), folded=_FOLDED)
     else:
         stderr.print("There is no drift.")
 
