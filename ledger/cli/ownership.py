@@ -30,8 +30,8 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan.describe import format_object, format_value
 
 _CONFLICT_COLUMNS = ("object", "source", "value", "status")
-_DRIFT_COLUMNS = ("object", "status", "field", "written", "current", "source", "run_id")
-_FOLDED = ("object", "value", "written", "current")
+_DRIFT_COLUMNS = ("object", "status", "field", "written", "current", "edited_by", "source", "run_id")
+_FOLDED = ("object", "value", "written", "current", "edited_by")
 
 ownership = typer.Typer(help="Release or transfer everything that a source claims.", no_args_is_help=True)
 
@@ -164,7 +164,7 @@ def drift(
 ) -> None:
     """Read the destination and list what differs from the values that the ledger last wrote.
 
-    The list includes deleted objects.
+    The list names the Infrahub account that made each edit, where Infrahub tells. It includes deleted objects.
     """
     found = call_daily(context, lambda backend: backend.check_drift(target, kind))
     if output is not OutputFormat.TABLE:
@@ -172,7 +172,7 @@ def drift(
     elif found:
         # An entry without a field is a deleted object, which has no values to show.
         rows = [_build_row(item, "written", "current") if item.field else _build_row(item) for item in found]
-        print_table(rows, _DRIFT_COLUMNS, spare=("run_id",), folded=_FOLDED)
+        print_table(rows, _DRIFT_COLUMNS, spare=("run_id", "source"), folded=_FOLDED)
     else:
         stderr.print("There is no drift.")
     for unknown in sorted({item.kind for item in found if item.status == "unknown_kind"}):
@@ -181,4 +181,5 @@ def drift(
 
 def _build_row(item: DriftView, *value_columns: str) -> dict[str, object]:
     row = dict(item, object=format_object(item.kind, item.identity))
+    row["edited_by"] = str(item.edit_author) if item.edit_author else None
     return row | {name: format_value(row[name]) for name in value_columns}
