@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ledger.app.reports.drift import find_drift
-from ledger.audit.changes import ChangeFilter, FieldChange, list_changes, resolve_filter, stream_csv
+from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, list_changes, resolve_filter, stream_csv
 from ledger.audit.history import get_history
 from ledger.audit.report import stream_report
 from ledger.events.commit import Policy
@@ -54,7 +54,7 @@ async def read_report_and_last_row(lab: Lab) -> tuple[str, dict[str, str]]:
     async with lab.pipeline.open_ledger() as ledger:
         selection = await select(lab, ledger)
         report = "".join([chunk async for chunk in stream_report(ledger, ALL, selection)])
-        table = "".join([chunk async for chunk in stream_csv(ledger, [selection])])
+        table = "".join([chunk async for chunk in stream_csv(iter_pages(ledger, [selection]))])
     return report, list(csv.DictReader(table.splitlines()))[-1]
 
 

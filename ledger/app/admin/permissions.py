@@ -67,7 +67,7 @@ def _find_linked_kinds(schema: DestinationSchema, kinds: set[str]) -> set[str]:
     kinds_and_generics = set(kinds)
     for name in kinds:
         kinds_and_generics.update(schema.kinds[name].inherit_from)
-    linked = set()
+    linked: set[str] = set()
     for name, kind in schema.kinds.items():
         for relationship in kind.relationships.values():
             if name in kinds:

@@ -1,4 +1,4 @@
-"""Waiting for a source's queued and running runs, which every pass does first (ADR 0066).
+"""Waiting for a source's queued and running runs, which every pass does first (ADR 0062).
 
 Suppose that a job commits a wrong MTU of 150, and is cancelled while its run is queued. The team restores 1500 in its
 source and syncs again. Infrahub still has 1500, so a plan made now would be empty, and the queued run would write 150

@@ -1,4 +1,4 @@
-"""The grace period: which deletes are postponed, and until when (ADR 0062).
+"""The grace period: which deletes are postponed, and until when (ADR 0061).
 
 Suppose that a sync has ``prune_after: 7d``. It drops site ams on the 1st, and its last device sw1 on the 3rd:
 
