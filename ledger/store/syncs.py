@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal, NamedTuple, Self
+from uuid import UUID
 
 from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 
@@ -71,12 +72,24 @@ class PassSummary(Omissions):
         plan: Its last plan, as ``<sync-name>/<run-id>``.
         held_run: The run that has its held changes.
         has_failed_write: Whether it leaves a write failed. None if that is not known, as before its run has ended.
+        pass_id: The same in all summaries that one pass records.
+        is_outdated: Whether a later pass has begun to wait for queued runs, and has recorded no summary of its own.
     """
 
     needs_next_pass: bool = False
     plan: SafeText | None = None
     held_run: str | None = None
     has_failed_write: bool | None = None
+    pass_id: UUID | None = None
+    is_outdated: bool = False
+
+
+class LastPass(NamedTuple):
+    """What the last pass of a sync has recorded, besides its problems."""
+
+    summary: PassSummary = PassSummary()
+    error: str = ""
+    warnings: Sequence[str] = ()
 
 
 class SyncStatus(BaseModel):
@@ -291,6 +304,11 @@ class SyncQueries(RunQueries, ProposalQueries):
             "record_pass", *target, is_idle, error, document, list(warnings), encoded_summary
         )
 
+    async def read_last_pass(self, target: SyncTarget) -> LastPass:
+        """Return what the last pass of a source has recorded, which is empty if there was none."""
+        row = await self._session.fetch_optional("last_pass", *target)
+        return LastPass() if row is None else LastPass(_parse_summary(row["summary"]), row["error"], row["warnings"])
+
     async def list_open_problems(self, target: SyncTarget) -> Sequence[OpenProblem]:
         """Return the problems that the last complete pass of a source found."""
         return _parse_problems(await self._session.fetch_value("open_problems", *target) or "[]")
@@ -384,6 +402,8 @@ def _has_everything_arrived(
 ) -> bool:
     """Return whether there is evidence that Infrahub has all valid changes that the source last asked for."""
     if status.last_success is None or summary.skipped_writes or summary.needs_next_pass or runs.has_unexplained_skips:
+        return False
+    if summary.is_outdated:
         return False
     if runs.held is not None and runs.held.state is not RunState.APPLIED:
         return False

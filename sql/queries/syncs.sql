@@ -116,6 +116,11 @@ cross join lateral (
 ) r
 order by r.committed_at desc, r.run_id desc;
 
+-- name: last_pass
+-- What the last pass of source $1 recorded for the destination with URL $2 and branch $3.
+select summary::text, error, warnings from ledger.last_pass
+where (source, url, branch) = ($1, $2, $3) and not forgotten;
+
 -- name: open_problems
 -- The problems that the last pass of source $1 found at the destination with URL $2 and branch $3.
 select problems::text from ledger.last_pass where (source, url, branch) = ($1, $2, $3);

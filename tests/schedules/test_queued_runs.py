@@ -11,12 +11,14 @@ import pytest
 
 from consumers.intake import Intake
 from consumers.writer.settings import WriterProgress
+from ledger.app.apply import wait_for_run
 from ledger.app.runs.execution import WaitOptions
 from ledger.core.errors import ApplyLedgerError, UnavailableError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import PlanCommit
 from ledger.kafka.messages import encode_commit
 from ledger.kafka.settings import KafkaSettings
+from ledger.lifecycle.run import Run
 from ledger.store.inbox import MessageLocation
 from tests.schedules.installation import Installation
 from tests.support.harness.cli import PLAN, SYNC, reviewed
@@ -49,6 +51,33 @@ async def test_pass_that_gives_up_commits_nothing_and_leaves_the_run_queued(site
     assert caught.value.exit_code is ExitCode.INTERRUPTED
     assert [run.state for run in await site.app.list_runs()] == ["open"]
     assert (await site.get_status()).state == "syncing"
+
+
+@pytest.mark.parametrize("is_cancelled", [True, False])
+async def test_sync_is_pending_after_its_correction_gave_up(
+    site: Installation, monkeypatch: pytest.MonkeyPatch, is_cancelled: bool
+) -> None:
+    async def give_up_correction() -> None:
+        site.write()
+        with pytest.raises(UnavailableError, match="has committed nothing"):
+            await site.app.sync("config.yml", wait=WaitOptions(timeout=0, may_write=False))
+
+    async def wait_after_correction(*arguments: Any) -> Run:
+        await give_up_correction()
+        return await wait_for_run(*arguments)
+
+    site.write(description="wrong")
+    if is_cancelled:
+        queued = await site.queue()
+        await give_up_correction()
+        await wait_for_run(site.context, str(queued.last_run), WaitOptions())
+    else:  # The earlier pass records its result last.
+        with monkeypatch.context() as patched:
+            patched.setattr("ledger.app.sync.passes.wait_for_run", wait_after_correction)
+            await site.sync()
+
+    assert ((await site.get_status()).state, site.read()["a"]) == ("pending", "wrong")
+    assert ((await site.sync()).state, site.read()["a"]) == ("in_sync", "old")
 
 
 async def test_ctrl_c_leaves_no_unknown_outcome_in_the_earlier_run(

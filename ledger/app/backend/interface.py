@@ -61,6 +61,7 @@ class PassRecord(BaseModel, frozen=True):
     warnings: tuple[str, ...] = ()
     summary: PassSummary | None = None
     only_if_in_sync: bool = Field(default=False, description="Leave a sync in any other state as it is.")
+    is_waiting: bool = Field(default=False, description="Only mark the summary of the previous pass as outdated.")
 
 
 class Backend(Protocol):

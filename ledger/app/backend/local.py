@@ -204,6 +204,14 @@ class LocalBackend:
             statuses = [status for status in await ledger.list_syncs() if status.state == "in_sync"]
             if target not in [SyncTarget(status.source, status.url, status.branch) for status in statuses]:
                 return
+        last = await ledger.read_last_pass(target)
+        if record.is_waiting:
+            outdated = last.summary.model_copy(update={"is_outdated": True})
+            await ledger.record_pass(target, error=last.error, warnings=last.warnings, summary=outdated)
+            return
+        summary = record.summary
+        if summary is not None and summary.pass_id == last.summary.pass_id:  # It may outlast the pass that waited.
+            summary = summary.model_copy(update={"is_outdated": last.summary.is_outdated})
         problems = None
         if record.problems is not None:
             since = {problem.key: problem.since for problem in await ledger.list_open_problems(target)}
@@ -215,7 +223,7 @@ class LocalBackend:
             error=record.error,
             problems=problems,
             warnings=record.warnings,
-            summary=record.summary,
+            summary=summary,
         )
 
     async def find_final_runs(self, run_ids: Sequence[str]) -> Mapping[str, bool]:

@@ -21,9 +21,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import dropwhile
 from typing import Literal
+from uuid import UUID, uuid4
 
 from pydantic import BaseModel, ConfigDict
 
@@ -47,6 +48,7 @@ from ledger.app.sync.schedules import (
     record_declined,
     record_failure,
     record_pass,
+    record_waiting,
 )
 from ledger.app.sync.shortcut import PendingShortcut, Shortcut
 from ledger.core.binding import DestinationBinding
@@ -237,7 +239,7 @@ class _Report:
         held_run = self.last.held_run  # The request of an earlier pass may have been approved and written in this one.
         return held_run is None or (held_run.state is RunState.WAITING and not held_run.is_pending)
 
-    def summarise(self) -> PassSummary:
+    def summarise(self, pass_id: UUID) -> PassSummary:
         last = self.last
         has_ended_well = self._choose_exit_code() in (ExitCode.DONE, ExitCode.APPROVAL_MISSING)
         is_request_missing = last.plan.held_part is not None and last.held_run is None
@@ -245,6 +247,7 @@ class _Report:
         return PassSummary(
             **dict(last.plan.omissions, grace=last.summarise_grace()),
             plan=last.plan.run,
+            pass_id=pass_id,
             needs_next_pass=last.is_cut_short or is_request_missing or is_proposed or last.plan.needs_second_pass,
             held_run=last.held_run_id,
             has_failed_write=last.plan.skips_failed_write or (False if has_ended_well else None),
@@ -313,6 +316,7 @@ class Pass:
     wait: WaitOptions
     prompts: Prompts = Prompts()
     schedule: str | None = None
+    _id: UUID = field(default_factory=uuid4, init=False)
 
     async def run(self) -> SyncResult:
         """Run the pass and record it as the status of the sync."""
@@ -350,6 +354,8 @@ class Pass:
             return False
         status = await self._backend.read_source(self._binding, self.source.name)
         if status.queued_runs:
+            if not self.options.only:  # This comes first, because the pass may give up or be killed.
+                await record_waiting(self.context, self.source.sync_target)
             with self.prompts.waiting():
                 await wait_for_queued_runs(self.context, self.source, status.queued_runs, self.wait)
         uses_kafka = self.context.settings.kafka.is_configured and not self._committer.principal.is_proven
@@ -557,7 +563,7 @@ class Pass:
                 await record_declined(self.context, target, plan)
             return
         if not self.options.only:  # A partial pass says nothing about the state of the whole sync.
-            await record_pass(self.context, target, plan, report.summarise(), is_idle=report.ends_idle)
+            await record_pass(self.context, target, plan, report.summarise(self._id), is_idle=report.ends_idle)
         if not report.is_shortcut:  # It has added no run directory, and there can be many old ones.
             await remove_old_runs(self.context, self.source.name)
 
@@ -641,7 +647,7 @@ class Pass:
 
     async def _record_and_wait(self, receipt: Receipt, plan: Plan) -> Run:
         if not self.options.only:  # This comes first, because the pass may be killed while it waits.
-            await record_commit(self.context, self.source.sync_target, plan)
+            await record_commit(self.context, self.source.sync_target, plan, self._id)
         return await wait_for_run(self.context, receipt, self.wait)
 
 

@@ -11,6 +11,7 @@ import difflib
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from uuid import UUID
 
 from ledger.app.backend import get_backend
 from ledger.app.backend.interface import PassRecord
@@ -147,11 +148,17 @@ async def declare_sync(context: Context, entry: SyncSettings) -> ResolvedSource 
 # Recording the status. A pass does not depend on it, and its login may be read-only, so store errors are ignored.
 
 
-async def record_commit(context: Context, target: SyncTarget, plan: Plan) -> None:
+async def record_waiting(context: Context, target: SyncTarget) -> None:
+    """Record that a pass waits for earlier runs. The source may have changed, so they cannot prove it in sync."""
+    await _record(context, target, PassRecord(is_waiting=True))
+
+
+async def record_commit(context: Context, target: SyncTarget, plan: Plan, pass_id: UUID) -> None:
     """Record that a pass has committed a plan, whose run now determines the state of the sync."""
     summary = PassSummary(
         **dict(plan.omissions),
         plan=plan.run,
+        pass_id=pass_id,
         # This stays if the pass is killed, before it has recorded its problems or requested a decision.
         needs_next_pass=bool(plan.findings or plan.held_part or plan.needs_second_pass),
         has_failed_write=True if plan.skips_failed_write else None,
