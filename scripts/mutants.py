@@ -283,7 +283,7 @@ MUTANTS = (
     Mutant(
         "a delete is never planned from cached values",
         "producers/planner/run.py",
-        "if is_incremental and any(part.content.deletes for part in parts):",
+        "if is_incremental and any(part.content.deletes for part in new_parts):",
         "if False:",
         "tests/incremental/test_cache.py::test_document_never_deletes_by_a_cached_value",
     ),
