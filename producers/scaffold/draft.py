@@ -177,6 +177,10 @@ class DraftEntry:
         """Return a field's value for each row."""
         return self.fields[name].value.evaluate(self.rows)
 
+    def is_empty(self, column: Column) -> bool:
+        """Return whether no row has data in a column."""
+        return not any(map(has_data, Expression.from_column(column).evaluate(self.rows)))
+
     def is_filled(self, name: str) -> bool:
         """Return whether a field is mapped, and has data in every row."""
         return name in self.fields and all(map(has_data, self.evaluate(name)))

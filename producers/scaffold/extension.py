@@ -22,7 +22,7 @@ from ledger.core.schema import Kind
 from producers.planner.extract.mapping import NAMESPACE_FIELD, NAMESPACE_KIND
 from producers.scaffold import naming
 from producers.scaffold.catalog import MAX_NAME_LENGTH, Column, ColumnType, Table, find_synonyms, load_vocabulary, stem
-from producers.scaffold.draft import DraftEntry, Expression, Field, has_data
+from producers.scaffold.draft import DraftEntry, Expression, Field
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pairing import Pair
 from producers.scaffold.schema import SYSTEM_GENERICS, Schema, get_kind, is_built_in, list_writable_relationships
@@ -441,17 +441,17 @@ def propose_fields(proposed: Extension, entries: Sequence[DraftEntry], schema: S
 
 
 def _list_homeless_columns(entry: DraftEntry, peers: _PeerKinds) -> list[Column]:
-    """Return the columns of an entry that no field holds. A link has only the ``peers`` that no relationship takes."""
+    """Return the columns with data that no field holds. A link has only the ``peers`` that no relationship takes."""
     columns = []
     for column in entry.table.columns:
-        if column.derived:
+        if column.derived or entry.is_empty(column):
             continue
         if peers.get_kinds(column.peers):
             held = _list_held_peers(entry, column, peers)
             missing = tuple(name for name in column.peers if peers.get_kinds([name]) and name not in held)
             if missing:
                 columns.append(column.model_copy(update={"peers": missing}))
-        elif not _list_holders(entry, column) and _fits_attribute(entry, column):
+        elif not _list_holders(entry, column) and _fits_attribute(column):
             columns.append(column)
 
     # A unit belongs beside its value. If that was converted, the source's unit would mislead.
@@ -474,11 +474,9 @@ def _list_held_peers(entry: DraftEntry, link: Column, peers: _PeerKinds) -> set[
     return held
 
 
-def _fits_attribute(entry: DraftEntry, column: Column) -> bool:
+def _fits_attribute(column: Column) -> bool:
     """Return whether a column is no link, or one whose peers get no kind but serve as values, like statuses."""
-    if not column.peers or column.choices is not None:
-        return True
-    return bool(column.custom_type) and any(map(has_data, Expression.from_column(column).evaluate(entry.rows)))
+    return not column.peers or column.choices is not None or bool(column.custom_type)
 
 
 class _FieldProposal:
