@@ -14,13 +14,16 @@ from ledger.core.attribute_kinds import ValueType
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import Attribute
 from ledger.plan.values import check_value
-from producers.scaffold.catalog import Column, find_synonyms, stem
+from producers.scaffold.catalog import Column, Templates, find_synonyms, stem
 from producers.scaffold.conversions import Candidate, build_field, find_sample_peer
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, UnmappableError
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.schema import Schema, is_built_in
 
 _STAND_INS = ("unknown", "other", 0, False)
+
+_NAME_OR_SLUG = Templates(current=("$name", "($name or '') | lower | replace(' ', '-')"))
+"""NetBox may have filled the same attribute with its slugs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +98,7 @@ class AttributeMapper:
 
         field = entry.fields.get(attribute.name)
         if field and field.column and field.column.is_name and entry.table.unnamed:
-            field.value = Expression(f"{field.value} or {entry.table.unnamed}")
+            field.spell(entry.table.unnamed, entry.rows)
             return
         if entry.is_filled(attribute.name):
             return
@@ -140,6 +143,7 @@ def _copy_name(entry: DraftEntry, attribute: Attribute) -> None:
         return
     comment = f"Guess: the name, because the schema needs a value for {attribute.name}."
     entry.fields[attribute.name] = Field(attribute.name, Expression.from_column(column), column, comments=[comment])
+    entry.fields[attribute.name].spell(_NAME_OR_SLUG, entry.rows)
 
 
 def _add_stand_in(entry: DraftEntry, attribute: Attribute, stand_in: Constant) -> None:

@@ -43,6 +43,21 @@ class Vocabulary(_Data):
     unit_spellings: dict[str, str]
 
 
+class Templates(_Data):
+    """The expressions for a made-up value, in which ``$name`` is the column's own. ``spellings`` chooses among them.
+
+    Attributes:
+        current: Those for new objects, best first. The first gives the same value from every source.
+        former: Those that earlier releases wrote, to the letter.
+    """
+
+    current: tuple[str, ...] = ()
+    former: tuple[str, ...] = ()
+
+    def __bool__(self) -> bool:
+        return bool(self.current)
+
+
 class Column(_Data):
     """A value of a table's rows.
 
@@ -58,7 +73,8 @@ class Column(_Data):
         peers: The endpoints that a link refers to.
         many: Whether it is a list.
         peer_type: The path of the type of a link's peer: in the row or, for a list, in each peer.
-        placeholder: An expression for the name of a placeholder, for rows that lack this link.
+        placeholder: The name of a placeholder, for rows that lack this link.
+        as_text: Its value in an attribute of free text, if other sources spell it differently.
         required: Whether rows without this link are rather left out than given a placeholder.
         quantity: What it measures, as a key of ``Vocabulary.units``.
         unit, unit_column: Its unit, or the path of the unit in the row.
@@ -82,7 +98,8 @@ class Column(_Data):
     peers: tuple[str, ...] = ()
     many: bool = False
     peer_type: str = ""
-    placeholder: str = ""
+    placeholder: Templates = Templates()
+    as_text: Templates = Templates()
     required: bool = False
     quantity: str = ""
     unit: str = ""
@@ -128,10 +145,11 @@ class Table(_Data):
         name: What one object is called. ``Vocabulary.kinds`` has its synonyms.
         for_each: The column whose lists have its rows, unless those are the endpoint's own.
         per_location_type: Whether it stands for one table for each of Nautobot's location types, with that name.
+        is_location: Whether Nautobot has such objects among its locations, so that they can share the kind of those.
         guesses: The names of kinds that can serve if no synonym does.
         shares_kind: Whether its kind may also be that of another table.
-        unnamed: An expression for the name of a row that has none.
-        qualified: Expressions that make ``$name`` unique, best first.
+        unnamed: The name of a row, if some rows have none of their own.
+        qualified: The name of a row that shares its own with another one.
         namespace, generic: The namespace of a new kind, if not that of the endpoint, and a generic that it inherits.
         key: The columns, or fields of ``generic``, that identify an object of a new kind. The default is inferred.
     """
@@ -141,11 +159,12 @@ class Table(_Data):
     where: RowSelection | None = None
     for_each: str = ""
     per_location_type: bool = False
+    is_location: bool = False
     columns: tuple[Column, ...] = ()
     guesses: tuple[str, ...] = ()
     shares_kind: bool = False
-    unnamed: str = ""
-    qualified: tuple[str, ...] = ()
+    unnamed: Templates = Templates()
+    qualified: Templates = Templates()
     namespace: str = ""
     generic: str = ""
     key: tuple[str, ...] = ()

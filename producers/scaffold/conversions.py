@@ -19,15 +19,31 @@ from ledger.core.text import format_count
 from ledger.plan.values import check_value, normal_form
 from producers.planner.extract.cells import convert_value
 from producers.planner.extract.mapping import FieldMapping
-from producers.scaffold.catalog import Column, load_vocabulary
-from producers.scaffold.draft import DraftEntry, Expression, Field, Row, UnmappableError, has_data
+from producers.scaffold.catalog import Column, Templates, load_vocabulary
+from producers.scaffold.draft import (
+    DraftEntry,
+    Expression,
+    Field,
+    Row,
+    Spelling,
+    UnmappableError,
+    has_data,
+    list_spellings,
+)
 from producers.scaffold.inventory import Inventory
+from producers.scaffold.naming import name_prefixed_fields
 from producers.scaffold.schema import Schema
 from producers.sources.object_types import is_same_type
 
 _PEER_NAMES = ("name", "model", "address", "cid", "display")
 _MAX_EXCEPTIONS = 20
 """The number of invalid values that an expression may list. A column with more is not mapped."""
+
+_DECIMAL_AS_TEXT = Templates(
+    current=("none if $name is none else ($name | int if $name == $name | int else $name) | string",),
+    former=("none if $name is none else $name | string",),
+)
+"""One source sends 1.0 where another sends 1."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +71,7 @@ class _Conversion:
     comments: Sequence[str] = ()
     new_choices: Sequence[str] = ()
     is_lossy: bool = False
+    spellings: Sequence[Spelling] = ()
 
 
 def build_field(candidate: Candidate) -> Field:
@@ -83,6 +100,7 @@ def build_field(candidate: Candidate) -> Field:
         comments=comments,
         new_choices=conversion.new_choices,
         is_lossy=conversion.is_lossy,
+        spellings=conversion.spellings,
     )
 
 
@@ -269,7 +287,8 @@ def _convert_quantity(candidate: Candidate, value: Expression) -> _Conversion:
 def _stores_unit(candidate: Candidate) -> bool:
     """Return whether the kind has the unit beside the attribute. If the extension added it, it is for the new one."""
     column, attributes = candidate.column, candidate.entry.kind.attributes
-    is_for_another = column.homes[-1] in attributes and column.homes[-1] != candidate.attribute.name
+    added = attributes.keys() & {column.homes[-1], *name_prefixed_fields(column.name)}
+    is_for_another = bool(added) and candidate.attribute.name not in added
     return column.unit_column.partition(".")[0] in attributes and not is_for_another
 
 
@@ -299,7 +318,11 @@ def _convert_type(candidate: Candidate, value: Expression, *, is_fractional: boo
     types = {type(item) for item in value.evaluate(candidate.entry.rows)}
     has_fractions = is_fractional or float in types
     traits = candidate.attribute.traits
-    if traits.is_free_text and (has_fractions or int in types):
+    templates = _DECIMAL_AS_TEXT if has_fractions else candidate.column.as_text
+    spellings = list_spellings(templates, value, candidate.entry.rows) if traits.is_free_text else []
+    if spellings:
+        return _Conversion(spellings[0].value, spellings=spellings)
+    if traits.is_free_text and int in types:
         return _Conversion(Expression(f"none if {value} is none else {value} | string"))
     if traits.type is ValueType.NUMBER and has_fractions and str not in types:  # Jinja cannot round text.
         if candidate.can_stay_empty:
@@ -326,7 +349,7 @@ def _exclude_invalid(candidate: Candidate, conversion: _Conversion) -> _Conversi
         return conversion  # The report shows these rows.
     comment = "The field stays empty for the listed values, which the schema refuses."
     valid = Expression(f"none if {value} in {invalid!r} else {value}")
-    return _Conversion(valid, [*conversion.comments, comment], is_lossy=True)
+    return replace(conversion, value=valid, comments=[*conversion.comments, comment], is_lossy=True)
 
 
 def _is_refused(candidate: Candidate, value: Any) -> bool:

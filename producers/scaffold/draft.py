@@ -5,8 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from string import Template
 from typing import Any
 
+from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import Kind
 from ledger.plan.keys import get_candidate_keys
 from ledger.plan.values import is_blank
@@ -15,7 +17,7 @@ from producers.config.model import FilterTable, ReferenceBy, TransformTable
 from producers.config.paths import ABSENT, ColumnPath, get_path_value
 from producers.config.spellings import MatchRule
 from producers.config.transforms import UNAMBIGUOUS_ROW_VARIABLE, apply_transforms, compile_transform, is_variable
-from producers.scaffold.catalog import Column, Table
+from producers.scaffold.catalog import Column, Table, Templates
 
 Row = Mapping[str, Any]
 
@@ -106,6 +108,27 @@ class Constant:
         return [self.value for _ in rows]
 
 
+@dataclass(frozen=True, slots=True)
+class Spelling:
+    """One way to make up a value, and whether only earlier releases chose it for new objects."""
+
+    value: Expression
+    is_former: bool = False
+
+
+def list_spellings(templates: Templates, name: Expression, rows: Sequence[Row]) -> list[Spelling]:
+    """Return the spellings of a column's value, without those that read a column which the rows lack."""
+    spellings = []
+    for template in (*templates.current, *templates.former):
+        value = name if template == "$name" else Expression(Template(template).safe_substitute(name=name))
+        try:
+            value.evaluate(rows)
+        except ApplyLedgerError:
+            continue
+        spellings.append(Spelling(value, is_former=template in templates.former))
+    return spellings
+
+
 @dataclass(slots=True)
 class Field:
     """A mapped field.
@@ -121,6 +144,7 @@ class Field:
         new_choices: The choices that the extension must add to the attribute.
         qualify: Whether twins get qualified names, or the expression for such a name.
         match: How an identifier is compared with that of existing objects, unless it must be equal.
+        spellings: The ways to spell ``value``, or a part of it. It is drafted with the first.
     """
 
     name: str
@@ -135,6 +159,21 @@ class Field:
     peers: frozenset[str] = frozenset()
     is_relaxed: bool = False
     match: MatchRule | None = None
+    spellings: Sequence[Spelling] = ()
+
+    def spell(self, templates: Templates, rows: Sequence[Row]) -> None:
+        """Make up the value from the present one, if any of some templates fits the rows."""
+        if isinstance(self.value, Constant):
+            return
+        if spellings := list_spellings(templates, self.value, rows):
+            self.value, self.spellings = spellings[0].value, spellings
+
+    def replace_part(self, old: Expression, new: Expression) -> None:
+        """Replace the value, or the part of it that was ``old`` before a fallback or a condition was added."""
+        if self.value == old:
+            self.value = new
+        elif isinstance(self.value, Expression):
+            self.value = replace(self.value, text=self.value.text.replace(str(old), str(new)))
 
     def add_fallback(self, fallback: Expression | Constant) -> None:
         """Use another value in the rows that have none."""

@@ -132,7 +132,7 @@ def propose_kinds(
         new = _NewKind(table, *naming.split_kind(table))
         is_for_other_endpoint = new_kinds.get(new.kind, new).table.endpoint != table.endpoint
         if new.kind in schema.parsed.kinds or is_for_other_endpoint:
-            new = _NewKind(table, *naming.split_fallback_kind(table, inventory.catalog))
+            new = _NewKind(table, *naming.split_fallback_kind(table, inventory.catalog.prefix))
         has_id = _find_column(table, inventory.catalog.id_field) is not None
         if new.kind not in schema.parsed.kinds and (has_id or _find_name(table)):
             new_kinds.setdefault(new.kind, new)

@@ -24,7 +24,7 @@ from producers.planner.extract.cells import parse_list_cell
 from producers.planner.extract.references import format_row_id
 from producers.scaffold.catalog import Column, find_synonyms, stem
 from producers.scaffold.derived import Deriver, link_to_placeholder
-from producers.scaffold.draft import DraftEntry, Expression, Field, UnmappableError, has_data
+from producers.scaffold.draft import DraftEntry, Expression, Field, UnmappableError, has_data, list_spellings
 from producers.scaffold.naming import name_content_type, name_field_for_peer
 from producers.scaffold.schema import Schema, list_writable_relationships
 
@@ -288,7 +288,11 @@ class LinkMapper:
         self, entry: DraftEntry, relationship: Relationship, links: Sequence[_Link]
     ) -> list[DraftEntry]:
         """Add the placeholders that the catalog names for the first link, such as a VLAN group for each site."""
-        name = Expression(links[0].column.placeholder)
+        column = links[0].column
+        spellings = list_spellings(column.placeholder, Expression.from_column(column), entry.rows)
+        if not spellings:
+            return []
+        name = spellings[0].value
         peer = self._schema.parsed.kinds[min(links[0].kinds)]  # Any will do, if it is the same each time.
         comment = f"Guess: placeholders, because each {entry.kind.kind} needs a {relationship.name}."
         placeholders = self._deriver.derive(entry, peer, name, comment)
@@ -297,6 +301,10 @@ class LinkMapper:
         for link in links:
             placeholders.entry.add_filter(FilterTable(field=link.column.name, operation="is_empty"))
         entry.fields[relationship.name].add_fallback(name)
+        entry.fields[relationship.name].spellings = spellings
+        for field in placeholders.entry.fields.values():
+            if field.value == name:
+                field.spellings = spellings
         return placeholders.all_entries
 
 

@@ -11,7 +11,7 @@ import re
 import unicodedata
 import zlib
 
-from producers.scaffold.catalog import MAX_NAME_LENGTH, Catalog, Table
+from producers.scaffold.catalog import KNOWN_SOURCES, MAX_NAME_LENGTH, Table
 
 _MAX_KIND_LENGTH = 32
 """With the namespace, because a kind becomes the name of its profile and of its object template."""
@@ -108,9 +108,9 @@ def split_kind(table: Table) -> tuple[str, str]:
     return namespace, join_words(namespace, words)
 
 
-def split_fallback_kind(table: Table, catalog: Catalog) -> tuple[str, str]:
+def split_fallback_kind(table: Table, prefix: str) -> tuple[str, str]:
     """Return the namespace and the name for a schema in which ``name_kind`` is something else."""
-    namespace = catalog.prefix.capitalize()
+    namespace = prefix.capitalize()
     return namespace, _shorten(name_kind(table), _MAX_KIND_LENGTH - len(namespace))
 
 
@@ -157,6 +157,11 @@ def name_fields(name: str, prefix: str, *alternatives: str) -> tuple[str, ...]:
     plain = [_join_field(split_words(item)) for item in (name, *alternatives)]
     words = split_words(name) or [_compute_checksum(name)]  # A name in another script has no words.
     return tuple(dict.fromkeys([*filter(_is_valid_field, plain), _join_field([prefix, *words])]))
+
+
+def name_prefixed_fields(name: str) -> list[str]:
+    """Return the field that each known source adds for a column whose name is taken. They share it."""
+    return [name_fields(name, source)[-1] for source in KNOWN_SOURCES]
 
 
 def name_field_apart(field: str, column: str) -> str:

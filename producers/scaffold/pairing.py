@@ -21,7 +21,16 @@ from typing import NamedTuple
 from ledger.core.errors import UsageError
 from ledger.core.schema import Kind, Relationship
 from ledger.core.text import with_close_match
-from producers.scaffold.catalog import Catalog, Column, Table, find_synonyms, list_nouns, load_vocabulary, stem
+from producers.scaffold.catalog import (
+    KNOWN_SOURCES,
+    Catalog,
+    Column,
+    Table,
+    find_synonyms,
+    list_nouns,
+    load_vocabulary,
+    stem,
+)
 from producers.scaffold.naming import name_kind, split_fallback_kind
 from producers.scaffold.schema import SYSTEM_RELATIONSHIPS, Schema, is_built_in
 
@@ -113,7 +122,7 @@ class Overrides:
             return self._schema.parsed.node(choice)
         if choice is None and table.per_location_type:  # A new kind only takes the types that get no other.
             return None
-        return self._schema.parsed.node("".join(split_fallback_kind(table, self._catalog)))
+        return self._schema.parsed.node("".join(split_fallback_kind(table, self._catalog.prefix)))
 
 
 class _Naming(IntEnum):
@@ -191,7 +200,7 @@ def list_candidates(tables: Sequence[Table], schema: Schema, settled: Sequence[P
     for candidate in evidence.candidates[len(witnesses) :]:
         doubt = _explain_doubt(candidate, schema, subjects)
         # One Organization may be both the manufacturer of a platform and the provider of a circuit.
-        is_exclusive = not candidate.table.shares_kind and candidate.naming is not _Naming.OTHER
+        is_exclusive = not candidate.table.shares_kind and candidate.naming < _Naming.OTHER
         pair = Pair(candidate.table, candidate.kind, _explain_guess(candidate, schema, subjects), doubt, is_exclusive)
         ranked.append((_rank(candidate, schema, is_doubtful=bool(doubt)), pair))
     return [pair for _, pair in sorted(ranked, key=lambda item: item[0])]
@@ -222,14 +231,28 @@ def _match_names(table: Table, schema: Schema) -> Iterator[_Candidate]:
     for guess in table.guesses:
         namings.setdefault(stem(guess), _Naming.SUBSTITUTE)
 
+    added = _list_added_kinds(table)
     for kind in schema.kinds:
         kind_names = schema.list_kind_names(kind)
         matches = [(naming, position) for position, (name, naming) in enumerate(namings.items()) if name in kind_names]
-        if kind.kind == name_kind(table):  # The new kind for locations only takes the types that get no other.
+        if kind.kind in added:  # The new kind for locations only takes the types that get no other.
             yield _Candidate(table, kind, _Naming.LEFTOVER if table.per_location_type else _Naming.AS_NEW_KIND)
+        elif table.is_location and _is_for_any_location(kind):
+            yield _Candidate(table, kind, _Naming.LEFTOVER)
         elif matches:
             telling = [name for name in _list_shared_columns(table, kind, schema) if name not in _COMMON_COLUMNS]
             yield _Candidate(table, kind, *min(matches), has_telling_fields=len(telling) >= _MIN_TELLING_COLUMNS)
+
+
+def _list_added_kinds(table: Table) -> list[str]:
+    """Return the kinds that an earlier extension may have added for a table, also that of another source."""
+    return [name_kind(table), *("".join(split_fallback_kind(table, source)) for source in KNOWN_SOURCES)]
+
+
+def _is_for_any_location(kind: Kind) -> bool:
+    """Return whether a kind was added for Nautobot's locations, which include regions and sites."""
+    locations = Table(name="location", endpoint="dcim.locations")
+    return "location_type" in kind.attributes and kind.kind in _list_added_kinds(locations)
 
 
 def _list_shared_columns(table: Table, kind: Kind, schema: Schema) -> list[str]:

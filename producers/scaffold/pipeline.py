@@ -5,7 +5,7 @@
 3. ``pairing``: Which kinds may each other table describe? ``entries`` tries them in turn.
 4. ``extension``: Which kinds, keys and fields does the schema lack?
 5. ``entries``: Which column fills each field? It asks ``attributes`` and ``links``.
-6. ``twins``: What happens to rows that have the same key?
+6. ``spellings`` and ``twins``: How are made-up names spelt? What happens to rows that have the same key?
 7. ``render`` writes the files, and ``report`` tries them.
 """
 
@@ -37,6 +37,7 @@ from producers.scaffold.pairing import NEW_KIND, Overrides, Pair
 from producers.scaffold.render import render_configuration, render_extension
 from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema, apply_extension
+from producers.scaffold.spellings import SpellingChooser
 from producers.scaffold.tables import describe_columns, list_tables
 from producers.scaffold.twins import prepare_for_twins
 
@@ -59,12 +60,14 @@ class Choices:
         pairs: The kinds of some tables. See ``pairing.Overrides``.
         creates: Whether a file gets an ordinary entry even if most of its rows match existing objects.
         mapped: The update-only entries of each endpoint that is mapped already. Without any, it stays ordinary.
+        written: The entries of the file that is being updated, whose made-up names must stay as they are.
     """
 
     can_extend: bool = True
     pairs: Mapping[str, str] = field(default_factory=dict)
     creates: bool = False
     mapped: Mapping[str, Sequence[EntryTable]] = field(default_factory=dict)
+    written: Sequence[EntryTable] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,8 +132,10 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
     # Names do not decide which objects are read, so the draft serves before its twins are qualified.
     mapping = compile_mapping(_parse(render_configuration(header, draft.entries)), extended)
     destination = await read_objects(_ExtendedReader(gateway, schema.parsed), mapping)
+    chooser = SpellingChooser(destination, choices.written)
+    await asyncio.to_thread(chooser.respell, draft.entries)
     if inventory.catalog.tables:  # Twins in a file are more likely a mistake, so the report shows them instead.
-        await asyncio.to_thread(prepare_for_twins, draft.entries, mapping, destination)
+        await asyncio.to_thread(prepare_for_twins, draft.entries, mapping, chooser)
 
     text = render_configuration(header, draft.entries)
     config = _parse(text)

@@ -17,7 +17,7 @@ from producers.config.secret_names import find_secret_key, is_secret
 from producers.scaffold.catalog import Catalog, Column, ColumnType, RowSelection, Table, stem
 from producers.scaffold.draft import Row, has_data, list_cells
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.naming import name_field_apart, name_fields, name_object
+from producers.scaffold.naming import name_field_apart, name_fields, name_object, name_prefixed_fields
 from producers.scaffold.openapi import ColumnDescription
 from producers.sources.object_types import is_same_type, parse_type_name
 
@@ -87,7 +87,9 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
         else:
             column = _apply_shared_definition(_find_shared_definition(catalog, name, values), observed)
         if column and not _holds_secret(name, column.type, values) and not _is_reverse(inventory, table, column):
-            columns.append(column.model_copy(update={"homes": _name_homes(column, catalog.prefix, values)}))
+            homes = _name_homes(column, catalog.prefix, values)
+            fields = (*column.fields, *name_prefixed_fields(name)) if catalog.tables else column.fields
+            columns.append(column.model_copy(update={"homes": homes, "fields": fields}))
 
     columns += _read_custom_fields(inventory, table.endpoint, {stem(column.name) for column in columns})
     columns = _separate_homes(columns)

@@ -10,20 +10,18 @@ An address has no name to qualify, and is the same address wherever it is used. 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from string import Template
 
-from ledger.core.errors import ApplyLedgerError
-from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping
 from producers.planner.match.qualified_names import NameKey, list_name_keys
-from producers.scaffold.catalog import stem
-from producers.scaffold.draft import DraftEntry, Expression, Field
+from producers.scaffold.catalog import Templates, stem
+from producers.scaffold.draft import DraftEntry, Expression, Field, list_spellings
+from producers.scaffold.spellings import SpellingChooser
 
 _ADDRESS_KINDS = ("IPHost", "MacAddress")
 """A prefix is not among them: the same one at two sites is two networks."""
 
 
-def prepare_for_twins(entries: Sequence[DraftEntry], mapping: CompiledMapping, destination: DestinationSide) -> None:
+def prepare_for_twins(entries: Sequence[DraftEntry], mapping: CompiledMapping, chooser: SpellingChooser) -> None:
     """Change the entries so that rows which have the same key still arrive. ``mapping`` is their compiled form."""
     for entry in entries:
         entry.merges_duplicates = _is_keyed_by_address(entry)
@@ -34,8 +32,9 @@ def prepare_for_twins(entries: Sequence[DraftEntry], mapping: CompiledMapping, d
                 continue
             # In a key with a scope, such as the site, the peers that could qualify a name are the same for its twins.
             templates = _list_templates(entry, [key for key in keys if not key.scope], mapping)
-            existing = {node.values.get(field.name) for node in destination.get_nodes(entry.kind.kind)}
-            field.qualify = _choose_qualifier(entry, name, templates, existing) or True
+            spellings = list_spellings(templates, name, entry.rows)
+            plain_names = set(name.evaluate(entry.rows))
+            field.qualify = chooser.choose(entry, field, spellings, plain_names) if spellings else True
 
 
 def _is_keyed_by_address(entry: DraftEntry) -> bool:
@@ -57,30 +56,10 @@ def _find_name_column(entry: DraftEntry, field: Field) -> Expression | None:
     return Expression.from_column(field.column) if field.column and field.column.is_name else None
 
 
-def _list_templates(entry: DraftEntry, keys: Sequence[NameKey], mapping: CompiledMapping) -> list[str]:
+def _list_templates(entry: DraftEntry, keys: Sequence[NameKey], mapping: CompiledMapping) -> Templates:
     """Return the expressions that may qualify ``$name``: the catalog's, and one that tells kinds apart."""
-    templates = list(entry.table.qualified) if keys else []
+    templates = entry.table.qualified if keys else Templates()
     if any(len(mapping.schema.concrete_kinds(key.owner)) > 1 for key in keys):
         suffix = f" ({entry.table.name})"
-        templates.append(f"$name ~ {suffix!r}")
+        return Templates(current=(*templates.current, f"$name ~ {suffix!r}"), former=templates.former)
     return templates
-
-
-def _choose_qualifier(
-    entry: DraftEntry, name: Expression, templates: Sequence[str], existing: set[object]
-) -> Expression | None:
-    """Return the expression that gives the most ``existing`` names, or else the first that tells most rows apart.
-
-    The names in Infrahub come first, because an earlier configuration has probably used that expression.
-    """
-    plain_names = name.evaluate(entry.rows)
-    scores: dict[Expression, tuple[int, int, bool]] = {}
-    for template in templates:
-        qualifier = Expression(Template(template).safe_substitute(name=name))
-        try:
-            names = set(qualifier.evaluate(entry.rows))
-        except ApplyLedgerError:  # The rows lack a column that it reads.
-            continue
-        qualified = names.difference(plain_names)
-        scores[qualifier] = (len(qualified & existing), len(names), bool(qualified))
-    return max(scores, key=lambda qualifier: scores[qualifier], default=None)

@@ -258,6 +258,9 @@ class NautobotSource(LoggedSource):
     IDS_PER_REQUEST = 50
     _OPT_IN_FIELDS = frozenset({"computed_fields", "config_context", "relationships"})
     _JSON_FIELDS = _OPT_IN_FIELDS | {"custom_fields", "local_config_context_data"}
+    _DEPTHS_WITHOUT_MAPPING: ClassVar[Mapping[str, int]] = {"dcim.cables": 2, "dcim.racks": 2}
+    """``init`` makes up names from the devices at the ends of a cable, and from the site around a rack's room."""
+
     _major_version: int | None = None
 
     def _read_rows(self, endpoint: str, filters: Mapping[str, Any]) -> Iterator[Row]:
@@ -268,7 +271,8 @@ class NautobotSource(LoggedSource):
         version = self._fetch_major_version(endpoint)
         if version >= 2:
             depths = [_count_expansions(path) for path in paths if path[0] not in self._JSON_FIELDS]
-            params |= {"sort": "id", "depth": max([1, *depths])}
+            least_depth = 1 if paths else self._DEPTHS_WITHOUT_MAPPING.get(endpoint, 1)
+            params |= {"sort": "id", "depth": max([least_depth, *depths])}
         if version >= 3:
             params["exclude_m2m"] = "false"
         # The user's own parameters win, except for the order, on which paging depends.

@@ -155,7 +155,10 @@ async def _scaffold_again(
     pairs |= options.pairs  # As they are, so that a misspelt one is reported.
     header = {"name": config.name, "source": {"name": config.source.name}, "destination": {"name": "infrahub"}}
     creates = options.creates or lock.creates
-    choices = Choices(can_extend, pairs, creates, _list_update_only_entries(ends.inventory, config))
+    # An edit stays in any case, so the lock tells best which spellings init has chosen.
+    written = SyncConfiguration.model_validate(yaml.safe_load(lock.configuration)) if lock.configuration else config
+    update_only = _list_update_only_entries(ends.inventory, config)
+    choices = Choices(can_extend, pairs, creates, update_only, written.schema_mapping)
     scaffold = await build_scaffold(header, ends, choices)
 
     omissions = []

@@ -1,5 +1,5 @@
 # What scaffolding knows about Nautobot 2 and 3. See Catalog in catalog.py. Other endpoints and columns are matched by
-# name.
+# name. Keep the made-up names in step with netbox.yml. Those in lower case match NetBox's former ones, which had slugs.
 title: Nautobot
 prefix: nautobot
 
@@ -22,7 +22,10 @@ columns:
   outer_width: &outer {quantity: length, unit_column: outer_unit.value}
   outer_depth: *outer
   tags: {peers: [extras.tags], many: true}
-  status: {peers: [extras.statuses], choices: []}
+  status: {peers: [extras.statuses], choices: [], as_text: {current: ["$name and $name | lower"], former: [$name]}}
+  latitude: &decimal  # Nautobot sends "41.500000" where NetBox sends 41.5.
+    as_text: {current: ["$name and ($name | float | string).removesuffix('.0')"], former: [$name]}
+  longitude: *decimal
   role: {peers: [extras.roles], choices: []}
   tenant: {peers: [tenancy.tenants]}
   manufacturer: {peers: [dcim.manufacturers]}
@@ -60,13 +63,19 @@ tables:
     per_location_type: true
     key: [name]
     guesses: [site, location]
-    qualified: ["(parent.name ~ '/' if parent else '') ~ $name"]
+    qualified: {current: ["(parent.name ~ '/' if parent else '') ~ $name"]}
     columns:
       {name, description, facility, time_zone, status, tenant, tags, physical_address: {fields: [address]},
        parent: {peers: [dcim.locations], peer_type: parent.location_type.id, fields: [region, site]}}
   - name: rack
     endpoint: dcim.racks
-    qualified: ["location.name ~ '/' ~ $name"]
+    qualified:
+      current:
+        - "location.name ~ '/' ~ $name"
+        - "(location if location.location_type.name == 'Site' else location.parent).name ~ '/' ~ $name"
+        - "('' if location.location_type.name == 'Site' else location.parent.name ~ '/') ~ location.name ~ '/' ~ $name"
+        - "location.name ~ '/' ~ (rack_group.name ~ '/' if rack_group else '') ~ $name"
+        - "location.name | lower | replace(' ', '-') ~ '/' ~ $name"
     columns:
       {name, facility_id, serial, asset_tag, u_height, outer_width, outer_depth, status, role, location, tenant, tags,
        width: {choices: [], quantity: length, unit: in, is_usual_unit: true}}
@@ -75,7 +84,7 @@ tables:
   - name: device type
     endpoint: dcim.device-types
     key: [model]
-    qualified: ["manufacturer.name ~ ' ' ~ $name"]
+    qualified: {current: ["manufacturer.name ~ ' ' ~ $name"]}
     columns: {model: {fields: [name]}, part_number, u_height, is_full_depth, manufacturer, tags}
   - name: device role
     endpoint: extras.roles
@@ -85,8 +94,17 @@ tables:
   - name: device
     endpoint: dcim.devices
     key: [name]
-    unnamed: "'device-' ~ id"
-    qualified: ["$name ~ ' (' ~ location.name ~ ')'"]
+    unnamed:  # Its place: "DM-Akron/R1/U11 front".
+      current:
+        - >-
+          $name or (location.name ~ '/' ~ rack.name ~ '/U' ~ '%g' % position ~ ' ' ~ face.value
+          if rack and position and face else 'device-' ~ id)
+      former: ["$name or 'device-' ~ id"]
+    qualified:
+      current:
+        - "$name and $name ~ ' (' ~ location.name ~ ')'"
+        - "$name and $name ~ ' (' ~ location.name | lower | replace(' ', '-') ~ ')'"
+      former: ["$name ~ ' (' ~ location.name ~ ')'"]
     columns:
       {name, serial, asset_tag, status, platform, rack: {peers: [dcim.racks], fields: [location]}, location,
        primary_ip, tenant, tags, device_type: {peers: [dcim.device-types], fields: [model, type]},
@@ -97,13 +115,25 @@ tables:
   - {name: vlan group, endpoint: ipam.vlan-groups, columns: {name, description, location}}
   - name: vlan
     endpoint: ipam.vlans
-    key: [nautobot_id]
+    key: [name]
     qualified:
-      - "(vlan_group.name if vlan_group else locations | map(attribute='name') | min | default('global')) ~ '/' ~ $name"
+      current:
+        - >-
+          (vlan_group.name if vlan_group else locations | map(attribute='name') | min | default('global'))
+          ~ '/' ~ $name
+        - >-
+          (vlan_group.name if vlan_group else locations | map(attribute='name') | min | default('global'))
+          ~ '/' ~ vid ~ ' ' ~ $name
+        - >-
+          (vlan_group.name if vlan_group else locations | map(attribute='name') | min | default('global'))
+          | lower | replace(' ', '-') ~ '/' ~ $name
     columns:
       {name, vid: {fields: [number]}, description, status, role, locations, tenant, tags,
        vlan_group: {peers: [ipam.vlan-groups], fields: [group, l2domain, vlan_domain, domain],
-                    placeholder: "'site-' ~ locations | map(attribute='name') | min if locations else 'global'"}}
+                    placeholder: {current: [
+                      "'site-' ~ locations | map(attribute='name') | min if locations else 'global'",
+                      "'site-' ~ locations | map(attribute='name') | min | lower | replace(' ', '-')
+                       if locations else 'global'"]}}}
 
   - name: lag interface
     endpoint: dcim.interfaces
@@ -148,7 +178,7 @@ tables:
   - name: virtual machine
     endpoint: virtualization.virtual-machines
     key: [name]
-    qualified: ["$name ~ ' (' ~ cluster.name ~ ')'"]
+    qualified: {current: ["$name ~ ' (' ~ cluster.name ~ ')'"]}
     columns:
       {name, status, role, platform, primary_ip, tenant, tags, vcpus, memory: {quantity: memory, unit: MB},
        disk: {quantity: storage, unit: GB}, cluster: {peers: [virtualization.clusters], fields: [host]}}
@@ -160,11 +190,15 @@ tables:
        virtual_machine: {peers: [virtualization.virtual-machines], fields: [device, vm]}}
 
   - {name: route target, endpoint: ipam.route-targets, columns: {name, description, tenant, tags}}
-  - {name: namespace, endpoint: ipam.namespaces, columns: {name, description}}
+  - name: namespace
+    endpoint: ipam.namespaces
+    columns:
+      # NetBox's global table goes to Infrahub's default namespace too.
+      {name: {as_text: {current: ["'default' if $name == 'Global' else $name"], former: [$name]}}, description}
   - name: vrf
     endpoint: ipam.vrfs
     key: [name]
-    qualified: ["namespace.name ~ '/' ~ $name"]
+    qualified: {current: ["namespace.name ~ '/' ~ $name"]}
     columns:
       {name, description, rd, namespace, tenant, tags, import_targets: {peers: [ipam.route-targets], many: true},
        export_targets: {peers: [ipam.route-targets], many: true}}
@@ -190,7 +224,7 @@ tables:
   - name: circuit
     endpoint: circuits.circuits
     key: [cid]
-    qualified: ["provider.name ~ '/' ~ $name"]
+    qualified: {current: ["provider.name ~ '/' ~ $name"]}
     columns:
       {cid: {fields: [name]}, description, status, provider, tenant, tags, commit_rate: {quantity: speed, unit: kbps},
        circuit_type: {peers: [circuits.circuit-types], choices: [], fields: [type]}}
@@ -204,7 +238,17 @@ tables:
        location: {peers: [dcim.locations], fields: [site], required: true}}
   - name: cable
     endpoint: dcim.cables
-    unnamed: "'#' ~ id"
+    key: [label]
+    unnamed:  # Its ends, sorted: "EC-1001:A <-> rtr01:Gi0/0/1".
+      current:
+        - >-
+          $name or
+          [[_row.get('termination_a.device.name'), _row.get('termination_a.circuit.cid'),
+          _row.get('termination_a.name'), _row.get('termination_a.term_side')] | select | join(':'),
+          [_row.get('termination_b.device.name'), _row.get('termination_b.circuit.cid'),
+          _row.get('termination_b.name'), _row.get('termination_b.term_side')] | select | join(':')]
+          | select | sort | join(' <-> ') or '#' ~ id
+      former: ["$name or '#' ~ id"]
     columns:
       {label: {fields: [name]}, status, tags,
        color: {value: color, is_open_ended: true,

@@ -1,4 +1,5 @@
 # What scaffolding knows about NetBox 4. See Catalog in catalog.py. Other endpoints and columns are matched by name.
+# Keep the made-up names in step with nautobot.yml.
 title: NetBox
 prefix: netbox
 foreign_endpoints: {extras.statuses: Nautobot}
@@ -17,7 +18,7 @@ owners: [device, virtual_machine, device_type, power_panel, circuit, virtual_cir
 
 # The definition of a column that a table lists without one, or does not list.
 columns:
-  slug: {derived: true}
+  slug: {derived: true, as_text: {current: [$name, name]}}  # Nautobot may have filled the attribute with names.
   description: {type: text}
   comments: {type: longtext}
   prefix: {type: network}
@@ -83,7 +84,9 @@ tables:
   # Where sites and regions share a key, the earlier table keeps its names.
   - name: site
     endpoint: dcim.sites
+    is_location: true
     guesses: [location]
+    qualified: {current: ["(region.name ~ '/' if region else '') ~ $name"]}
     columns:
       {name, slug, description, facility, time_zone, tenant, tags, physical_address: {fields: [address]},
        status: {choices: [planned, staging, active, decommissioning, retired]},
@@ -91,20 +94,26 @@ tables:
        asns: {peers: [ipam.asns], many: true}}
   - name: region
     endpoint: dcim.regions
+    is_location: true
     key: [name]
-    qualified: ["(parent.name ~ '/' if parent else '') ~ $name"]
+    qualified: {current: ["(parent.name ~ '/' if parent else '') ~ $name"]}
     columns: {name, slug, description, tags, parent: {peers: [dcim.regions]}}
   - {name: site group, endpoint: dcim.site-groups, columns: {name, slug, description, tags}}
   - name: location
     endpoint: dcim.locations
-    qualified: ["site.slug ~ '/' ~ $name"]
+    qualified: {current: ["site.name ~ '/' ~ $name"], former: ["site.slug ~ '/' ~ $name"]}
     columns:
       {name, slug, description, parent: {peers: [dcim.locations]}, site, tenant, tags,
        status: {choices: [planned, staging, active, decommissioning, retired]}}
   - {name: rack role, endpoint: dcim.rack-roles, columns: {name, slug, description, color}}
   - name: rack
     endpoint: dcim.racks
-    qualified: ["site.slug ~ '/' ~ $name", "site.slug ~ '/' ~ (location.slug ~ '/' if location else '') ~ $name"]
+    qualified:
+      current:
+        - "site.name ~ '/' ~ $name"
+        - "site.name ~ '/' ~ (location.name ~ '/' if location else '') ~ $name"
+        - "(location or site).name ~ '/' ~ $name"
+      former: ["site.slug ~ '/' ~ $name", "site.slug ~ '/' ~ (location.slug ~ '/' if location else '') ~ $name"]
     columns:
       {name, description, facility_id, serial, asset_tag, weight, max_weight, location, site, tenant, tags,
        u_height: {quantity: height, unit: U, is_usual_unit: true}, outer_width, outer_height, outer_depth,
@@ -116,12 +125,12 @@ tables:
   - name: platform
     endpoint: dcim.platforms
     key: [name]
-    qualified: ["(manufacturer.name ~ ' ' if manufacturer else '') ~ $name"]
+    qualified: {current: ["(manufacturer.name ~ ' ' if manufacturer else '') ~ $name"]}
     columns: {name, slug, description, manufacturer, tags}
   - name: device type
     endpoint: dcim.device-types
     key: [model]
-    qualified: ["manufacturer.name ~ ' ' ~ $name"]
+    qualified: {current: ["manufacturer.name ~ ' ' ~ $name"]}
     columns:
       {model: {fields: [name]}, slug, description, part_number, u_height, is_full_depth, weight, manufacturer, tags,
        weight_unit: {choices: [kg, g, lb, oz]}, default_platform: {peers: [dcim.platforms], fields: [platform]}}
@@ -130,8 +139,18 @@ tables:
   - name: device
     endpoint: dcim.devices
     key: [name]
-    unnamed: "'device-' ~ id"
-    qualified: ["$name ~ ' (' ~ site.slug ~ ')'"]
+    unnamed:  # Its place: "DM-Akron/R1/U11 front".
+      current:
+        - >-
+          $name or (site.name ~ '/' ~ rack.name ~ '/U' ~ '%g' % position ~ ' ' ~ face.value
+          if rack and position and face else 'device-' ~ id)
+        - >-
+          $name or ((location or site).name ~ '/' ~ rack.name ~ '/U' ~ '%g' % position ~ ' ' ~ face.value
+          if rack and position and face else 'device-' ~ id)
+      former: ["$name or 'device-' ~ id"]
+    qualified:
+      current: ["$name and $name ~ ' (' ~ site.name ~ ')'", "$name and $name ~ ' (' ~ (location or site).name ~ ')'"]
+      former: ["$name ~ ' (' ~ site.slug ~ ')'"]
     columns:
       {name, description, serial, asset_tag, device_type, platform, rack, location, site, primary_ip, tenant, tags,
        manufacturer: {value: device_type.manufacturer, peers: [dcim.manufacturers], derived: true},
@@ -151,15 +170,20 @@ tables:
   - {name: ipam role, endpoint: ipam.roles, columns: {name, slug, description}}
   - name: vlan
     endpoint: ipam.vlans
-    key: [netbox_id]
+    key: [name]
     qualified:
-      - "(group.slug if group else site.slug if site else 'global') ~ '/' ~ $name"
-      - "(group.slug if group else site.slug if site else 'global') ~ '/' ~ vid ~ ' ' ~ $name"
+      current:
+        - "(group.name if group else site.name if site else 'global') ~ '/' ~ $name"
+        - "(group.name if group else site.name if site else 'global') ~ '/' ~ vid ~ ' ' ~ $name"
+      former:
+        - "(group.slug if group else site.slug if site else 'global') ~ '/' ~ $name"
+        - "(group.slug if group else site.slug if site else 'global') ~ '/' ~ vid ~ ' ' ~ $name"
     columns:
       {name, vid: {fields: [number]}, description, tenant, tags,
        status: {choices: [active, reserved, deprecated]}, role: &ipam_role {peers: [ipam.roles], choices: []},
        group: {peers: [ipam.vlan-groups], fields: [vlan_group, l2domain, vlan_domain, domain],
-               placeholder: "'site-' ~ site.slug if site else 'global'"},
+               placeholder: {current: ["'site-' ~ site.name if site else 'global'"],
+                             former: ["'site-' ~ site.slug if site else 'global'"]}},
        site: {peers: [dcim.sites], fields: [location, vlan_group, l2domain, vlan_domain, domain]}}
 
   - name: lag interface
@@ -223,7 +247,7 @@ tables:
     endpoint: virtualization.virtual-machines
     key: [name]
     guesses: [virtual device]
-    qualified: ["$name ~ ' (' ~ (cluster.name if cluster else 'VM') ~ ')'"]
+    qualified: {current: ["$name ~ ' (' ~ (cluster.name if cluster else 'VM') ~ ')'"]}
     columns:
       {name, description, platform, primary_ip, tenant, tags, vcpus: {fractional: true},
        memory: {quantity: memory, unit: MB}, disk: {quantity: storage, unit: MB},
@@ -279,7 +303,7 @@ tables:
   - name: circuit
     endpoint: circuits.circuits
     key: [cid]
-    qualified: ["provider.slug ~ '/' ~ $name"]
+    qualified: {current: ["provider.name ~ '/' ~ $name"], former: ["provider.slug ~ '/' ~ $name"]}
     columns:
       {cid: {fields: [name]}, description, provider, tenant, tags, commit_rate: {quantity: speed, unit: kbps},
        distance: {quantity: length, unit_column: distance_unit.value, fractional: true},
@@ -296,7 +320,19 @@ tables:
                      peer_type: termination_type, fields: [location, site]}}
   - name: cable
     endpoint: dcim.cables
-    unnamed: "'#' ~ id"
+    key: [label]
+    unnamed:  # Its ends, sorted: "EC-1001:A <-> rtr01:Gi0/0/1".
+      current:
+        - >-
+          $name or
+          [a_terminations and [a_terminations[0].object.get('device', {}).get('name'),
+          a_terminations[0].object.get('circuit', {}).get('cid'), a_terminations[0].object.get('name'),
+          a_terminations[0].object.get('term_side')] | select | join(':'),
+          b_terminations and [b_terminations[0].object.get('device', {}).get('name'),
+          b_terminations[0].object.get('circuit', {}).get('cid'), b_terminations[0].object.get('name'),
+          b_terminations[0].object.get('term_side')] | select | join(':')]
+          | select | sort | join(' <-> ') or '#' ~ id
+      former: ["$name or '#' ~ id"]
     columns:
       {label: {fields: [name]}, description, tenant, tags,
        color: {value: color, is_open_ended: true,

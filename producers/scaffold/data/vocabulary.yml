@@ -52,7 +52,7 @@ loose_kinds:
 namespaces: [dcim, ipam, infra, location, organization, interface, circuit, virtualization, cluster, routing]
 
 # The fields that the extension makes unique together, by table, if its kind has no key.
-keys: {site: [name], rack: [name], device: [name], virtual machine: [name], vlan: [name], vrf: [name],
+keys: {site: [name], rack: [name], device: [name], virtual machine: [name], vlan: [name], vrf: [name], cable: [label],
        physical interface: &port [device, name], lag interface: *port, virtual interface: *port,
        prefix: [prefix, ip namespace], ip address: [address, ip namespace]}
 

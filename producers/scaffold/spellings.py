@@ -1,0 +1,82 @@
+"""Choosing how a value that ``init`` makes up is spelt, so that no object is renamed or created again (ADR 0039).
+
+A VLAN without a group may need a placeholder, for example. From NetBox and from Nautobot, that is "site-DM-Akron".
+Release 0.4.0 called it "site-dm-akron". The first of these rules that tells the spellings apart decides:
+
+1. The one that the file has, if a file is being updated.
+2. The one that gives the most values that Infrahub has. If a former spelling gives as many, the objects with those
+   values are this source's own, so it stays.
+3. The one that gives the fewest values that the schema refuses.
+4. The first current one that tells the most rows apart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence, Set
+from dataclasses import dataclass
+
+from ledger.plan.values import check_value
+from producers.config.model import EntryTable
+from producers.planner.extract.destination import DestinationSide
+from producers.scaffold.draft import DraftEntry, Expression, Field, Spelling
+
+
+@dataclass(frozen=True, slots=True)
+class SpellingChooser:
+    """Chooses by the objects of ``destination``, and by the entries that are ``written`` in a file already."""
+
+    destination: DestinationSide
+    written: Sequence[EntryTable]
+
+    def respell(self, entries: Sequence[DraftEntry]) -> None:
+        """Give each attribute its best spelling. The links to a placeholder follow its name."""
+        for entry in entries:
+            for field in entry.fields.values():
+                if not field.spellings or field.reference:
+                    continue
+                best = self.choose(entry, field, field.spellings)
+                for user in (field, *_list_links(entries, field.spellings)):
+                    user.replace_part(field.spellings[0].value, best)
+
+    def choose(
+        self, entry: DraftEntry, field: Field, spellings: Sequence[Spelling], ignored: Set[object] = frozenset()
+    ) -> Expression:
+        """Return the best of one or more spellings for an attribute. The ``ignored`` values speak for none of them."""
+        if written := self._find_written(entry, field, spellings):
+            return written
+        attribute = entry.kind.attributes[field.name]
+        existing = {str(node.values.get(field.name)) for node in self.destination.get_nodes(entry.kind.kind)}
+        values = {spelling: set(map(str, filter(None, spelling.value.evaluate(entry.rows)))) for spelling in spellings}
+
+        def rank(spelling: Spelling) -> tuple[int, ...]:
+            made_up = values[spelling] - ignored
+            found = made_up & existing
+            is_still_used = spelling.is_former and not found <= values[spellings[0]]
+            refused = sum(bool(check_value(attribute, value)) for value in made_up)
+            return len(found), is_still_used, -refused, not spelling.is_former, len(values[spelling]), bool(made_up)
+
+        return max(spellings, key=rank).value
+
+    def _find_written(self, entry: DraftEntry, field: Field, spellings: Sequence[Spelling]) -> Expression | None:
+        texts = set()
+        for written in self.written:
+            if (written.name, written.mapping) == (entry.kind.kind, entry.table.endpoint):
+                texts.update(_list_expressions(written, field.name))
+        return next((spelling.value for spelling in spellings if spelling.value.text in texts), None)
+
+
+def _list_expressions(entry: EntryTable, field_name: str) -> list[str]:
+    """Return the paths, or the expressions without their braces, that give a field its plain and qualified value."""
+    expressions = {item.field: item.expression.removeprefix("{{ ").removesuffix(" }}") for item in entry.transforms}
+    columns = []
+    for field in entry.fields:
+        if field.name == field_name:
+            columns += [field.mapping, field.qualify]
+    return [expressions.get(column, column) for column in columns if isinstance(column, str)]
+
+
+def _list_links(entries: Sequence[DraftEntry], spellings: Sequence[Spelling]) -> list[Field]:
+    links: list[Field] = []
+    for entry in entries:
+        links += [field for field in entry.fields.values() if field.reference and field.spellings == spellings]
+    return links
