@@ -225,12 +225,20 @@ def _print_report(scaffold: Scaffold) -> None:
         print_line(f"{heading}:", "bold")
         for line in lines:
             print_line(f"  {line}")
+    _print_empty_fields(scaffold.empty_fields)
     if report.unmatched:
         kinds = format_counts(report.unmatched)
         print_warning(
             f"Infrahub has objects that match no row: {kinds}. If the source has them under another name, "
             "rename them on one side first. Otherwise the sync creates them again."
         )
+
+
+def _print_empty_fields(fields: Mapping[str, Sequence[str]]) -> None:
+    if fields:
+        print_line("Fields of the schema that get no value from this source:", "bold")
+    for kind, names in fields.items():
+        print_line(f"  {kind}: {', '.join(names)}")
 
 
 def _print_owned(owned: Mapping[str, Mapping[str, int]]) -> None:

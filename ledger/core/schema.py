@@ -29,7 +29,7 @@ _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _TEMPLATE_VARIABLE = re.compile(r"\b([a-z][a-z0-9_]*?)__\w+")
 """A path in the template of a computed attribute, such as ``site__name__value``."""
 
-_OPPOSITE_DIRECTIONS = {"inbound": "outbound", "outbound": "inbound"}
+OPPOSITE_DIRECTIONS = {"inbound": "outbound", "outbound": "inbound"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -235,7 +235,7 @@ class DestinationSchema:
         peer = self.kinds.get(peer_kind or relationship.peer)
         if peer is None or relationship.identifier is None:
             return None
-        wanted = (relationship.identifier, _OPPOSITE_DIRECTIONS.get(relationship.direction, relationship.direction))
+        wanted = (relationship.identifier, OPPOSITE_DIRECTIONS.get(relationship.direction, relationship.direction))
         return next((end for end in peer.relationships.values() if (end.identifier, end.direction) == wanted), None)
 
 

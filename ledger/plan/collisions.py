@@ -8,6 +8,7 @@ Key parts are compared as Infrahub compares them:
 * Attributes are compared by the canonical bytes of their normal form.
 * Relationships are compared by the peer's kind and identity.
 * A null attribute counts as a value. An attribute that a create omits has its default, or null.
+* A computed attribute is also compared by its inputs, because equal inputs give equal values.
 * A rule is skipped for an object if any of its parts is unknown, or is a relationship without a peer.
 """
 
@@ -23,6 +24,7 @@ from ledger.core.text import normalise_appearance
 from ledger.plan.canonical import canonical_json_bytes, canonical_json_text, identity_bytes
 from ledger.plan.describe import SecretFields, format_objects, is_reference
 from ledger.plan.errors import DestinationIdentityCollisionError
+from ledger.plan.keys import expand_computed_parts
 from ledger.plan.model import PlannedOperation
 from ledger.plan.values import normal_form, normalise_peer_identity
 
@@ -189,7 +191,12 @@ class CollisionIndex:
             parts = kind.human_friendly_id
             own.insert(0, _Rule(kind.kind, f"human-friendly id ({_format_paths(parts)})", parts))
         covered = {rule.fields for rule in inherited}
-        return inherited + [rule for rule in own if rule.fields not in covered]
+        rules = inherited + [rule for rule in own if rule.fields not in covered]
+        for rule in list(rules):
+            inputs = expand_computed_parts(kind, rule.parts)
+            if inputs != rule.parts:  # The scope is the kind, because each kind of a generic can have its own template.
+                rules.append(_Rule(kind.kind, f"inputs of the computed {rule.name}", inputs))
+        return rules
 
     def _build_key(
         self,

@@ -37,7 +37,7 @@ def get_candidate_keys(kind: Kind, given: Container[str] | None = None) -> tuple
     declared: list[Key] = [kind.human_friendly_id] if kind.human_friendly_id else []
     if not declared or kind.has_generated_key:
         declared += kind.uniqueness_constraints
-    keys = [_expand_computed_parts(kind, key) for key in declared]
+    keys = [expand_computed_parts(kind, key) for key in declared]
     if given is not None:
         keys = [_drop_defaulted_parts(kind, key, given) for key in keys]
     return tuple(dict.fromkeys(keys))
@@ -49,7 +49,8 @@ def is_unique_by(kind: Kind, fields: Container[str]) -> bool:
     return any(_is_within(key, fields) for key in keys)
 
 
-def _expand_computed_parts(kind: Kind, key: Key) -> Key:
+def expand_computed_parts(kind: Kind, key: Key) -> Key:
+    """Return a key with the inputs of each computed attribute in its place."""
     parts: list[KeyPath] = []
     for path in key:
         attribute = kind.attributes.get(path.field)

@@ -7,7 +7,7 @@ stand-in such as "unknown", or else the rows without a value are left out.
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 
 from ledger.core.attribute_kinds import ValueType
@@ -42,17 +42,18 @@ class AttributeMapper:
 
     def _map_attribute(self, entry: DraftEntry, attribute: Attribute) -> None:
         can_add_choices = self._can_add_choices(entry, attribute)
+        fields = []
         for column in self._find_columns(entry, attribute):
             candidate = Candidate(self.inventory, self.schema, entry, column, attribute, can_add_choices)
             try:
-                entry.fields[attribute.name] = build_field(candidate)
-                _note_default(entry, attribute)
-                return
-            except UnmappableError as error:
-                reason = str(error)
-            except ApplyLedgerError:
-                reason = "its values cannot be converted"
-            entry.comments.append(f"{column.name} is not mapped to {attribute.name}: {reason}.")
+                fields.append(build_field(candidate))
+            except (UnmappableError, ApplyLedgerError) as error:
+                reason = error if isinstance(error, UnmappableError) else "its values cannot be converted"
+                if not fields:
+                    entry.comments.append(f"{column.name} is not mapped to {attribute.name}: {reason}.")
+        if fields:
+            entry.fields[attribute.name] = _choose_field(fields)
+            _note_default(entry, attribute)
 
     def _can_add_choices(self, entry: DraftEntry, attribute: Attribute) -> bool:
         definer = self.schema.find_definer(entry.kind, attribute.name)
@@ -70,8 +71,10 @@ class AttributeMapper:
             is_own_link = bool(column.peers) and not column.custom_type
             has_no_peer = is_own_link and not find_sample_peer(self.inventory, entry, column)
             # A rack can be the peer of a relationship "location", but it is not what a text of that name means.
-            is_other_place = attribute.name in ("location", "parent") and column.name != attribute.name
-            if not has_no_peer and not is_other_place:
+            is_other_thing = attribute.name in ("location", "parent", "owner") and stem(column.name) != stem(
+                attribute.name
+            )
+            if not has_no_peer and not is_other_thing:
                 columns.append(column)
         return sorted(columns, key=lambda column: _rank_column(column, attribute))
 
@@ -121,6 +124,18 @@ class AttributeMapper:
         if choices and not self._find_columns(entry, attribute):  # An arbitrary choice must not contradict the source.
             return Constant(next(iter(choices)))
         return None
+
+
+def _choose_field(fields: Sequence[Field]) -> Field:
+    """Return the first field, unless it needs new choices and a derived column has the dropdown's own words.
+
+    A port's status of "up" or "down" is thus filled from Nautobot's flag ``enabled``, and not from its own status.
+    """
+    if fields[0].new_choices:
+        for field in fields:
+            if field.column and field.column.repeats and not field.new_choices:
+                return field
+    return fields[0]
 
 
 def _note_default(entry: DraftEntry, attribute: Attribute) -> None:

@@ -34,6 +34,7 @@ class Vocabulary(_Data):
     namespaces: list[str]
     keys: dict[str, list[str]]
     fields: list[list[str]]
+    far_ends: dict[str, list[str]]
     host_names: list[str]
     child_names: list[str]
     labels: list[str]
@@ -66,6 +67,7 @@ class Column(_Data):
         type: What it holds, unless it is a link. A column of text whose ``choices`` are all known is a dropdown.
         homes: The names that a new field for it can have, best first.
         derived: Whether it only repeats other data. It can fill a field that the schema has, but gets no new one.
+        repeats: The columns that a derived one is made of. They need no field if its own holds all their values.
         mandatory: Whether every row has a value, also in future as far as is known.
         fields: Further names of the fields that it can fill. Of several links, the first with a peer wins.
         choices: The values that it can take besides those in the rows. None if it is no choice.
@@ -91,6 +93,7 @@ class Column(_Data):
     type: ColumnType | None = None
     homes: tuple[str, ...] = ()
     derived: bool = False
+    repeats: tuple[str, ...] = ()
     mandatory: bool = False
     is_open_ended: bool = False
     fields: tuple[str, ...] = ()
@@ -214,6 +217,10 @@ class Catalog(_Data):
         known = (item for table in self.tables if table.endpoint == endpoint for item in table.columns)
         is_derived = any(item.name == column and item.derived and not item.value for item in known)
         return column in self.counted_columns or not (is_derived or self.is_ignored(column))
+
+    def list_repeaters(self, column: str) -> list[str]:
+        """Return the derived columns of the rows that can hold a column's value, as ``primary_ip`` does."""
+        return [item.name for item in self.columns.values() if column in item.repeats]
 
     def is_ignored(self, column: str) -> bool:
         """Return whether a column holds nothing of its own, like a count or a URL."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -21,6 +21,7 @@ from producers.planner.extract.cells import convert_value
 from producers.planner.extract.mapping import FieldMapping
 from producers.scaffold.catalog import Column, Templates, load_vocabulary
 from producers.scaffold.draft import (
+    MAX_EXCEPTIONS,
     DraftEntry,
     Expression,
     Field,
@@ -36,8 +37,6 @@ from producers.scaffold.schema import Schema
 from producers.sources.object_types import is_same_type
 
 _PEER_NAMES = ("name", "model", "address", "cid", "display")
-_MAX_EXCEPTIONS = 20
-"""The number of invalid values that an expression may list. A column with more is not mapped."""
 
 _DECIMAL_AS_TEXT = Templates(
     current=("none if $name is none else ($name | int if $name == $name | int else $name) | string",),
@@ -140,33 +139,38 @@ def _read_choice_rows(inventory: Inventory, entry: DraftEntry, column: Column) -
 
 
 def _translate_choices(candidate: Candidate, value: Expression) -> _Conversion:
-    """Translate each value to its choice. One that has none gets a new choice if possible, or else the nearest."""
+    """Translate each value to one of the attribute's own choices or, failing that, to a new one."""
     source_values = _list_source_values(candidate, value)
     choices = _index_choices(candidate)
     exact = _match_own_words(source_values, choices)
     unmatched = [item for item in source_values if item not in exact]
 
-    # If a column is no choice and shares no value with the attribute, they probably only share their name.
-    is_related = candidate.column.choices is not None or bool(exact)
-    if is_related and candidate.can_add_choices:
-        added = _name_new_choices(unmatched, set(choices.values()))
-        return _Conversion(_build_lookup(value, exact | added), new_choices=list(added.values()))
+    # If they share no value, and the column is none of the source's own choices, they probably only share their name.
+    is_source_choice = candidate.column.choices is not None and not candidate.column.repeats
+    if candidate.can_add_choices and (is_source_choice or exact):
+        near = _match_spare_choices(unmatched, choices, taken=exact.values())
+        added = _name_new_choices([item for item in unmatched if item not in near], set(choices.values()))
+        return _Conversion(_build_lookup(value, exact | near | added), _explain_near(near), list(added.values()))
 
     near = _match_choices(unmatched, choices, load_vocabulary().near_choices)
     missing = [item for item in unmatched if item not in near]
     if missing and not exact and not near:
         raise UnmappableError("none of its values is among the choices")
-    comments = []
-    if near:
-        comments.append(f"Guess: the nearest choice for {', '.join(map(str, near))}.")
+    comments = _explain_near(near)
     if missing:
         outcome = "The field stays empty" if candidate.can_stay_empty else "A row is invalid"
         comments.append(f"{outcome} for {', '.join(map(str, missing))}, which the schema lacks.")
     # A value that is kept makes its row invalid, and so is at least reported.
     drops_missing = bool(missing) and candidate.can_stay_empty
-    return _Conversion(
-        _build_lookup(value, exact | near, drops_others=drops_missing), comments, is_lossy=bool(unmatched)
-    )
+    translation = exact | near
+    in_use = set(filter(has_data, value.evaluate(candidate.entry.rows)))
+    arriving = {translation[item] for item in in_use if item in translation}
+    is_lossy = len(arriving) < len(set(map(_lower, in_use)))
+    return _Conversion(_build_lookup(value, translation, drops_others=drops_missing), comments, is_lossy=is_lossy)
+
+
+def _explain_near(near: Mapping[Any, Any]) -> list[str]:
+    return [f"Guess: the nearest choice for {', '.join(map(str, near))}."] if near else []
 
 
 def _list_source_values(candidate: Candidate, value: Expression) -> list[Any]:
@@ -213,6 +217,19 @@ def _match_own_words(values: Sequence[Any], choices: Mapping[Any, Any]) -> dict[
         closest = same or respelt or claimants
         if len(set(map(_lower, closest))) == 1:
             translation |= dict.fromkeys(closest, choice)
+    return translation
+
+
+def _match_spare_choices(values: Sequence[Any], choices: Mapping[Any, Any], taken: Iterable[Any]) -> dict[Any, Any]:
+    """Return the nearest choice of each value, unless another value has it. The vocabulary's order breaks ties."""
+    spare = set(choices.values()).difference(taken)
+    translation = {}
+    for word, near_words in load_vocabulary().near_choices.items():
+        matches = _match_choices(values, choices, {word: near_words[:1]})
+        for value, choice in matches.items():
+            if _fold(value) == _fold(word) and choice in spare:
+                translation[value] = choice
+        spare.difference_update(translation.values())
     return translation
 
 
@@ -315,7 +332,8 @@ def _round_factor(factor: float) -> float:
 
 def _convert_type(candidate: Candidate, value: Expression, *, is_fractional: bool) -> _Conversion:
     """Convert numbers to text or to whole numbers. ``is_fractional`` says that later rows may have fractions."""
-    types = {type(item) for item in value.evaluate(candidate.entry.rows)}
+    values = value.evaluate(candidate.entry.rows)
+    types = set(map(type, values))
     has_fractions = is_fractional or float in types
     traits = candidate.attribute.traits
     templates = _DECIMAL_AS_TEXT if has_fractions else candidate.column.as_text
@@ -325,11 +343,14 @@ def _convert_type(candidate: Candidate, value: Expression, *, is_fractional: boo
     if traits.is_free_text and int in types:
         return _Conversion(Expression(f"none if {value} is none else {value} | string"))
     if traits.type is ValueType.NUMBER and has_fractions and str not in types:  # Jinja cannot round text.
+        is_lossy = any(isinstance(item, float) and not item.is_integer() for item in values)
         if candidate.can_stay_empty:
             comment = "Infrahub's numbers are whole, so the field stays empty for a fraction."
-            return _Conversion(Expression(f"{value} if {value} == {value} | int else none"), [comment], is_lossy=True)
-        comment = "Infrahub's numbers are whole, so a fraction is rounded up."
-        return _Conversion(Expression(f"{value} and {value} | round(0, 'ceil')"), [comment], is_lossy=True)
+            whole = Expression(f"{value} if {value} == {value} | int else none")
+        else:
+            comment = "Infrahub's numbers are whole, so a fraction is rounded up."
+            whole = Expression(f"{value} and {value} | round(0, 'ceil')")
+        return _Conversion(whole, [comment], is_lossy=is_lossy)
     return _Conversion(value)
 
 
@@ -343,7 +364,7 @@ def _exclude_invalid(candidate: Candidate, conversion: _Conversion) -> _Conversi
     invalid = [item for _, item in sorted(distinct.items()) if _is_refused(candidate, item)]
     if not invalid:
         return conversion
-    if len(invalid) == len(distinct) or (candidate.attribute.optional and len(invalid) > _MAX_EXCEPTIONS):
+    if len(invalid) == len(distinct) or (candidate.attribute.optional and len(invalid) > MAX_EXCEPTIONS):
         raise UnmappableError(f"the schema refuses {format_count(len(invalid), 'value')}, such as {invalid[0]!r}")
     if not candidate.can_stay_empty:
         return conversion  # The report shows these rows.

@@ -92,6 +92,7 @@ class DeliveryCounter:
     ) -> None:
         self.delivery = Delivery()
         self._is_counted = cache(inventory.catalog.is_counted)
+        self._catalog = inventory.catalog
         self._has_cells = inventory.yields_text
         self._problems = computed.problems
         self._planned = {row.record: row for row in computed.matches.rows}
@@ -153,7 +154,8 @@ class DeliveryCounter:
                 yield (name,), value
 
     def _select_readers(self, entry_index: int, column: ColumnPath) -> list[_Reader]:
-        return [reader for reader in self._readers[entry_index] if reader.reads(column)]
+        columns = [column, *((name,) for name in self._catalog.list_repeaters(column[0]))]
+        return [reader for reader in self._readers[entry_index] if any(map(reader.reads, columns))]
 
     def _is_filled(self, record: SourceRecord, mapped: FieldMapping) -> bool:
         if record.entry.merges_duplicates and self._is_overruled(record, mapped):

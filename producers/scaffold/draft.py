@@ -21,6 +21,9 @@ from producers.scaffold.catalog import Column, Table, Templates
 
 Row = Mapping[str, Any]
 
+MAX_EXCEPTIONS = 20
+"""The number of values or rows for which an expression may leave a field empty. A column with more is not mapped."""
+
 
 class UnmappableError(Exception):
     """A column or a table cannot be mapped. The message is the reason, as a clause."""
@@ -135,8 +138,9 @@ class Field:
 
     Attributes:
         column: The column that ``value`` is based on. Of several links, it is the first.
-        is_lossy: Whether it loses or changes some values that the column can have.
-        peers: The endpoints of a link whose peers all arrive.
+        fallbacks: The other links, which serve in the rows that lack the first.
+        is_lossy: Whether an attribute loses or changes some of the values that the rows have today.
+        peers: The endpoints of its links whose peers are all of a kind that it allows.
         is_relaxed: Whether the extension must make a mandatory relationship optional.
         reference: The kind of a relationship's peers.
         reference_by: What its plain values are, unless a sync would assume that anyway.
@@ -155,6 +159,7 @@ class Field:
     comments: list[str] = field(default_factory=list)
     new_choices: Sequence[str] = ()
     qualify: Expression | bool = False
+    fallbacks: Sequence[Column] = ()
     is_lossy: bool = False
     peers: frozenset[str] = frozenset()
     is_relaxed: bool = False
@@ -174,6 +179,13 @@ class Field:
             self.value = new
         elif isinstance(self.value, Expression):
             self.value = replace(self.value, text=self.value.text.replace(str(old), str(new)))
+
+    def reads(self, column: Column) -> bool:
+        """Return whether its value comes from a column, or from another one that repeats it."""
+        if self.column is None:
+            return False
+        is_repeated = column.name in self.column.repeats and not column.custom_type
+        return is_repeated or any(own.homes == column.homes for own in (self.column, *self.fallbacks))
 
     def add_fallback(self, fallback: Expression | Constant) -> None:
         """Use another value in the rows that have none."""
@@ -232,6 +244,16 @@ def list_cells(row: Row) -> Iterator[tuple[ColumnPath, Any]]:
             yield from (((name, *path), cell) for path, cell in list_cells(value))
         else:
             yield (name,), value
+
+
+def list_peer_urls(value: Any) -> list[str]:
+    """Return the URL of each peer in the value of a link, or its id if it has none. A placeholder is no peer."""
+    urls = []
+    for item in value if isinstance(value, list) else [value]:
+        if isinstance(item, Mapping):
+            peer = item.get("object") or item  # A cable's termination wraps its peer.
+            urls.append(str(peer.get("url") or peer.get("id")))
+    return urls
 
 
 def has_data(value: Any) -> bool:

@@ -5,8 +5,9 @@ A NetBox has rear ports, for example, and a schema has devices and cables but no
 1. :func:`propose_kinds` adds ``DcimRearPort``, with only its key: a ``name`` and the parent ``device``. The kind
    inherits ``DcimEndpoint``, because the schema's cables end on that generic and the source's end on rear ports.
 2. The pipeline drafts the entries. No field holds the ports' ``positions``, or the devices' ``airflow``.
-3. :func:`propose_fields` adds a field for each such column, to new and existing kinds alike.
-4. The pipeline drafts again, and :func:`complete_extension` adds the choices that the entries turn out to need.
+3. If the schema has a link only at the end where the source does not, :func:`propose_ends` declares the other one.
+4. :func:`propose_fields` adds a field for each column that still loses data, to new and existing kinds alike.
+5. The pipeline drafts again, and :func:`complete_extension` adds the choices that the entries turn out to need.
 
 Once the extension is loaded, every table has a kind and the first draft holds every column, so nothing is proposed.
 """
@@ -18,12 +19,13 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from ledger.core.schema import Kind
+from ledger.core.schema import OPPOSITE_DIRECTIONS, Kind, Relationship
 from producers.planner.extract.mapping import NAMESPACE_FIELD, NAMESPACE_KIND
 from producers.scaffold import naming
 from producers.scaffold.catalog import MAX_NAME_LENGTH, Column, ColumnType, Table, find_synonyms, load_vocabulary, stem
-from producers.scaffold.draft import DraftEntry, Expression, Field
+from producers.scaffold.draft import DraftEntry, Expression, Field, list_peer_urls
 from producers.scaffold.inventory import Inventory
+from producers.scaffold.links import is_far_end
 from producers.scaffold.pairing import Pair
 from producers.scaffold.schema import SYSTEM_GENERICS, Schema, get_kind, is_built_in, list_writable_relationships
 
@@ -172,11 +174,14 @@ class _PeerKinds:
         return {kind for endpoint in endpoints for kind in self._kinds[endpoint]}
 
     def find_peer(self, *endpoints: str) -> str | None:
-        """Return the kind of some endpoints' rows or, if they have several, the narrowest generic that has them all.
+        """Return the kind or the generic of some endpoints' rows."""
+        return self.find_common_kind(self.get_kinds(endpoints))
+
+    def find_common_kind(self, kinds: set[str]) -> str | None:
+        """Return the only one of some kinds or, if there are several, the narrowest generic that has them all.
 
         A generic with a key comes first, as it says what its objects are rather than what they can do.
         """
-        kinds = self.get_kinds(endpoints)
         if len(kinds) <= 1:
             return min(kinds, default=None)
         parsed = self._schema.parsed
@@ -413,6 +418,61 @@ def _find_key_path(kind: Kind, field: str) -> str | None:
     return next((path for name, path in paths.items() if stem(name) in find_synonyms(field)), None)
 
 
+# The missing ends of the schema's relationships
+
+
+def propose_ends(entries: Sequence[DraftEntry], schema: Schema) -> list[Addition]:
+    """Return the missing end of each relationship that the source only has from that side.
+
+    A schema may give an interface ``ip_addresses`` and an address nothing, whereas in NetBox the address names its
+    interface. A relationship of the address with the same identifier is the same link, so filling it fills both.
+    """
+    peer_kinds = _PeerKinds((), schema)
+    additions: dict[tuple[str, str], Addition] = {}
+    declared = set()
+    for entry in entries:
+        kind = entry.kind.kind
+        for link in entry.table.columns:
+            for identifier, ends in _find_loose_ends(entry, link, entries, schema).items():
+                definers = {schema.find_definer(schema.parsed.kinds[owner], end.name) for owner, end in ends.items()}
+                peer = min(definers) if len(definers) == 1 else peer_kinds.find_common_kind(set(ends))
+                if peer is None or (kind, identifier) in declared:
+                    continue
+                names = [name for name in link.fields if link.is_polymorphic and name in naming.split_camel_case(peer)]
+                names += [*link.homes[:-1], naming.name_field_for_peer(link.homes[0], peer)]
+                free = [name for name in names if not _has_field(entry.kind, name) and (kind, name) not in additions]
+                if free:
+                    definition = _define_relationship(kind, free[0], link, peer, schema)
+                    additions[kind, free[0]] = _define_end(kind, definition, ends[min(ends)])
+                    declared.add((kind, identifier))
+    return list(additions.values())
+
+
+def _find_loose_ends(
+    entry: DraftEntry, link: Column, entries: Sequence[DraftEntry], schema: Schema
+) -> dict[str, dict[str, Relationship]]:
+    """Return the relationships that mean a link with data and that only its peers have, by identifier and kind."""
+    if not link.peers or is_built_in(entry.kind) or entry.is_empty(link):
+        return {}
+    ends: dict[str, dict[str, Relationship]] = defaultdict(dict)
+    for peers in entries:
+        if peers.table.endpoint not in link.peers:
+            continue
+        for end in list_writable_relationships(peers.kind):
+            is_loose = end.name not in peers.fields and not schema.parsed.find_reverse(end, entry.kind.kind)
+            if is_loose and end.identifier and is_far_end(schema, entry, link, peers, end):
+                ends[end.identifier][peers.kind.kind] = end
+    return ends
+
+
+def _define_end(kind: str, definition: Definition, far_end: Relationship) -> Addition:
+    direction = OPPOSITE_DIRECTIONS.get(far_end.direction, far_end.direction)
+    comment = f"The other end of {definition['peer']}.{far_end.name}, through which a sync fills that."
+    return Addition(
+        kind, definition | {"identifier": far_end.identifier, "direction": direction}, comment, is_home=True
+    )
+
+
 # New fields
 
 
@@ -426,7 +486,7 @@ def propose_fields(proposed: Extension, entries: Sequence[DraftEntry], schema: S
     for entry in entries:
         if is_built_in(entry.kind):
             continue
-        for column in _list_homeless_columns(entry, proposal.peers):
+        for column in proposal.list_homeless_columns(entry):
             proposal.add_home(entry, column)
         for field in entry.fields.values():
             if field.is_relaxed:
@@ -440,38 +500,26 @@ def propose_fields(proposed: Extension, entries: Sequence[DraftEntry], schema: S
     return Extension(list(proposal.nodes.values()), additions, proposal.generics)
 
 
-def _list_homeless_columns(entry: DraftEntry, peers: _PeerKinds) -> list[Column]:
-    """Return the columns with data that no field holds. A link has only the ``peers`` that no relationship takes."""
-    columns = []
-    for column in entry.table.columns:
-        if column.derived or entry.is_empty(column):
-            continue
-        if peers.get_kinds(column.peers):
-            held = _list_held_peers(entry, column, peers)
-            missing = tuple(name for name in column.peers if peers.get_kinds([name]) and name not in held)
-            if missing:
-                columns.append(column.model_copy(update={"peers": missing}))
-        elif not _list_holders(entry, column) and _fits_attribute(column):
-            columns.append(column)
-
-    # A unit belongs beside its value. If that was converted, the source's unit would mislead.
-    units = {column.unit_column.partition(".")[0] for column in entry.table.columns}
-    needed_units = {column.unit_column.partition(".")[0] for column in columns}
-    return [column for column in columns if column.name not in units - needed_units]
-
-
 def _list_holders(entry: DraftEntry, column: Column) -> list[Field]:
-    fields = [field for field in entry.fields.values() if not field.is_lossy]
-    return [field for field in fields if field.column and field.column.homes == column.homes]
+    return [field for field in entry.fields.values() if field.reads(column) and not field.is_lossy]
 
 
-def _list_held_peers(entry: DraftEntry, link: Column, peers: _PeerKinds) -> set[str]:
-    """Return the endpoints of a link whose peers all arrive. The namespace that stands for a VRF is not that VRF."""
-    held: set[str] = set()
-    for field in _list_holders(entry, link):
-        if field.reference != NAMESPACE_KIND or NAMESPACE_KIND in peers.get_kinds(field.peers):
-            held |= field.peers
-    return held
+def _list_lost_peers(entry: DraftEntry, link: Column, holders: Iterable[Field]) -> set[str]:
+    """Return the URLs of the peers that a link has in some row, and that none of some fields has in that row."""
+    peers_by_row = [set(list_peer_urls(value)) for value in Expression.from_column(link).evaluate(entry.rows)]
+    lost_by_row = [set(peers) for peers in peers_by_row]
+    for field in holders:
+        values = entry.evaluate(field.name)
+        if field.reference is None:  # A choice or a text stands for the peers if it tells them apart.
+            names = {frozenset(peers): repr(value) for peers, value in zip(peers_by_row, values, strict=True)}
+            if len(set(names.values())) == len(names):
+                return set()
+        elif field.column and field.column.repeats and any(len(peers) > 1 for peers in peers_by_row):
+            continue  # One list of a breakout cable's ends does not tell which of them are on the same side.
+        else:
+            for lost, value in zip(lost_by_row, values, strict=True):
+                lost.difference_update(list_peer_urls(value))
+    return set().union(*lost_by_row)
 
 
 def _fits_attribute(column: Column) -> bool:
@@ -491,6 +539,39 @@ class _FieldProposal:
         self._attributes: dict[tuple[str, str], list[Column]] = defaultdict(list)
         self._relationships: dict[tuple[str, str], Addition] = {}
         self._new_generics: dict[tuple[str, frozenset[str]], str] = {}  # By the kind that needs it, and its heirs.
+        self._entries_by_url: dict[str, DraftEntry] = {}
+        for entry in entries:
+            self._entries_by_url.update((str(row.get("url")), entry) for row in entry.rows)
+
+    def list_homeless_columns(self, entry: DraftEntry) -> list[Column]:
+        """Return the columns of which the entry's fields lose some of today's data."""
+        columns = []
+        for column in entry.table.columns:
+            if column.derived or entry.is_empty(column):
+                continue
+            if self.peers.get_kinds(column.peers):
+                if self._find_lost_kinds(entry, column):
+                    columns.append(column)
+            elif not _list_holders(entry, column) and _fits_attribute(column):
+                columns.append(column)
+
+        # A unit belongs beside its value. If that was converted, the source's unit would mislead.
+        units = {column.unit_column.partition(".")[0] for column in entry.table.columns}
+        needed_units = {column.unit_column.partition(".")[0] for column in columns}
+        return [column for column in columns if column.name not in units - needed_units]
+
+    def _find_lost_kinds(self, entry: DraftEntry, link: Column) -> dict[str, set[str]]:
+        """Return the kinds of the peers that a link loses, by endpoint. The namespace of a VRF is not that VRF."""
+        holders = _list_holders(entry, link)
+        if NAMESPACE_KIND not in self.peers.get_kinds(link.peers):
+            holders = [field for field in holders if field.reference != NAMESPACE_KIND]
+        kinds: dict[str, set[str]] = defaultdict(set)
+        for url in _list_lost_peers(entry, link, holders):
+            if peers := self._entries_by_url.get(url):
+                kinds[peers.table.endpoint].add(peers.kind.kind)
+            elif len(link.peers) == 1:  # The link may only have the peer's id.
+                kinds[link.peers[0]] |= self.peers.get_kinds(link.peers)
+        return kinds
 
     def add_home(self, entry: DraftEntry, column: Column) -> None:
         """Add the fields for a column, under the first of its names that is free."""
@@ -524,13 +605,16 @@ class _FieldProposal:
         If its peers have no generic in common, each kind gets its own relationship. A new generic would change what
         the schema's own kinds inherit, which the next load of that schema would undo.
         """
-        is_partly_held = bool(_list_held_peers(entry, link, self.peers))
-        if not is_partly_held and (peer := self._find_common_peer(entry, link)):
+        lost = self._find_lost_kinds(entry, link)
+        mapped = tuple(endpoint for endpoint in link.peers if self.peers.get_kinds([endpoint]))
+        others = set(mapped).difference(lost)
+        is_partly_held = any(field.column == link and field.peers & others for field in entry.fields.values())
+        if not is_partly_held and (peer := self._find_common_peer(entry, link.model_copy(update={"peers": mapped}))):
             return [(link.homes, peer)]
         peers = []
-        for endpoint in link.peers:
+        for endpoint in sorted(lost):
             peer = self.peers.find_peer(endpoint)
-            peers += [peer] if peer else sorted(self.peers.get_kinds([endpoint]))
+            peers += [peer] if peer else sorted(lost[endpoint])
         return [([naming.name_field_for_peer(link.homes[0], peer)], peer) for peer in peers]
 
     def _find_common_peer(self, entry: DraftEntry, link: Column) -> str | None:

@@ -4,6 +4,9 @@ A relationship takes the links that have its name and whose peers are mapped to 
 ``location``, for example, becomes ``rack or location or site``: the catalog lists links from the narrowest to the
 widest, and the first with a peer wins. In a file, a column has the peer's name or id instead.
 
+The name can also be at the far end. If an interface has ``ip_addresses``, the other end of that relationship takes the
+link from an address to its interface, whatever it is called. ``extension`` declares that end if the schema does not.
+
 If the relationship is mandatory and some rows can have no peer, the extension makes it optional. Where that is not
 possible, those rows get a placeholder, or are left out.
 """
@@ -11,7 +14,7 @@ possible, those rows get a placeholder, or are left out.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
 from typing import Any
@@ -22,9 +25,18 @@ from producers.config.model import FilterTable
 from producers.config.paths import ABSENT, get_path_value
 from producers.planner.extract.cells import parse_list_cell
 from producers.planner.extract.references import format_row_id
-from producers.scaffold.catalog import Column, find_synonyms, stem
+from producers.scaffold.catalog import Column, find_synonyms, list_nouns, load_vocabulary, stem
 from producers.scaffold.derived import Deriver, link_to_placeholder
-from producers.scaffold.draft import DraftEntry, Expression, Field, UnmappableError, has_data, list_spellings
+from producers.scaffold.draft import (
+    MAX_EXCEPTIONS,
+    DraftEntry,
+    Expression,
+    Field,
+    UnmappableError,
+    has_data,
+    list_peer_urls,
+    list_spellings,
+)
 from producers.scaffold.naming import name_content_type, name_field_for_peer
 from producers.scaffold.schema import Schema, list_writable_relationships
 
@@ -37,6 +49,7 @@ class _Link:
         kinds: The kinds of its peers that the relationship allows.
         endpoints: The endpoints of which it allows every peer.
         types: The values of the column's ``peer_type`` that fit, or None if the link needs no such test.
+        exceptions: The ids of the rows whose peer it cannot take, although that is of a type that fits.
         guess: Why it was chosen, unless it has the relationship's name.
     """
 
@@ -44,6 +57,7 @@ class _Link:
     kinds: set[str]
     endpoints: frozenset[str]
     types: list[str] | None = None
+    exceptions: Sequence[Any] = ()
     guess: str = ""
 
 
@@ -63,8 +77,8 @@ class _Matches:
 class LinkMapper:
     """Maps the relationships between some entries.
 
-    With ``by_name``, a column of text can name a peer. With ``can_extend``, a link is left to a new relationship if
-    only some of its peers fit, and nothing in the row tells which.
+    With ``by_name``, a column of text can name a peer. With ``can_extend``, an optional relationship leaves the rows
+    whose peers it cannot take to a new one: by their ids if they are few, or else together with all others.
     """
 
     def __init__(self, schema: Schema, entries: Sequence[DraftEntry], *, by_name: bool, can_extend: bool) -> None:
@@ -120,12 +134,31 @@ class LinkMapper:
             return []
         columns = [column for column in entry.table.columns if column.peers]
         named = self._keep_fitting(entry, relationship, self._list_named(entry.kind, relationship, columns))
-        if named:  # A custom field serves only if no column of the source's own does.
-            return [link for link in named if not link.column.custom_type] or named[:1]
-        if relationship.optional:
-            return []
-        spare = self._keep_fitting(entry, relationship, [item for item in columns if self._is_spare(entry.kind, item)])
-        return [replace(spare[0], guess="the only link to that kind")] if len(spare) == 1 else []
+        if named:  # A custom field serves if it has the very name, or if no column of the source's own does.
+            own = [link for link in named if not link.column.custom_type]
+            custom = [link for link in named if link.column.custom_type and relationship.name in link.column.homes]
+            return custom or own or named[:1]
+
+        spare = [column for column in columns if self._is_spare(entry.kind, column)]
+        named_afar = [column for column in spare if self._has_named_far_end(entry, relationship, column)]
+        if named_afar or relationship.optional:
+            return self._keep_fitting(entry, relationship, named_afar)
+        fitting = self._keep_fitting(entry, relationship, spare)
+        return [replace(fitting[0], guess="the only link to that kind")] if len(fitting) == 1 else []
+
+    def _has_named_far_end(self, entry: DraftEntry, relationship: Relationship, link: Column) -> bool:
+        for peers, end in self._list_far_ends(relationship, link):
+            if is_far_end(self._schema, entry, link, peers, end):
+                return True
+        return False
+
+    def _list_far_ends(self, relationship: Relationship, link: Column) -> Iterator[tuple[DraftEntry, Relationship]]:
+        """Yield each entry of a link's peers whose kind has the other end of a relationship, with that end."""
+        for endpoint in link.peers:
+            for peers in self._entries_by_endpoint[endpoint]:
+                end = self._schema.parsed.find_reverse(relationship, peers.kind.kind)
+                if end is not None and relationship.peer in (peers.kind.kind, *peers.kind.inherit_from):
+                    yield peers, end
 
     def _list_named(self, kind: Kind, relationship: Relationship, columns: Sequence[Column]) -> list[Column]:
         named = []
@@ -163,16 +196,43 @@ class LinkMapper:
             return _Link(column, {other.kind.kind for other in fitting}, complete, types)
 
         # The rows of one endpoint can have several kinds, which the type of a peer does not tell apart.
-        takes_mixed = not (self._can_extend and relationship.optional)
-        usable = complete.union(has_fit) if takes_mixed else complete
+        usable = complete.union(has_fit)
+        exceptions = []
+        if self._can_extend and relationship.optional:
+            exceptions = self._list_exceptions(entry, relationship, column, usable)
+            if len(exceptions) > MAX_EXCEPTIONS:
+                usable = complete
+                exceptions = self._list_exceptions(entry, relationship, column, usable)
+            if len(exceptions) > MAX_EXCEPTIONS:
+                return _Link(column, set(), frozenset())
         fitting = [other for other in fitting if other.table.endpoint in usable]
-        link = _Link(column, {other.kind.kind for other in fitting}, complete)
+        link = _Link(column, {other.kind.kind for other in fitting}, complete, exceptions=exceptions)
         if not column.peer_type:
             return link
         names = set()
         for other in fitting:
             names |= content_types[other.table.endpoint] or {name_content_type(other.table.endpoint)}
         return replace(link, types=sorted(names))
+
+    def _list_exceptions(
+        self, entry: DraftEntry, relationship: Relationship, link: Column, endpoints: Container[str | None]
+    ) -> list[Any]:
+        """Return the ids of the rows with a peer in some endpoints that is of another kind, or has no room for them.
+
+        An interface with a single ``ip_address``, for example, only has room for the first address that refers to it.
+        """
+        allowed = set(self._schema.parsed.concrete_kinds(relationship.peer))
+        far_ends = self._list_far_ends(relationship, link)
+        with_room_for_one = {peers.kind.kind for peers, end in far_ends if end.cardinality == "one"}
+        full: set[str] = set()
+        exceptions = []
+        for row, value in zip(entry.rows, Expression.from_column(link).evaluate(entry.rows), strict=True):
+            urls = [url for url in list_peer_urls(value) if self._endpoints_by_url.get(url) in endpoints]
+            if any(url in full or allowed.isdisjoint(self._kinds_by_url[url]) for url in urls):
+                exceptions.append(row.get("id"))
+            else:
+                full.update(url for url in urls if with_room_for_one & self._kinds_by_url[url])
+        return exceptions
 
     def _find_common_parent(self, entry: DraftEntry, relationship: Relationship) -> str | None:
         """Return the link whose peer both ends of a relationship must share, as a LAG and its members their device."""
@@ -308,6 +368,27 @@ class LinkMapper:
         return placeholders.all_entries
 
 
+def is_far_end(schema: Schema, entry: DraftEntry, link: Column, peers: DraftEntry, end: Relationship) -> bool:
+    """Return whether a relationship of a link's peers means that link, as seen from their side.
+
+    It does if it is named after the link's table, like the ``ip_addresses`` of an interface, and nothing else could
+    fill it: neither another link to the same peers, nor a link that the peers have themselves.
+    """
+    if link.derived or link.custom_type or end.peer not in (entry.kind.kind, *entry.kind.inherit_from):
+        return False
+    own_links = [column for column in peers.table.columns if entry.table.endpoint in column.peers]
+    if any(schema.is_named_after(column, peers.kind, end.name) for column in own_links):
+        return False
+
+    vocabulary, table = load_vocabulary(), entry.table
+    names = set(map(stem, vocabulary.far_ends.get(link.name, ())))
+    rivals = [column for column in table.columns if peers.table.endpoint in column.peers and not column.custom_type]
+    if rivals == [link] and peers.table.endpoint != table.endpoint:
+        loose_nouns = [table.name.split()[-1], *table.guesses, *vocabulary.loose_kinds.get(table.name, ())]
+        names.update(list_nouns(table.name), schema.list_kind_names(entry.kind), map(stem, loose_nouns))
+    return not names.isdisjoint(schema.list_field_names(peers.kind, end.name))
+
+
 def _list_peers(entry: DraftEntry, column: Column) -> Iterator[tuple[str, Any]]:
     """Yield the URL of each peer of a link, and its value of ``peer_type``."""
     type_path = tuple(column.peer_type.split("."))
@@ -353,8 +434,8 @@ def _map_links(entry: DraftEntry, relationship: Relationship, links: Sequence[_L
         first.column,
         reference=reference,
         comments=list(dict.fromkeys(comments)),
-        is_lossy=parent is not None or (first.column.many and relationship.cardinality == "one"),
-        peers=first.endpoints,
+        fallbacks=[link.column for link in links[1:]],
+        peers=frozenset(chain.from_iterable(link.endpoints for link in links)),
     )
 
 
@@ -376,6 +457,9 @@ def _select_peers(relationship: Relationship, link: _Link, parent: str | None) -
     if column.many and relationship.cardinality == "one":
         comments.append("The schema takes one peer, so the field stays empty for a row that has several.")
         value = Expression(f"{value} if ({value} or []) | length == 1 else none")
+    if link.exceptions:
+        comments.append("The field stays empty for the listed rows, whose peer is of another kind or takes only one.")
+        value = Expression(f"none if id in {link.exceptions!r} else {value}")
     return value, comments
 
 

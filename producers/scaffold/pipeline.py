@@ -29,14 +29,22 @@ from producers.config.model import EntryTable, SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
 from producers.planner.outdated import list_custom_fields
 from producers.scaffold.catalog import Table
+from producers.scaffold.draft import DraftEntry
 from producers.scaffold.enrichment import EnrichingTable, EnrichmentFinder, keep_enrichments
 from producers.scaffold.entries import MappingDraft, Trial, draft_entries, pair_tables
-from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_keys, propose_kinds
+from producers.scaffold.extension import (
+    Extension,
+    complete_extension,
+    propose_ends,
+    propose_fields,
+    propose_keys,
+    propose_kinds,
+)
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pairing import NEW_KIND, Overrides, Pair
 from producers.scaffold.render import render_configuration, render_extension
 from producers.scaffold.report import MappingReport, build_report, read_objects
-from producers.scaffold.schema import Schema, apply_extension
+from producers.scaffold.schema import SYSTEM_GENERICS, Schema, apply_extension, is_built_in, list_writable_relationships
 from producers.scaffold.spellings import SpellingChooser
 from producers.scaffold.tables import describe_columns, list_tables
 from producers.scaffold.twins import prepare_for_twins
@@ -75,6 +83,7 @@ class Scaffold:
     """The text of the two files, and what a sync with them would do.
 
     ``extension`` is None if none is needed. ``made_up`` has the constants that mandatory fields get, by ``Kind.field``.
+    ``empty_fields`` has the schema's own fields that get no value in any object, for each kind that gets objects.
     ``pairs`` has the kind of each mapped table, and ``new_kinds`` those that the extension adds. ``rejected`` has the
     schema's own kinds that were considered for the tables that have none of them. ``custom_fields`` has the object
     types of each custom field of the source, whether it is mapped or not. The tables of ``enrichments`` are not among
@@ -85,6 +94,7 @@ class Scaffold:
     extension: str | None
     report: MappingReport
     made_up: Mapping[str, Any]
+    empty_fields: Mapping[str, Sequence[str]]
     pairs: Sequence[Pair]
     new_kinds: Set[str]
     rejected: Sequence[Pair]
@@ -151,6 +161,7 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
         extension=render_extension(extension) if extension else None,
         report=report,
         made_up=_list_made_up(config),
+        empty_fields=_list_empty_fields(schema, draft.pairs, report),
         pairs=draft.pairs,
         new_kinds=extended.kinds.keys() - schema.parsed.kinds.keys(),
         rejected=draft.rejected,
@@ -169,6 +180,21 @@ def _list_made_up(config: SyncConfiguration) -> dict[str, Any]:
     for entry in config.schema_mapping:
         values |= {f"{entry.name}.{item.name}": item.static for item in entry.fields if item.create_only}
     return values
+
+
+def _list_empty_fields(schema: Schema, pairs: Sequence[Pair], report: MappingReport) -> dict[str, list[str]]:
+    paired = {pair.kind.kind for pair in pairs}
+    empty_fields = {}
+    for kind in schema.kinds:
+        if kind.kind not in paired or kind.kind not in report.filled_fields or is_built_in(kind):
+            continue
+        names = {attribute.name for attribute in kind.attributes.values() if not attribute.read_only}
+        names.update(link.name for link in list_writable_relationships(kind) if not link.peer.startswith("Core"))
+        empty = names.difference(report.filled_fields[kind.kind])
+        own = [name for name in sorted(empty) if not schema.find_definer(kind, name).startswith(SYSTEM_GENERICS)]
+        if own:
+            empty_fields[kind.kind] = own
+    return empty_fields
 
 
 def _describe_tables(inventory: Inventory, schema: Schema, choices: Choices) -> tuple[list[Table], Overrides]:
@@ -222,13 +248,20 @@ def _draft(
         ordered = sorted([*pairs, *new], key=lambda pair: positions[pair.table.endpoint, pair.table.name])
         return proposed, with_kinds, _rebind(ordered, with_kinds)
 
+    def draft_own_entries(pairs: Sequence[Pair], extended: Schema) -> list[DraftEntry]:
+        draft = draft_entries(inventory, _rebind(pairs, extended), enrichments, extended, can_extend=True)
+        return [entry for entry in draft.entries if not entry.is_derived]
+
     # A kind may only fit with the help of a new one: the schema's virtual machines can be in a new kind of cluster.
     trial = Trial(inventory, lambda pairs: add_kinds(pairs)[1:], can_extend=can_extend)
     pairing = pair_tables(tables, schema, overrides, trial)
     proposed, with_kinds, pairs = add_kinds(pairing.pairs)
     if can_extend:
-        first_draft = draft_entries(inventory, pairs, enrichments, with_kinds, can_extend=True)
-        entries = [entry for entry in first_draft.entries if not entry.is_derived]
+        entries = draft_own_entries(pairs, with_kinds)
+        if missing_ends := propose_ends(entries, with_kinds):
+            proposed = replace(proposed, additions=[*proposed.additions, *missing_ends])
+            with_kinds = _extend(schema, proposed)
+            entries = draft_own_entries(pairs, with_kinds)
         proposed = propose_fields(proposed, entries, with_kinds)
 
     extended = _extend(schema, proposed)

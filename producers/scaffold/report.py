@@ -85,6 +85,7 @@ class MappingReport:
         unmatched: The number of objects in Infrahub that no row describes, for each kind that gets new objects.
         matches: What becomes of the rows of ``update_only`` entries, by the name of their row set.
         enriched_fields: The fields for which those rows have a value, by node id.
+        filled_fields: The fields that get a value in some object, by kind. A link fills both of its ends.
     """
 
     objects: Share
@@ -98,6 +99,7 @@ class MappingReport:
     unmatched: Mapping[str, int]
     matches: Mapping[str, MatchCount]
     enriched_fields: Mapping[str, Sequence[str]]
+    filled_fields: Mapping[str, Collection[str]]
 
     @property
     def summary(self) -> str:
@@ -234,6 +236,7 @@ def build_report(
         unmatched=_count_unmatched(computed),
         matches=_count_matches(records, computed),
         enriched_fields=_list_enriched_fields(computed),
+        filled_fields=_list_filled_fields(mapping, computed),
     )
 
 
@@ -323,6 +326,21 @@ def _list_enriched_fields(computed: ComputedPlan) -> dict[str, list[str]]:
                 name for name, value in values.items() if has_data(value) and name not in record.defaulted
             ]
     return fields
+
+
+def _list_filled_fields(mapping: CompiledMapping, computed: ComputedPlan) -> dict[str, set[str]]:
+    filled: dict[str, set[str]] = defaultdict(set)
+    for row in computed.matches.rows:
+        if computed.problems.is_skipped(row.record):
+            continue
+        given = {name for name, value in row.record.values.items() if has_data(value)}
+        filled[row.kind] |= given.difference(row.record.defaulted)
+        for name, peers in row.peers.items():
+            for peer in peers:
+                filled[row.kind].add(name)
+                if far_end := mapping.get_reverse(row.kind, name, peer.kind):
+                    filled[peer.kind].add(far_end.name)
+    return filled
 
 
 def _explain_absence(item: _SourceRow, computed: ComputedPlan, unselected: str) -> str | None:

@@ -27,14 +27,17 @@ columns:
     as_text: {current: ["$name and ($name | float | string).removesuffix('.0')"], former: [$name]}
   longitude: *decimal
   role: {peers: [extras.roles], choices: []}
-  tenant: {peers: [tenancy.tenants]}
+  tenant: {peers: [tenancy.tenants], fields: [organization, owner]}
   manufacturer: {peers: [dcim.manufacturers]}
   platform: {peers: [dcim.platforms]}
   provider: {peers: [circuits.providers]}
   location: {peers: [dcim.locations], peer_type: location.location_type.id, fields: [site, parent, scope]}
   locations: {peers: [dcim.locations], peer_type: location_type.id, many: true, fields: [site, scope]}
   device: {peers: [dcim.devices]}
-  primary_ip: {value: primary_ip4 or primary_ip6, peers: [ipam.ip-addresses], derived: true}
+  primary_ip: {value: primary_ip4 or primary_ip6, peers: [ipam.ip-addresses], derived: true,
+               repeats: [primary_ip4, primary_ip6]}
+  admin_status: {value: "'up' if enabled else 'down'", choices: [up, down], derived: true, repeats: [enabled],
+                 fields: [status, admin_state]}
   primary_ip4: &address {peers: [ipam.ip-addresses]}
   primary_ip6: *address
   namespace: {peers: [ipam.namespaces], fields: [ip_namespace]}
@@ -144,7 +147,7 @@ tables:
       <<: &interface
         {name, device, label, description, type, enabled, mgmt_only, mtu, mac_address, mode, untagged_vlan,
          tagged_vlans, role, tags, speed: {quantity: speed, unit: kbps}, vrf: {peers: [ipam.vrfs]}, status,
-         parent_interface: {peers: [dcim.interfaces]}}
+         admin_status, parent_interface: {peers: [dcim.interfaces]}}
       bundle_number:
         value: "name | select('in', '0123456789') | join | int"
         fields: [lag_id, lag_number]
@@ -186,7 +189,7 @@ tables:
     endpoint: virtualization.interfaces
     shares_kind: true
     columns:
-      {name, description, enabled, mtu, mac_address, mode, untagged_vlan, tagged_vlans, status, tags,
+      {name, description, enabled, mtu, mac_address, mode, untagged_vlan, tagged_vlans, status, admin_status, tags,
        virtual_machine: {peers: [virtualization.virtual-machines], fields: [device, vm]}}
 
   - {name: route target, endpoint: ipam.route-targets, columns: {name, description, tenant, tags}}

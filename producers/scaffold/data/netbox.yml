@@ -23,7 +23,7 @@ columns:
   comments: {type: longtext}
   prefix: {type: network}
   tags: {peers: [extras.tags], many: true}
-  tenant: {peers: [tenancy.tenants]}
+  tenant: {peers: [tenancy.tenants], fields: [organization, owner]}
   manufacturer: {peers: [dcim.manufacturers]}
   platform: {peers: [dcim.platforms]}
   provider: {peers: [circuits.providers]}
@@ -37,7 +37,7 @@ columns:
     fields: [site, location]
   device: {peers: [dcim.devices]}
   device_type: {peers: [dcim.device-types], fields: [model, type]}
-  primary_ip: {peers: [ipam.ip-addresses], derived: true}
+  primary_ip: {peers: [ipam.ip-addresses], derived: true, repeats: [primary_ip4, primary_ip6]}
   primary_ip4: &address {peers: [ipam.ip-addresses]}
   primary_ip6: *address
   oob_ip: *address
@@ -195,7 +195,8 @@ tables:
       <<: &interface
         {name, device, label, description, type, enabled, mgmt_only, mtu, mac_address, mode, untagged_vlan,
          tagged_vlans, tags, speed: {quantity: speed, unit: kbps}, vrf: {peers: [ipam.vrfs]},
-         status: &enabled {value: "'active' if enabled else 'disabled'", choices: [active, disabled], derived: true},
+         status: &enabled {value: "'active' if enabled else 'disabled'", choices: [active, disabled], derived: true,
+                           repeats: [enabled], fields: [admin_status, admin_state]},
          parent: {peers: [dcim.interfaces], fields: [parent_interface]}}
       bundle_number:
         value: "name | select('in', '0123456789') | join | int"
@@ -346,6 +347,7 @@ tables:
        length: {quantity: length, unit_column: length_unit.value, fractional: true},
        length_unit: {choices: [km, m, cm, mi, ft, in]},
        terminations: {value: a_terminations + b_terminations, fields: [connected_endpoints, endpoints, ends], derived: true,
+                      repeats: [a_terminations, b_terminations],
                       <<: &ends {many: true, peer_type: object_type,
                                  peers: [dcim.interfaces, dcim.front-ports, dcim.rear-ports, dcim.console-ports,
                                          dcim.console-server-ports, dcim.power-ports, dcim.power-outlets,

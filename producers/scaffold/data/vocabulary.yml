@@ -100,6 +100,13 @@ fields:
   - [vcpus, cpus, cores]
   - [memory, ram]
 
+# What a schema may call the far end of a link, besides naming it after the link's own table.
+far_ends:
+  lag: [members, lag members, bundle members, member interfaces]
+  parent: &children [sub interfaces, child interfaces]
+  parent_interface: *children
+  virtual_chassis: [members]
+
 # The columns of a file that name a host, like "name" itself.
 host_names: [hostname, host, sysname, fqdn, dns name, dns, device name, node name, computer name, ci name]
 
@@ -111,7 +118,11 @@ labels: [serial, asset tag]
 
 # Other names for a choice. They mean the same, so a dropdown that has one gets no new choice for the value.
 choices:
-  active: [live, production, in_service, in_use, operational, running]
+  active: [live, production, in_service, in_use, operational, running, enabled, up, online]
+  disabled: [admin_down, shutdown, inactive, down]
+  offline: [inactive, down]
+  up: [enabled]
+  down: [disabled, shutdown]
   decommissioned: [ceased, retired]
   retired: [decommissioned]
   failed: [faulty]
@@ -159,9 +170,10 @@ choices:
   "111111": [black]
   ffffff: [white]
 
-# The nearest choices, for a list that lacks a value and cannot be extended.
+# The nearest choices, for a list that lacks a value. The first serves if no other value has it, and the earlier line
+# wins. If the list cannot be extended, any of them serves.
 near_choices:
-  active: [enabled, up, connected]
+  active: [connected]
   connected: [active]
   container: [active]
   dhcp: [active]
@@ -172,8 +184,8 @@ near_choices:
   reserved: [planned, provisioning]
   inventory: [reserved, provisioning]
   offline: [disabled, inactive, down, maintenance]
-  failed: [maintenance, offline]
-  disabled: [inactive, down, offline]
+  failed: [offline, maintenance]
+  disabled: [offline]
   decommissioning: [deprecated, drained]
   deprovisioning: [deprecated, drained]
   decommissioned: [retired, deprecated, drained]

@@ -1,0 +1,166 @@
+"""The schema's own fields and choices come first, and the extension adds only what today's data needs."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.scaffold.conftest import Row, Trial, choice, dropdown, kind, row
+from tests.scaffold.test_extension import AMS, SW1, extend, get_fields, port
+from tests.support.plans.lab_schema import attribute, relationship
+
+pytestmark = pytest.mark.slow
+
+ETH0 = row("dcim.interfaces", 1, "eth0")
+
+
+def address(number: int, interface: Row) -> Row:
+    assignment = {"assigned_object": interface, "assigned_object_type": "dcim.interface"}
+    return row("ipam.ip-addresses", number, f"ip{number}", **assignment)
+
+
+def init_without_additions(trial: Trial, *options: str) -> str:
+    output = trial.run("init", *options)
+    assert not (trial.folder / "schema-extension.yml").exists(), trial.read("schema-extension.yml")
+    return output
+
+
+# Choices
+
+
+@pytest.mark.parametrize(("on", "off"), [("up", "down"), ("enabled", "shutdown"), ("active", "inactive")])
+def test_flag_takes_the_words_of_the_dropdown_and_no_second_field(trial: Trial, on: str, off: str) -> None:
+    trial.serve_source(
+        {"dcim.interfaces": [ETH0 | {"enabled": True}, row("dcim.interfaces", 2, "eth1", enabled=False)]}
+    )
+    trial.serve_kinds(kind("Interface", dropdown("status", on, off, optional=False)))
+    init_without_additions(trial)
+
+    assert trial.list_creates("AcmeInterface") == {"eth0": {"status": on}, "eth1": {"status": off}}
+
+
+def test_disabled_port_of_nautobot_is_down_although_its_status_is_active(trial: Trial) -> None:
+    statuses = [row("extras.statuses", 1, "Active"), row("extras.statuses", 2, "Planned")]
+    ports = [ETH0 | {"enabled": False, "status": statuses[0]}]
+    trial.serve_source({"dcim.interfaces": ports, "extras.statuses": statuses}, "nautobot")
+    trial.serve_kinds(kind("Interface", dropdown("status", "up", "down")))
+    trial.run("init", "--source", "nautobot")
+    trial.load_extension()
+
+    assert trial.list_creates("AcmeInterface") == {"eth0": {"status": "down", "nautobot_status": "Active"}}
+
+
+def test_near_choice_serves_one_value_and_the_other_gets_a_new_one(trial: Trial) -> None:
+    statuses = enumerate(["staged", "planned", "failed"], start=1)
+    devices = [row("dcim.devices", number, name, status=choice(name)) for number, name in statuses]
+    trial.serve_source({"dcim.devices": devices})
+    trial.serve_kinds(kind("Device", dropdown("status", "active", "provisioning", "maintenance")))
+    extend(trial)
+
+    planned = {name: fields["status"] for name, fields in trial.list_creates("AcmeDevice").items()}
+    assert planned == {"planned": "provisioning", "staged": "staged", "failed": "failed"}
+    assert "Guess: the nearest choice for planned." in trial.read()
+
+
+# Relationships
+
+
+@pytest.mark.parametrize(("direction", "opposite"), [("bidirectional", "bidirectional"), ("outbound", "inbound")])
+def test_relationship_that_only_the_peer_has_gets_its_other_end(trial: Trial, direction: str, opposite: str) -> None:
+    trial.serve_source({"dcim.interfaces": [ETH0], "ipam.ip-addresses": [address(1, ETH0)]})
+    addresses = relationship("ip_addresses", "AcmeIPAddress", "many", direction=direction)
+    trial.serve_kinds(kind("Interface", relationship("gateway", "AcmeIPAddress"), addresses), kind("IPAddress"))
+    (end,) = get_fields(extend(trial)["AcmeIPAddress"]).values()
+
+    assert (end["identifier"], end["direction"]) == (addresses["identifier"], opposite)
+    assert trial.list_creates("AcmeIPAddress") == {"ip1": {"interface": "eth0"}}
+    assert "Nothing is new." in trial.run("init", "--update")
+
+
+def test_end_with_room_for_one_peer_takes_the_first_and_a_new_field_takes_all(trial: Trial) -> None:
+    trial.serve_source({"dcim.interfaces": [ETH0], "ipam.ip-addresses": [address(1, ETH0), address(2, ETH0)]})
+    trial.serve_kinds(kind("Interface", relationship("ip_address", "AcmeIPAddress")), kind("IPAddress"))
+    extend(trial)
+
+    assert trial.list_creates("AcmeIPAddress") == {
+        "ip1": {"interface": "eth0", "assigned_object_interface": "eth0"},
+        "ip2": {"assigned_object_interface": "eth0"},
+    }
+
+
+def test_peer_of_another_kind_does_not_leave_the_relationship_empty_for_all(trial: Trial) -> None:
+    eth0, lo0 = port(1, "eth0"), port(2, "lo0", port_type="virtual")
+    trial.serve_source({"dcim.interfaces": [eth0, lo0], "ipam.ip-addresses": [address(1, eth0), address(2, lo0)]})
+    addresses = kind("IPAddress", relationship("port", "AcmePhysicalInterface"))
+    trial.serve_kinds(kind("PhysicalInterface"), kind("VirtualInterface"), addresses)
+    extend(trial)
+
+    assert trial.list_creates("AcmeIPAddress") == {
+        "ip1": {"port": "eth0"},
+        "ip2": {"assigned_object_virtual_interface": "lo0"},
+    }
+
+
+def test_relationship_is_recognised_by_the_name_of_its_far_end(trial: Trial) -> None:
+    trial.serve_source({"dcim.sites": [AMS], "dcim.devices": [SW1]})
+    site = kind("Site", relationship("devices", "AcmeDevice", "many", identifier="housing"))
+    trial.serve_kinds(site, kind("Device", relationship("housed_in", "AcmeSite", identifier="housing")))
+    init_without_additions(trial)
+
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"housed_in": "AMS"}}
+
+
+# No value twice
+
+
+def test_values_that_the_schema_holds_today_get_no_second_field(trial: Trial) -> None:
+    role, ip = row("dcim.device-roles", 1, "Core"), row("ipam.ip-addresses", 1, "ip1")
+    switch = SW1 | {"role": role, "position": 4.0, "rack": None, "primary_ip": ip, "primary_ip4": ip, "serial": ""}
+    peers = {"dcim.sites": [AMS], "dcim.device-roles": [role], "ipam.ip-addresses": [ip]}
+    trial.serve_source(peers | {"dcim.devices": [switch]})
+    values = dropdown("role", "core"), attribute("position", "Number", optional=True)
+    links = relationship("location", "AcmeSite"), relationship("primary_address", "AcmeIPAddress")
+    trial.serve_kinds(kind("Site"), kind("DeviceRole"), kind("IPAddress"), kind("Device", *values, *links))
+
+    assert "8 of 8 values" in init_without_additions(trial)
+
+
+def test_update_adds_the_field_for_a_first_value_and_keeps_it_after_the_last(trial: Trial) -> None:
+    site = AMS | {"facility": ""}
+    trial.serve_source({"dcim.sites": [site]})
+    trial.serve_kinds(kind("Site"))
+    init_without_additions(trial)
+
+    site["facility"] = "AM7"
+    trial.run("init", "--update")
+    site["facility"] = ""
+    assert "Nothing is new." in trial.run("init", "--update")
+
+    trial.load_extension()
+    site["facility"] = "AM8"
+    assert trial.list_creates("AcmeSite") == {"AMS": {"facility": "AM8"}}
+
+
+# The report
+
+
+def test_report_lists_the_fields_that_neither_end_fills(trial: Trial) -> None:
+    trial.serve_source({"dcim.sites": [AMS | {"description": ""}], "dcim.devices": [SW1]})
+    texts = [attribute(name, optional=True) for name in ("description", "door_code")]
+    trial.serve_kinds(kind("Site", *texts, relationship("devices", "AcmeDevice", "many")), kind("Device"))
+
+    assert "no value from this source:\n  AcmeSite: description, door_code\nCreated" in trial.run("init")
+
+
+def test_objects_whose_guessed_values_give_one_computed_key_do_not_count(trial: Trial) -> None:
+    fra = row("dcim.sites", 2, "FRA")
+    racks = [row("dcim.racks", number, f"R{number}", site=site) for number, site in enumerate([AMS, AMS, fra], start=1)]
+    trial.serve_source({"dcim.sites": [AMS, fra], "dcim.racks": racks})
+    template = {"kind": "Jinja2", "jinja2_template": "{{ site__name__value }}-{{ index__value }}"}
+    title = attribute("title", unique=True, read_only=True, computed_attribute=template)
+    site = relationship("site", "AcmeSite", optional=False)
+    trial.serve_kinds(kind("Site"), kind("Rack", title, attribute("index", "Number"), site))
+    output = " ".join(trial.run("init").split())
+
+    assert "3 of 5 objects will arrive" in output
+    assert "apart by their site and index" in output
+    assert "AcmeRack.index: 0" in output
