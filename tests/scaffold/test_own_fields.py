@@ -40,13 +40,13 @@ def test_flag_takes_the_words_of_the_dropdown_and_no_second_field(trial: Trial, 
 
 def test_disabled_port_of_nautobot_is_down_although_its_status_is_active(trial: Trial) -> None:
     statuses = [row("extras.statuses", 1, "Active"), row("extras.statuses", 2, "Planned")]
-    ports = [ETH0 | {"enabled": False, "status": statuses[0]}]
+    ports = [ETH0 | {"enabled": False, "status": statuses[0], "slug": ""}]
     trial.serve_source({"dcim.interfaces": ports, "extras.statuses": statuses}, "nautobot")
     trial.serve_kinds(kind("Interface", dropdown("status", "up", "down")))
     trial.run("init", "--source", "nautobot")
     trial.load_extension()
 
-    assert trial.list_creates("AcmeInterface") == {"eth0": {"status": "down", "nautobot_status": "Active"}}
+    assert trial.list_creates("AcmeInterface") == {"eth0": {"status": "down", "nautobot_status": "active"}}
 
 
 def test_near_choice_serves_one_value_and_the_other_gets_a_new_one(trial: Trial) -> None:
@@ -82,8 +82,8 @@ def test_end_with_room_for_one_peer_takes_the_first_and_a_new_field_takes_all(tr
     extend(trial)
 
     assert trial.list_creates("AcmeIPAddress") == {
-        "ip1": {"interface": "eth0", "assigned_object_interface": "eth0"},
-        "ip2": {"assigned_object_interface": "eth0"},
+        "ip1": {"interface": "eth0", "assigned_object": "eth0"},
+        "ip2": {"assigned_object": "eth0"},
     }
 
 

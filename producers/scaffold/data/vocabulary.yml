@@ -47,6 +47,7 @@ loose_kinds:
   virtual chassis: [stack]
   prefix: [subnet, network]
   ip address: [ip]
+  cable: [link]
 
 # The namespaces in which a kind means what its name says, even if no relationship confirms it.
 namespaces: [dcim, ipam, infra, location, organization, interface, circuit, virtualization, cluster, routing]
