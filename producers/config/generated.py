@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import yaml
-from pydantic import BaseModel, ConfigDict, ValidationError
+from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from ledger.core.errors import ConfigurationError
 
@@ -15,8 +15,22 @@ INIT_SOURCES = ("netbox", "nautobot", "csv", "json", "jsonl")
 SIGNATURE = "# Written by `apply-ledger init`."
 """How each file of ``init`` starts."""
 
-CUSTOM_FIELDS = "extras.custom-fields"
-"""The endpoint of NetBox and Nautobot that defines their custom fields."""
+BUILT_IN_KINDS = ("BuiltinTag", "IpamNamespace")
+"""The kinds of Infrahub itself that ``init`` maps, but never extends."""
+
+
+class KnownColumns(BaseModel):
+    """The columns of an endpoint that ``init`` has seen, as dotted paths.
+
+    Attributes:
+        names: All columns of a file, or the custom fields of a server. Any other one is new.
+        empty: By kind, the columns that are only unmapped because none of that kind's rows had a value.
+    """
+
+    model_config = ConfigDict(frozen=True)
+
+    names: list[str] = []
+    empty: dict[str, list[str]] = {}
 
 
 class InitLock(BaseModel):
@@ -26,7 +40,8 @@ class InitLock(BaseModel):
         can_extend, pairs, creates: The options of ``init``.
         has_own_extension: Whether the extension is named after the configuration, as another sync shares the folder.
         kinds: The kind that each table got, by endpoint and table.
-        custom_fields: The object types of each custom field that the source had, whether it is mapped or not.
+        columns: The columns of each mapped endpoint.
+        custom_fields: The object types of each custom field. Release 0.4.0 recorded these instead of ``columns``.
         configuration, extension: The two files as they would be without edits. They are empty if that is unknown.
     """
 
@@ -37,7 +52,8 @@ class InitLock(BaseModel):
     creates: bool = False
     has_own_extension: bool = False
     kinds: dict[str, dict[str, str]] = {}
-    custom_fields: dict[str, list[str]] = {}
+    columns: dict[str, KnownColumns] = {}
+    custom_fields: dict[str, list[str]] = Field(default={}, exclude=True)
     configuration: str = ""
     extension: str = ""
 
@@ -54,6 +70,9 @@ class _BlockDumper(yaml.SafeDumper):
 
 _BlockDumper.add_representer(
     str, lambda dumper, text: dumper.represent_scalar("tag:yaml.org,2002:str", text, "|" if "\n" in text else None)
+)
+_BlockDumper.add_representer(
+    list, lambda dumper, items: dumper.represent_sequence("tag:yaml.org,2002:seq", items, True)
 )
 
 

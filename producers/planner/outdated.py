@@ -5,6 +5,9 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -14,12 +17,26 @@ from ledger.core.binding import DEFAULT_BRANCH
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.core.text import escape_text
-from producers.config.generated import CUSTOM_FIELDS, INIT_SOURCES, SIGNATURE, InitLock, find_extension_path, read_lock
-from producers.config.model import LoadedConfiguration
-from producers.sources import Source
+from ledger.plan.values import is_blank
+from producers.config.filters import CompiledFilter, compile_filter
+from producers.config.generated import (
+    BUILT_IN_KINDS,
+    INIT_SOURCES,
+    InitLock,
+    KnownColumns,
+    find_extension_path,
+    read_lock,
+)
+from producers.config.model import EntryTable, LoadedConfiguration
+from producers.config.paths import split_path
+from producers.config.secret_names import find_secret_key, is_secret
+from producers.planner.extract.cells import convert_for_filter
 from producers.sources.context import find_entry_paths
 from producers.sources.object_types import is_same_type, normalize_endpoint
-from producers.sources.rest import LoggedSource
+from producers.sources.pages import Row
+
+_CUSTOM_FIELDS = "custom_fields"
+CUSTOM_PREFIX = f"{_CUSTOM_FIELDS}."
 
 
 def advise_loading(loaded: LoadedConfiguration, schema: DestinationSchema, branch: str) -> str | None:
@@ -70,49 +87,149 @@ def _has_fields(kind: Kind | None, change: Mapping[str, Any]) -> bool:
     return all(definition["name"] in kind.relationships for definition in change.get("relationships") or ())
 
 
-def list_custom_fields(definitions: Iterable[Mapping[str, Any]]) -> dict[str, list[str]]:
-    """Return the object types of each custom field, from the rows of NetBox or Nautobot that define them."""
-    fields = {}
-    for row in definitions:
-        object_types = row.get("object_types") or row.get("content_types") or ()
-        fields[str(row.get("key") or row.get("name"))] = sorted(map(str, object_types))
-    return dict(sorted(fields.items()))
+def list_columns(row: Row, *, is_text: bool) -> dict[str, Any]:
+    """Return the values of a row by dotted path. Each custom field is a column, and so is each cell of a CSV file."""
+    columns = {}
+    for name, value in row.items():
+        is_group = isinstance(value, dict) and (name == _CUSTOM_FIELDS or (is_text and "id" not in value))
+        if is_group:
+            columns |= {f"{name}.{key}": item for key, item in list_columns(value, is_text=is_text).items()}
+        else:
+            columns[name] = value
+    return columns
 
 
-def warn_about_new_custom_fields(loaded: LoadedConfiguration, source: Source) -> list[str]:
-    """Return a warning if mapped objects have custom fields that neither the mapping nor ``init`` knows. This blocks.
+@dataclass(slots=True)
+class _WatchedEntry:
+    """An entry of ``init``, the ``known`` and ``empty`` columns at that time, and those ``filled`` since."""
 
-    A mapping that was written by hand gets none, because it leaves out what it does not need.
+    entry: EntryTable
+    filters: list[CompiledFilter]
+    known: set[str]
+    empty: set[str]
+    filled: set[str] = field(default_factory=set)
+
+
+class ColumnWatch:
+    """Notices values in the columns that ``init`` did not map because they were empty or absent.
+
+    Show it the rows while they are read, and then ask for its warnings. It watches nothing without a usable lock,
+    because a mapping that was written by hand leaves out what it does not need.
     """
-    if not isinstance(source, LoggedSource):
-        return []
-    try:
-        lock = read_lock(loaded.path)
-        if lock is None and not loaded.path.read_bytes().startswith(SIGNATURE.encode()):
+
+    def __init__(self, loaded: LoadedConfiguration) -> None:
+        self._loaded = loaded
+        self._is_text = loaded.config.source.name == "csv"
+        self._is_server = loaded.config.source.name in ("netbox", "nautobot")
+        self._lock = InitLock()
+        with suppress(ApplyLedgerError):  # A sync does not need the lock.
+            self._lock = read_lock(loaded.path) or self._lock
+        self._entries: dict[str, list[_WatchedEntry]] = {}
+        for entry in loaded.config.schema_mapping:
+            if entry.mapping and not entry.for_each and (watched := self._watch(entry, entry.mapping)):
+                self._entries.setdefault(entry.mapping, []).append(watched)
+
+    def _watch(self, entry: EntryTable, endpoint: str) -> _WatchedEntry | None:
+        lock = self._lock
+        if endpoint not in lock.kinds:  # The user may have added a query.
+            endpoint = normalize_endpoint(endpoint)
+        columns = lock.columns.get(endpoint)
+        if columns is None and self._is_server:  # The lock is from release 0.4.0.
+            names = []
+            for name, object_types in lock.custom_fields.items():
+                if any(is_same_type(object_type, endpoint) for object_type in object_types):
+                    names.append(CUSTOM_PREFIX + name)
+            columns = KnownColumns(names=names)
+        if columns is None or entry.name not in (*lock.kinds.get(endpoint, {}).values(), *columns.empty):
+            return None
+        try:
+            filters = list(map(compile_filter, entry.filters))
+        except ApplyLedgerError:  # Compiling the mapping reports this.
+            return None
+        return _WatchedEntry(entry, filters, set(columns.names), set(columns.empty.get(entry.name, ())))
+
+    def list_fields(self) -> dict[str, set[str]]:
+        """Return the fields that a server must send besides the mapped ones, by endpoint."""
+        fields = {}
+        for endpoint, entries in self._entries.items():
+            fields[endpoint] = {_CUSTOM_FIELDS}
+            for watched in entries:
+                fields[endpoint].update(path.partition(".")[0] for path in watched.empty)
+        return fields
+
+    def observe(self, endpoint: str, row: Row) -> None:
+        """Note the watched columns that have a value in a row. No value is kept."""
+        if endpoint not in self._entries:
+            return
+        columns = list_columns(row, is_text=self._is_text)
+        # The other columns of a server only change with its version.
+        names = {CUSTOM_PREFIX + name for name in row.get(_CUSTOM_FIELDS) or ()} if self._is_server else columns.keys()
+        for watched in self._entries[endpoint]:
+            waiting = (watched.empty | (names - watched.known)) - watched.filled
+            filled = [path for path in waiting if _has_value(columns.get(path))]
+            if filled and self._is_selected(watched, row):
+                watched.filled.update(path for path in filled if find_secret_key(columns[path]) is None)
+
+    def _is_selected(self, watched: _WatchedEntry, row: Row) -> bool:
+        convert = convert_for_filter if self._is_text else None
+        try:
+            return all(condition.matches(row, convert) for condition in watched.filters)
+        except ApplyLedgerError:  # The plan reports this row.
+            return False
+
+    def list_warnings(self, schema: DestinationSchema) -> list[str]:
+        """Return a warning if ``init --update`` would map some of the columns that now have values."""
+        lines = []
+        for endpoint, entries in self._entries.items():
+            paths: set[str] = set()
+            for watched in entries:
+                kind = schema.kinds[watched.entry.name]
+                mappable = [path for path in watched.filled if path in watched.empty or self._can_map(kind, path)]
+                paths.update(path for path in mappable if not self._is_decided(watched.entry, path))
+            if paths:
+                lines.append(escape_text(f"{', '.join(sorted(paths))} of {endpoint}"))
+        if not lines:
             return []
-        defined = list_custom_fields(source.rows(CUSTOM_FIELDS))
-    except (ApplyLedgerError, OSError):  # The token of a sync need not be allowed to read the definitions.
-        return []
+        command = _format_update_command(self._loaded)
+        return [f"Columns that now have values are not mapped: {'; '.join(lines)}. Add them with `{command}`."]
 
-    known = (lock or InitLock()).custom_fields
-    new = []
-    for name, object_types in defined.items():
-        for object_type in object_types:
-            if object_type not in known.get(name, ()) and _is_left_out(loaded, name, object_type):
-                new.append(escape_text(f"{name} of {object_type}"))
-    if not new:
-        return []
-    return [f"New custom fields are not mapped: {', '.join(new)}. Add them with `{_format_update_command(loaded)}`."]
+    def _can_map(self, kind: Kind, path: str) -> bool:
+        name = path.removeprefix(CUSTOM_PREFIX)
+        if name in ("", "id") or is_secret(name):
+            return False
+        if self._lock.can_extend and kind.kind not in BUILT_IN_KINDS:
+            return True
+        return name.lower().replace(" ", "_") in (*kind.attributes, *kind.relationships)
+
+    def _is_decided(self, entry: EntryTable, path: str) -> bool:
+        """Return whether the user has mapped a column by hand, or has removed its field."""
+        if any(mapped.mapping == path for mapped in entry.fields):
+            return True
+        # That an entry reads a column does not mean that it stores it: a tenant may only qualify a name.
+        current = self._loaded.config.schema_mapping
+        return _list_readers(current, entry, path) != _list_readers(self._generated, entry, path)
+
+    @cached_property
+    def _generated(self) -> list[EntryTable]:
+        try:
+            return list(map(EntryTable.model_validate, yaml.safe_load(self._lock.configuration)["schema_mapping"]))
+        except (yaml.YAMLError, ValueError, KeyError, TypeError):
+            return []
 
 
-def _is_left_out(loaded: LoadedConfiguration, name: str, object_type: str) -> bool:
-    """Return whether the mapping has entries for a type of object, and none of them reads a custom field."""
-    entries = []
-    for entry in loaded.config.schema_mapping:
-        if is_same_type(object_type, normalize_endpoint(entry.mapping or "")):
-            entries.append(entry)
-    paths = {path[:2] for entry in entries for path in find_entry_paths(entry)}
-    return bool(entries) and ("custom_fields", name) not in paths
+def _has_value(value: Any) -> bool:
+    return value not in (None, "", [], {}) and not is_blank(value)
+
+
+def _list_readers(entries: Iterable[EntryTable], own: EntryTable, path: str) -> set[str]:
+    """Return the kinds whose entries read a column from the endpoint of an entry."""
+    parts = split_path(path)
+    kinds = set()
+    for entry in entries:
+        is_same_endpoint = normalize_endpoint(entry.mapping or "") == normalize_endpoint(own.mapping or "")
+        if is_same_endpoint and any(read[: len(parts)] == parts for read in find_entry_paths(entry)):
+            kinds.add(entry.name)
+    return kinds
 
 
 def _format_update_command(loaded: LoadedConfiguration) -> str:

@@ -26,12 +26,12 @@ from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.loading import load_sides
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
 from producers.planner.extract.snapshots import SnapshotSet
-from producers.planner.extract.source import SourceSide
+from producers.planner.extract.source import SourceSide, load_source
 from producers.planner.lineage import resolve_lineage
 from producers.planner.match.missing_nodes import add_default_branch
 from producers.planner.match.row_ids import check_missing_ids
 from producers.planner.model import PlanningContext, SyncContext
-from producers.planner.outdated import advise_loading, advise_updating, warn_about_new_custom_fields
+from producers.planner.outdated import ColumnWatch, advise_loading, advise_updating
 from producers.planner.ownership.drift import collect_drift_policies, collect_mapped_fields
 from producers.planner.pipeline import decide_plan
 from producers.planner.request import PlanRequest, make_blocking
@@ -82,14 +82,18 @@ async def make_plan(
 
 
 async def _open_and_plan(run: PlanningRun, loaded: LoadedConfiguration, source_context: SourceContext) -> Plan:
+    watch = ColumnWatch(loaded)
+    source_context = replace(source_context, further_fields=watch.list_fields())
     source = open_configured_source(loaded, source_context, await run.request.reader.schema(), run.warnings.append)
     try:
-        return await _plan(run, loaded, source, source_context.environ)
+        return await _plan(run, loaded, source, source_context.environ, watch)
     finally:
         close_source(source)
 
 
-async def _plan(run: PlanningRun, loaded: LoadedConfiguration, source: Source, environ: Mapping[str, str]) -> Plan:
+async def _plan(
+    run: PlanningRun, loaded: LoadedConfiguration, source: Source, environ: Mapping[str, str], watch: ColumnWatch
+) -> Plan:
     config, request, options = loaded.config, run.request, run.request.options
     run.details.source_location = get_location(source)
     # A source may complete its settings from the environment, such as its address.
@@ -102,12 +106,13 @@ async def _plan(run: PlanningRun, loaded: LoadedConfiguration, source: Source, e
     lineage = await resolve_lineage(config, request.reader, environ, run.warnings.append)
     fingerprints = compute_fingerprints(loaded, settings, mapping)
     if isinstance(source, LoggedSource) and run.cache_policy is not None:
-        run.source_cache = CachingSource(source, run.cache_policy)
+        run.source_cache = CachingSource(source, run.cache_policy, watch.observe)
         await run.reporter.run_in_thread(run.source_cache.open, {**fingerprints, "mapping": loaded.config_version})
 
+    on_row = None if run.source_cache else watch.observe  # A cache yields only what is mapped, so it observes itself.
     with SnapshotSet(run.directory, mapping, extracted_at=request.clock()) as snapshots:
         extracted, destination = await load_sides(
-            run.source_cache or source,
+            partial(load_source, run.source_cache or source, mapping, snapshots, on_row=on_row),
             run.destination_cache,
             mapping,
             snapshots,
@@ -128,7 +133,7 @@ async def _plan(run: PlanningRun, loaded: LoadedConfiguration, source: Source, e
         source_snapshot = await run.reporter.run_in_thread(snapshots.close)
 
     run.warnings += extracted.collect_warnings(mapping)
-    run.warnings += await run.reporter.run_in_thread(warn_about_new_custom_fields, loaded, source)
+    run.warnings += await run.reporter.run_in_thread(watch.list_warnings, schema)
     return await run.save(
         context,
         decided,

@@ -121,6 +121,7 @@ class Field:
         new_choices: The choices that the extension must add to the attribute.
         qualify: Whether twins get qualified names, or the expression for such a name.
         match: How an identifier is compared with that of existing objects, unless it must be equal.
+        is_made_up: Whether its expression only stands in for a value that the source lacks, as a constant does.
     """
 
     name: str
@@ -135,6 +136,7 @@ class Field:
     peers: frozenset[str] = frozenset()
     is_relaxed: bool = False
     match: MatchRule | None = None
+    is_made_up: bool = False
 
     def add_fallback(self, fallback: Expression | Constant) -> None:
         """Use another value in the rows that have none."""
@@ -161,6 +163,11 @@ class DraftEntry:
     def key_fields(self) -> set[str]:
         """The fields that are part of any of the kind's keys."""
         return {path.field for key in get_candidate_keys(self.kind) for path in key}
+
+    def repeats(self, other: DraftEntry) -> bool:
+        """Return whether another entry for the same rows makes the same objects."""
+        values, other_values = ({name: item.value for name, item in entry.fields.items()} for entry in (self, other))
+        return (self.kind.kind, self.filters, values) == (other.kind.kind, other.filters, other_values)
 
     def add_filter(self, condition: FilterTable) -> None:
         """Add a filter, and drop the rows that it excludes."""

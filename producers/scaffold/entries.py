@@ -246,6 +246,9 @@ def draft_entries(
 def _fill_entry(entry: DraftEntry, attributes: AttributeMapper, links: LinkMapper) -> list[DraftEntry]:
     """Add an entry's fields, and return the entries of the peers that it derives."""
     attributes.map_attributes(entry)
+    if not attributes.inventory.catalog.tables:  # A row of a file that is left out must make no peers.
+        attributes.fill_mandatory(entry)
+        return links.map_relationships(entry)
     derived = links.map_relationships(entry)
     attributes.fill_mandatory(entry)
     return derived

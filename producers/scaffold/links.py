@@ -2,7 +2,7 @@
 
 A relationship takes the links that have its name and whose peers are mapped to a kind that it allows. A device's
 ``location``, for example, becomes ``rack or location or site``: the catalog lists links from the narrowest to the
-widest, and the first with a peer wins. In a file, a column has the peer's name or id instead.
+widest, and the first with a peer wins. In a file, a column has the peer's name or id instead (see ``sheets``).
 
 If the relationship is mandatory and some rows can have no peer, the extension makes it optional. Where that is not
 possible, those rows get a placeholder, or are left out.
@@ -17,16 +17,17 @@ from itertools import chain
 from typing import Any
 
 from ledger.core.schema import Kind, Relationship
-from ledger.plan.keys import get_candidate_keys, is_unique_by
+from ledger.plan.keys import is_unique_by
 from producers.config.model import FilterTable
 from producers.config.paths import ABSENT, get_path_value
 from producers.planner.extract.cells import parse_list_cell
 from producers.planner.extract.references import format_row_id
-from producers.scaffold.catalog import Column, find_synonyms, stem
+from producers.scaffold.catalog import Column, stem
 from producers.scaffold.derived import Deriver, link_to_placeholder
 from producers.scaffold.draft import DraftEntry, Expression, Field, UnmappableError, has_data
 from producers.scaffold.naming import name_content_type, name_field_for_peer
 from producers.scaffold.schema import Schema, list_writable_relationships
+from producers.scaffold.sheets import Sheet, holds_plain_names
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +98,9 @@ class LinkMapper:
                 _map_links(entry, needed, links, self._find_common_parent(entry, relationship))
                 entry.fields[relationship.name].is_relaxed = is_relaxed
             elif self._by_name:
-                derived += self._map_by_name(entry, relationship)
+                for peers in self._map_by_name(entry, relationship):
+                    if not any(map(peers.repeats, derived)):  # Both a device and its rack need the sites.
+                        derived.append(peers)
             if not relationship.optional and not is_relaxed:
                 derived += self._fill_mandatory(entry, relationship, links)
         return derived
@@ -188,37 +191,50 @@ class LinkMapper:
     # Peers that a file names
 
     def _map_by_name(self, entry: DraftEntry, relationship: Relationship) -> list[DraftEntry]:
-        """Map a column that has a relationship's name. If no table has its peers, return the entries that make them."""
+        """Map the columns that name a relationship's peers, and return the entries that make those without a file."""
+        self._map_own_column(entry, relationship)
+        field = entry.fields.get(relationship.name)
+        if relationship.cardinality == "many" or (field is not None and self._needs_no_sheet(entry, field)):
+            return []
+        files = list(chain.from_iterable(self._entries_by_endpoint.values()))
+
+        def holds_ids(link: Relationship, column: Column) -> bool:
+            return self._count_matches(entry, link, column).are_ids
+
+        return Sheet(self._schema, entry, files, holds_ids).map_relationship(relationship)
+
+    def _needs_no_sheet(self, entry: DraftEntry, field: Field) -> bool:
+        """Return whether a column has ids or whole identities, or the names in the files of a generic's kinds."""
+        relationship = entry.kind.relationships[field.name]
+        if field.reference_by or field.column is None or not holds_plain_names(entry, field.column):
+            return True
+        is_generic = self._schema.parsed.node(relationship.peer) is None
+        return is_generic and self._count_matches(entry, relationship, field.column).keys > 0
+
+    def _map_own_column(self, entry: DraftEntry, relationship: Relationship) -> None:
+        """Map the column that has a relationship's name as it is."""
         kind, columns = entry.kind, entry.table.columns
         named = [item for item in columns if self._schema.is_named_after(item, kind, relationship.name)]
         if not named:
             self._map_id_column(entry, relationship)
-            return []
+            return
         column = named[0]
         value = Expression.from_column(column)
         matches = self._count_matches(entry, relationship, column)
         if matches.are_ids:
             _link_by_id(entry, relationship, column, matches)
-            return []
+            return
         sample = next(filter(has_data, value.evaluate(entry.rows)), "")
         holds_names = isinstance(sample[0] if isinstance(sample, list) else sample, str)  # As opposed to ids.
         has_table = self._has_mapped_peers(relationship)
 
         if not holds_names and not has_table:
-            return []
+            return
         field = entry.fields[relationship.name] = Field(relationship.name, value, column, reference=relationship.peer)
         if matches.keys and not holds_names:  # A sync might take a number for an id.
             field.reference_by = "key"
         if matches.ids >= matches.keys > 0:
             field.comments.append(f"Guess: {column.name} holds keys. If it holds row ids, set reference_by: id.")
-
-        peer = self._schema.parsed.node(relationship.peer)  # None for a generic.
-        if holds_names and peer is not None and relationship.cardinality == "one":
-            if isinstance(sample, str) and "__" not in sample:
-                field.value = _complete_identity(entry, peer, column)
-            if not has_table:
-                return self._derive_named_peers(entry, peer, column)
-        return []
 
     def _map_id_column(self, entry: DraftEntry, relationship: Relationship) -> None:
         """Map a column such as ``rack_id``, if it holds the ids of the peers' rows rather than their keys."""
@@ -249,13 +265,6 @@ class LinkMapper:
                     if self._schema.is_named_after(item, peers.kind, name):
                         keys.update(map(format_row_id, Expression.from_column(item).evaluate(peers.rows)))
         return _Matches(ids=len(values & ids), keys=len(values & keys))
-
-    def _derive_named_peers(self, entry: DraftEntry, peer: Kind, column: Column) -> list[DraftEntry]:
-        derived = self._deriver.derive(entry, peer, Expression.from_column(column), f"One for each {column.name}.")
-        if derived is None:  # Then the names must exist in Infrahub.
-            return []
-        derived.entry.add_filter(FilterTable(field=column.name, operation="is_not_empty"))
-        return derived.all_entries
 
     # Mandatory peers
 
@@ -377,30 +386,6 @@ def _link_by_id(entry: DraftEntry, relationship: Relationship, column: Column, m
     if matches.keys:
         field.comments.append(f"Guess: {column.name} holds row ids. If it holds keys, set reference_by: key.")
     entry.fields[relationship.name] = field
-
-
-def _complete_identity(entry: DraftEntry, peer: Kind, name_column: Column) -> Expression:
-    """Return the identity of a peer that a column names, as far as the row has it.
-
-    If racks are identified by site and name, for example, that is ``site ~ '__' ~ rack``.
-    """
-    value = Expression.from_column(name_column)
-    key = next(iter(get_candidate_keys(peer)), ())
-    parts = []
-    for field in dict.fromkeys(path.field for path in key):
-        column = _find_column(entry, field) if field in peer.relationships else name_column
-        if column is None:
-            return value
-        parts.append(column)
-    is_name_and_peers = len(parts) > 1 and parts.count(name_column) == 1
-    if not is_name_and_peers:
-        return value
-    identity = " ~ '__' ~ ".join(str(Expression.from_column(part)) for part in parts)
-    return Expression(f"{identity} if {value} else none")
-
-
-def _find_column(entry: DraftEntry, name: str) -> Column | None:
-    return next((column for column in entry.table.columns if column.list_names() & find_synonyms(name)), None)
 
 
 def _allows_placeholder(entry: DraftEntry, relationship: Relationship, links: Sequence[_Link]) -> bool:

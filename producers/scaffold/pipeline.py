@@ -24,10 +24,9 @@ from ledger.infrahub.gateway import InfrahubGateway
 from ledger.infrahub.nodes import FieldSelection, ObservedObject
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
-from producers.config.generated import CUSTOM_FIELDS
+from producers.config.generated import KnownColumns
 from producers.config.model import EntryTable, SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
-from producers.planner.outdated import list_custom_fields
 from producers.scaffold.catalog import Table
 from producers.scaffold.enrichment import EnrichingTable, EnrichmentFinder, keep_enrichments
 from producers.scaffold.entries import MappingDraft, Trial, draft_entries, pair_tables
@@ -37,7 +36,7 @@ from producers.scaffold.pairing import NEW_KIND, Overrides, Pair
 from producers.scaffold.render import render_configuration, render_extension
 from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema, apply_extension
-from producers.scaffold.tables import describe_columns, list_tables
+from producers.scaffold.tables import describe_columns, list_tables, record_columns
 from producers.scaffold.twins import prepare_for_twins
 
 
@@ -73,9 +72,8 @@ class Scaffold:
 
     ``extension`` is None if none is needed. ``made_up`` has the constants that mandatory fields get, by ``Kind.field``.
     ``pairs`` has the kind of each mapped table, and ``new_kinds`` those that the extension adds. ``rejected`` has the
-    schema's own kinds that were considered for the tables that have none of them. ``custom_fields`` has the object
-    types of each custom field of the source, whether it is mapped or not. The tables of ``enrichments`` are not among
-    the ``pairs``.
+    schema's own kinds that were considered for the tables that have none of them. ``columns`` is for the lock. The
+    tables of ``enrichments`` are not among the ``pairs``.
     """
 
     configuration: str
@@ -85,7 +83,7 @@ class Scaffold:
     pairs: Sequence[Pair]
     new_kinds: Set[str]
     rejected: Sequence[Pair]
-    custom_fields: dict[str, list[str]]
+    columns: dict[str, KnownColumns]
     enrichments: Sequence[EnrichingTable]
 
     @property
@@ -140,7 +138,10 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
     report = await asyncio.to_thread(
         build_report, config, compile_mapping(config, extended), inventory, destination, reasons
     )
-    custom_fields = await asyncio.to_thread(inventory.read_if_possible, CUSTOM_FIELDS)
+    excluded = {table.endpoint for table in overrides.excluded} - mapped
+    columns = await asyncio.to_thread(
+        record_columns, inventory, schema, draft.entries, excluded, can_extend=choices.can_extend
+    )
     return Scaffold(
         configuration=text,
         extension=render_extension(extension) if extension else None,
@@ -149,7 +150,7 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
         pairs=draft.pairs,
         new_kinds=extended.kinds.keys() - schema.parsed.kinds.keys(),
         rejected=draft.rejected,
-        custom_fields=list_custom_fields(custom_fields),
+        columns=columns,
         enrichments=enrichments,
     )
 
@@ -162,7 +163,8 @@ def _join_reasons(draft: MappingDraft) -> dict[str, str]:
 def _list_made_up(config: SyncConfiguration) -> dict[str, Any]:
     values: dict[str, Any] = {}
     for entry in config.schema_mapping:
-        values |= {f"{entry.name}.{item.name}": item.static for item in entry.fields if item.create_only}
+        constants = [item for item in entry.fields if item.create_only and item.mapping is None]
+        values |= {f"{entry.name}.{item.name}": item.static for item in constants}
     return values
 
 

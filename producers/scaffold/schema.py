@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ledger.core.schema import Kind, Relationship, parse_schema
+from producers.config.generated import BUILT_IN_KINDS
 from producers.scaffold.catalog import Column, load_vocabulary, stem
 
 Document = Mapping[str, Any]
@@ -21,7 +22,6 @@ _SYSTEM_NAMESPACES = ("Core", "Internal", "Lineage")
 _RESTATED = ("name", "namespace", "inherit_from", "branch", "generate_profile", "generate_template")
 _RESTATED_OF_RELATIONSHIP = ("name", "peer", "kind", "cardinality", "identifier", "direction", "max_count")
 _PATH_SETTINGS = ("human_friendly_id", "uniqueness_constraints", "display_label", "display_labels", "order_by")
-_BUILT_IN_KINDS = ("BuiltinTag", "IpamNamespace")
 
 
 class Schema:
@@ -136,7 +136,7 @@ def _find_units(text: str) -> set[str]:
 
 def is_built_in(kind: Kind) -> bool:
     """Return whether a kind is Infrahub's own, which an extension should leave alone."""
-    return kind.kind in _BUILT_IN_KINDS
+    return kind.kind in BUILT_IN_KINDS
 
 
 def list_writable_relationships(kind: Kind) -> list[Relationship]:

@@ -12,13 +12,25 @@ from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from producers.config.generated import CUSTOM_FIELDS
+from producers.config.generated import KnownColumns
 from producers.config.secret_names import find_secret_key, is_secret
-from producers.scaffold.catalog import Catalog, Column, ColumnType, RowSelection, Table, stem
-from producers.scaffold.draft import Row, has_data, list_cells
+from producers.planner.outdated import CUSTOM_PREFIX, list_columns
+from producers.scaffold.catalog import (
+    Catalog,
+    Column,
+    ColumnType,
+    RowSelection,
+    Table,
+    find_synonyms,
+    list_nouns,
+    load_vocabulary,
+    stem,
+)
+from producers.scaffold.draft import DraftEntry, Row, has_data, list_cells
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.naming import name_field_apart, name_fields, name_object
+from producers.scaffold.naming import name_field_apart, name_fields, name_object, split_words
 from producers.scaffold.openapi import ColumnDescription
+from producers.scaffold.schema import Schema, is_built_in, list_writable_relationships
 from producers.sources.object_types import is_same_type, parse_type_name
 
 _MAX_CHOICES = 40
@@ -41,8 +53,21 @@ def list_tables(inventory: Inventory) -> list[Table]:
     known = {table.endpoint for table in tables}
     for endpoint, count in inventory.counts.items():
         if count and endpoint not in known:
-            tables.append(Table(name=name_object(endpoint), endpoint=endpoint))
+            guesses = () if inventory.catalog.tables else _guess_nouns(inventory, endpoint)
+            tables.append(Table(name=name_object(endpoint), endpoint=endpoint, guesses=guesses))
     return tables
+
+
+def _guess_nouns(inventory: Inventory, endpoint: str) -> tuple[str, ...]:
+    """Return what the rows of a file are apart from its origin and date: ``netbox_devices (2)`` lists devices."""
+    vocabulary = load_vocabulary()
+    words = [word for word in split_words(endpoint) if word not in vocabulary.file_words and not word.isdigit()]
+    if words:
+        return tuple(list_nouns(" ".join(words)))
+    for row in inventory.read_if_possible(endpoint)[:1]:
+        if any(find_synonyms(name).intersection(map(stem, row)) for name in vocabulary.device_columns):
+            return tuple(list_nouns("device"))
+    return ()
 
 
 def _split_locations(inventory: Inventory, table: Table) -> Iterator[Table]:
@@ -90,11 +115,21 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
             columns.append(column.model_copy(update={"homes": _name_homes(column, catalog.prefix, values)}))
 
     columns += _read_custom_fields(inventory, table.endpoint, {stem(column.name) for column in columns})
-    columns = _separate_homes(columns)
+    columns = _separate_homes(columns if catalog.tables else _mark_name_column(table, columns))
     if rows and len(values.get("id", ())) == len(rows) and not has_repeated_ids:
         name = catalog.id_field
         columns.append(Column(name=name, value="id", type=_infer_type(values["id"]), derived=True, homes=(name,)))
     return table.model_copy(update={"columns": tuple(columns)})
+
+
+def _mark_name_column(table: Table, columns: Sequence[Column]) -> list[Column]:
+    """Return the columns of a file. In one of devices without ``name``, ``Device`` or ``Device name`` is the name."""
+    marked = list(columns)
+    for position, column in enumerate(columns):
+        noun = " ".join(split_words(column.name)).removesuffix(" name")
+        if noun == "device" and stem(noun) in table.guesses and not any(item.is_name for item in marked):
+            marked[position] = column.model_copy(update={"fields": ("name",)})
+    return marked
 
 
 def describe_nested_columns(inventory: Inventory, table: Table, items: Sequence[Row]) -> Table:
@@ -164,6 +199,78 @@ def _is_reverse(inventory: Inventory, table: Table, column: Column) -> bool:
             if stem(name) == stem(name_object(table.endpoint)) and not inventory.catalog.is_ignored(name):
                 return not isinstance(value, list) or peer < table.endpoint
     return False
+
+
+# The columns that wait for a value
+
+
+def record_columns(
+    inventory: Inventory, schema: Schema, entries: Sequence[DraftEntry], excluded: Container[str], *, can_extend: bool
+) -> dict[str, KnownColumns]:
+    """Return the columns of each mapped endpoint, for the lock. ``excluded`` has the endpoints that get no kind."""
+    names: dict[str, set[str]] = defaultdict(set)
+    empty: dict[str, dict[str, set[str]]] = defaultdict(dict)
+    for entry in entries:
+        if entry.is_derived or entry.table.for_each:
+            continue
+        endpoint = entry.table.endpoint
+        if endpoint not in names:
+            for row in inventory.read(endpoint):
+                names[endpoint].update(list_columns(row, is_text=inventory.yields_text))
+        described = {_get_path(column): column for column in entry.table.columns}
+        names[endpoint].update(path for path, column in described.items() if not column.derived)
+
+        waiting = names[endpoint] - {_get_path(field.column) for field in entry.fields.values() if field.column}
+        for row in entry.rows:
+            cells = list_columns(row, is_text=inventory.yields_text)
+            waiting -= {path for path in waiting if has_data(cells.get(path))}
+        waiting = {path for path in waiting if _would_map(inventory, entry, path, described.get(path), excluded)}
+        if not can_extend or is_built_in(entry.kind):
+            waiting = {path for path in waiting if _has_free_field(schema, entry, described.get(path), path)}
+        # Tables that share a kind also share its fields.
+        empty[endpoint][entry.kind.kind] = waiting & empty[endpoint].get(entry.kind.kind, waiting)
+
+    columns = {}
+    for endpoint, paths in names.items():
+        listed = [path for path in paths if path.startswith(CUSTOM_PREFIX) or not inventory.catalog.tables]
+        by_kind = {kind: sorted(waiting) for kind, waiting in empty[endpoint].items() if waiting}
+        columns[endpoint] = KnownColumns(names=sorted(listed), empty=by_kind)
+    return columns
+
+
+def _get_path(column: Column) -> str:
+    return CUSTOM_PREFIX + column.name if column.custom_type else column.name
+
+
+def _has_free_field(schema: Schema, entry: DraftEntry, column: Column | None, path: str) -> bool:
+    """Return whether the kind itself has a place for a column, which only a value lets ``init`` find."""
+    if column is not None and not column.peers:  # It has been tried.
+        return False
+    names: set[str] = set()
+    for attribute in entry.kind.attributes.keys() - entry.fields.keys():
+        names |= schema.list_field_names(entry.kind, attribute)
+    for relationship in list_writable_relationships(entry.kind) if column is None else ():
+        names |= schema.list_field_names(entry.kind, relationship.name)
+        if relationship.name == "location":  # It can take a rack.
+            peers = schema.parsed.concrete_kinds(relationship.peer)
+            names.update(*(schema.list_kind_names(kind) for kind in schema.kinds if kind.kind in peers))
+    return not names.isdisjoint(find_synonyms(path))
+
+
+def _would_map(
+    inventory: Inventory, entry: DraftEntry, path: str, column: Column | None, excluded: Container[str]
+) -> bool:
+    """Return whether an empty column would get a field if it had a value."""
+    catalog = inventory.catalog
+    if column is not None:
+        is_plain_value = not column.peers or column.choices is not None or bool(column.custom_type)
+        has_peers = any(catalog.is_inventory(peer) and peer not in excluded for peer in column.peers)
+        return not column.derived and (is_plain_value or has_peers)
+    if not path or catalog.is_ignored(path) or is_secret(path) or path.startswith(CUSTOM_PREFIX):
+        return False
+    # Nothing shows its type yet. A server's list of peers may only repeat their own links.
+    description = inventory.description.describe(entry.table.endpoint).get(path)
+    return description is None or not (description.is_read_only or description.many)
 
 
 # What the rows and the OpenAPI document show
@@ -306,7 +413,7 @@ _CUSTOM_TYPES: dict[str, ColumnType] = {
 def _read_custom_fields(inventory: Inventory, endpoint: str, taken_stems: set[str]) -> Iterator[Column]:
     custom_fields = [row.get("custom_fields") for row in inventory.read(endpoint)]
     values = _collect_values(item for item in custom_fields if isinstance(item, Mapping))
-    for definition in sorted(inventory.read_if_possible(CUSTOM_FIELDS), key=_get_custom_name):
+    for definition in sorted(inventory.read_if_possible("extras.custom-fields"), key=_get_custom_name):
         name, custom_type = _get_custom_name(definition), definition["type"]["value"]
         object_types = definition.get("object_types") or definition.get("content_types") or ()
         is_for_endpoint = any(is_same_type(object_type, endpoint) for object_type in object_types)

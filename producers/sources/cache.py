@@ -24,6 +24,7 @@ from ledger.plan.files import translate_write_errors
 from producers.cache import CacheFile, CachePolicy, FullReadRequiredError, ReadMode
 from producers.sources import side_effects
 from producers.sources.change_log import Changes, LogCursor
+from producers.sources.context import RowObserver
 from producers.sources.object_types import normalize_type
 from producers.sources.pages import Row
 from producers.sources.rest import LoggedSource
@@ -50,6 +51,8 @@ class _Cache(CacheFile):
 class CachingSource:
     """One read of a source: call :meth:`open`, then :meth:`count` and :meth:`rows` by endpoint, then :meth:`save`.
 
+    ``on_row`` is shown each row that the server sends, with the fields that the cache does not keep.
+
     Attributes:
         mode: ``incremental`` if :meth:`open` found a usable cache, and the log says what has changed since.
         cursor: The end of the log before the rows were read, or None if the log cannot be used.
@@ -58,12 +61,13 @@ class CachingSource:
 
     VERIFIES_READS = True
 
-    def __init__(self, source: LoggedSource, policy: CachePolicy) -> None:
+    def __init__(self, source: LoggedSource, policy: CachePolicy, on_row: RowObserver = lambda *_: None) -> None:
         self.mode: ReadMode = "full"
         self.cursor: LogCursor | None = None
         self.expiry: datetime | None = None
         self._source = source
         self._policy = policy
+        self._on_row = on_row
         self._current: _Cache | None = None  # What this read sees. None if no cache is kept, and after save().
         self._previous_rows: dict[str, dict[str, str]] = {}
         self._changes: Changes = {}
@@ -90,7 +94,9 @@ class CachingSource:
     def rows(self, endpoint: str) -> Iterator[Row]:
         """Yield all rows, in the order of a full read."""
         if self._current is None:
-            yield from self._source.rows(endpoint)
+            for row in self._source.rows(endpoint):
+                self._on_row(endpoint, row)
+                yield row
             return
         refreshed = self._try_refresh(endpoint) if self.mode == "incremental" else None
         items = self._encode(endpoint, self._source.rows(endpoint)) if refreshed is None else refreshed.items()
@@ -184,6 +190,7 @@ class CachingSource:
         names = self._source.find_field_names(endpoint)
         is_complete = self._source.has_known_fields(endpoint)
         for row in rows:
+            self._on_row(endpoint, row)
             kept = row
             if is_complete:
                 kept = {name: value for name, value in row.items() if name in names}

@@ -20,6 +20,9 @@ from producers.config.transforms import can_see_whole_row, computes_column_name,
 SETTING_PLACE = "the source's {}"
 """How the advice of a connection error refers to a setting."""
 
+RowObserver = Callable[[str, Mapping[str, Any]], None]
+"""A function that is shown each row that is read, after the name of its endpoint."""
+
 _FIELD_NAME = re.compile(r"(?<!custom_fields\.)\b\w+")
 
 
@@ -101,6 +104,7 @@ class SourceContext:
     Attributes:
         credentials: Those of the destinations and the ledger, which must not reach an adapter's process.
         heartbeat: Called regularly while an adapter runs. It shows progress, and raises if the plan was cancelled.
+        further_fields: By endpoint, the fields that NetBox must send although the mapping does not read them.
     """
 
     environ: Mapping[str, str] = field(default_factory=dict, repr=False)
@@ -109,6 +113,7 @@ class SourceContext:
     credentials: Collection[SecretStr] = ()
     needs_all_columns: bool = False
     heartbeat: Callable[[], None] = lambda: None
+    further_fields: Mapping[str, Collection[str]] = field(default_factory=dict)
 
     def find_paths(self, endpoint: str) -> set[tuple[str, ...]] | None:
         """Return the paths that the mapping reads from an endpoint's rows, or None if they cannot be determined."""

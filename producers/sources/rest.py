@@ -245,6 +245,7 @@ class NetBoxSource(LoggedSource):
         paths = self._context.find_paths(endpoint)
         if paths and not self._context.needs_all_columns:
             fields = {"id", "url", *(path[0] for path in paths), *self.find_filtered_fields(endpoint)}
+            fields.update(self._context.further_fields.get(endpoint, ()))
             params["fields"] = ",".join(sorted(fields))
         return read_by_id(self._open_endpoint(endpoint, params))
 

@@ -206,7 +206,7 @@ def test_plan_names_each_next_step(trial: Trial, cli_database: Path) -> None:
     trial.load_extension()
 
     add_custom_field(rows, "owner")
-    assert f"New custom fields are not mapped: owner of dcim.device. Add them with {update}" in plan(0)
+    assert f"now have values are not mapped: custom_fields.owner of dcim.devices. Add them with {update}" in plan(0)
     trial.run(*UPDATE)
     assert load in plan(3)
     trial.load_extension()

@@ -49,7 +49,7 @@ from producers.documents.model import Document
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
-from producers.planner.outdated import advise_loading
+from producers.planner.outdated import ColumnWatch, advise_loading
 from producers.scaffold.report import MappingReport
 from producers.sources.context import SourceContext
 from producers.sources.rest import LoggedSource
@@ -221,7 +221,9 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
                 yield await _check_change_log(opened, mapping)
             if in_depth:
                 reader = InfrahubReader(gateway, schema=schema)
-                for result in _judge_report(await report_on_mapping(resolved.content.config, mapping, opened, reader)):
+                watch = ColumnWatch(resolved.content)
+                report = await report_on_mapping(resolved.content.config, mapping, opened, reader, watch)
+                for result in _judge_report(report, watch.list_warnings(schema)):
                     yield result
 
 
@@ -345,7 +347,7 @@ async def _check_change_log(source: LoggedSource, mapping: CompiledMapping) -> C
     return _ok("The source can be read incrementally.")
 
 
-def _judge_report(report: MappingReport) -> Iterator[CheckResult]:
+def _judge_report(report: MappingReport, warnings: Sequence[str]) -> Iterator[CheckResult]:
     yield _ok(report.summary)
     for row_set, count in report.matches.items():
         yield _ok(f"{row_set}: {' '.join(count.describe())}")
@@ -354,8 +356,9 @@ def _judge_report(report: MappingReport) -> Iterator[CheckResult]:
     for problem in report.problems:
         yield _warn(f"{problem.message} {problem.extent}".rstrip(), format_sentence(problem.next_action))
     for heading, lines in report.list_lost_values().items():
-        advice = "Map those that you need. For a mapping from init, `apply-ledger init --update` adds new columns."
-        yield _warn(f"{heading}: {'; '.join(lines)}.", advice)
+        yield _warn(f"{heading}: {'; '.join(lines)}.", "Map those that you need.")
+    for warning in warnings:
+        yield _warn(warning, "")
 
 
 async def _check_receiver(receiver: NotificationSettings) -> Results:

@@ -32,6 +32,7 @@ from producers.config.generated import EXTENSION_FILE, InitLock, get_lock_path
 from producers.config.model import SyncConfiguration
 from producers.config.settings import find_secret_settings
 from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.outdated import ColumnWatch
 from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pipeline import Choices, Ends, Scaffold, build_scaffold
@@ -127,7 +128,7 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
         creates=options.creates,
         has_own_extension=extension_file.name != EXTENSION_FILE,
         kinds=scaffold.kinds,
-        custom_fields=scaffold.custom_fields,
+        columns=scaffold.columns,
         configuration=scaffold.configuration,
         extension=scaffold.extension or "",
     )
@@ -250,9 +251,16 @@ def _describe_ends(
 
 
 async def report_on_mapping(
-    config: SyncConfiguration, mapping: CompiledMapping, source: Source, reader: InfrahubReader
+    config: SyncConfiguration, mapping: CompiledMapping, source: Source, reader: InfrahubReader, watch: ColumnWatch
 ) -> MappingReport:
     """Read both ends in full, and return what a sync would bring and leave out. Nothing is saved."""
     inventory = await asyncio.to_thread(Inventory, source, load_catalog(config.source.name))
+
+    def observe_rows() -> None:
+        for endpoint in {entry.endpoint for entry in mapping.entries}:
+            for row in inventory.read(endpoint):
+                watch.observe(endpoint, row)
+
+    await asyncio.to_thread(observe_rows)
     destination = await read_objects(reader, mapping)
     return await asyncio.to_thread(build_report, config, mapping, inventory, destination, {})

@@ -250,7 +250,7 @@ def _advance_lock(lock: InitLock, scaffold: Scaffold) -> InitLock:
         kinds.setdefault(endpoint, {}).update(tables)
     changes = {
         "kinds": kinds,
-        "custom_fields": {**lock.custom_fields, **scaffold.custom_fields},
+        "columns": {**lock.columns, **scaffold.columns},
         "configuration": configuration,
         "extension": merge_extension(lock.extension, lock.extension, scaffold.extension or "").text,
     }

@@ -14,13 +14,12 @@ from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.destination import DestinationSide, load_destination
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.snapshots import SnapshotSet
-from producers.planner.extract.source import SourceSide, load_source
+from producers.planner.extract.source import SourceSide
 from producers.planner.request import Explainer, ProgressReporter
-from producers.sources import Source
 
 
 async def load_sides(
-    source: Source,
+    read_source: Callable[[Callable[[int, int | None], None]], SourceSide],
     reader: CachingReader,
     mapping: CompiledMapping,
     snapshots: SnapshotSet,
@@ -32,7 +31,7 @@ async def load_sides(
     """Read the source in a thread and the destination in the event loop.
 
     Args:
-        source: The source plug-in.
+        read_source: Reads the source, and reports to the function that it is given. It blocks.
         reader: The destination.
         mapping: The compiled mapping.
         snapshots: Receives each object as it is read.
@@ -46,7 +45,7 @@ async def load_sides(
     """
     source_progress = reporter.bind_phase("reading source")
     destination_progress = reporter.bind_phase("reading destination")
-    extract = partial(reporter.run_in_thread, load_source, source, mapping, snapshots, source_progress)
+    extract = partial(reporter.run_in_thread, read_source, source_progress)
     observe = partial(read_destination, reader, mapping, snapshots, destination_progress, explain)
     if not concurrent:
         return await extract(), await observe()

@@ -44,6 +44,7 @@ from producers.planner.extract.references import (
 from producers.planner.extract.rows import RowSet, SourceRow, read_row_id
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.sources import Source
+from producers.sources.context import RowObserver
 from producers.sources.object_types import parse_type_name, parse_url_type
 
 __all__ = ["ABSENT", "SourceSide", "get_path_value", "load_source"]
@@ -126,7 +127,11 @@ class SourceSide:
 
 
 def load_source(
-    source: Source, mapping: CompiledMapping, snapshots: SnapshotSet, progress: Callable[[int, int | None], None]
+    source: Source,
+    mapping: CompiledMapping,
+    snapshots: SnapshotSet,
+    progress: Callable[[int, int | None], None],
+    on_row: RowObserver | None = None,
 ) -> SourceSide:
     """Read every mapped endpoint once. Errors in single rows are stored on their records.
 
@@ -135,6 +140,7 @@ def load_source(
         mapping: The compiled mapping.
         snapshots: Receives each selected row.
         progress: Called with the number of rows read and the total, if known.
+        on_row: Is shown each row as it was read.
 
     Raises:
         IncompleteExtractionError: An id repeats, or the rows do not match the source's count.
@@ -151,6 +157,8 @@ def load_source(
     done = 0
     for endpoint, row_sets in row_sets_by_endpoint.items():
         for source_row in _read_rows(source, endpoint):
+            if on_row is not None:
+                on_row(endpoint, source_row.columns)
             rows = ((row_set, row) for row_set in row_sets for row in row_set.expand(source_row))
             for row_set, row in rows:
                 records = builder.build_records(row_set.entries, row)

@@ -82,6 +82,7 @@ fields:
   - [u height, height, rack units]
   - [is full depth, full depth]
   - [face, rack face]
+  - [position, position u]
   - [primary ip, primary address, primary ip address, management ip, management address, mgmt ip]
   - [enabled, is enabled, admin enabled]
   - [mgmt only, management only]
@@ -99,6 +100,15 @@ fields:
   - [color, colour]
   - [vcpus, cpus, cores]
   - [memory, ram]
+
+# The places that the columns of a file can name, from the narrowest to the widest.
+places: [rack, row, room, suite, floor, building, site, campus, city, metro, country, region, continent]
+
+# The words in a file's name that do not say what its rows are.
+file_words: [netbox, nautobot, network, inventory, export, import, list, sheet, all]
+
+# If its name has no other words, a file with one of these columns lists devices.
+device_columns: [rack, serial, device type, manufacturer]
 
 # The columns of a file that name a host, like "name" itself.
 host_names: [hostname, host, sysname, fqdn, dns name, dns, device name, node name, computer name, ci name]

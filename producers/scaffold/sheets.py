@@ -1,0 +1,451 @@
+"""Turning the columns of a flat file into the peers that they name.
+
+Suppose that a device's ``location`` is a rack or a site, that racks are identified by site and name, and that a device
+type needs a manufacturer. The only file has these rows::
+
+    Name,Site,Rack,Manufacturer,Type
+    sw1,AMS,R1,Acme,X100
+    sw2,FRA,,Acme,X100
+
+1. A relationship takes the columns that are named after it, or after a kind that it allows. ``device_type`` takes
+   ``Type``. ``location`` takes ``Rack`` and ``Site``, and the narrowest place with a value wins.
+2. A kind without a file of its own gets an entry that reads the same rows, and makes one object for each name.
+3. Such an object gets its *parent* from the row in the same way: a rack its site, and a type its manufacturer. The
+   other columns describe the device, so a rack does not get the row's tenant.
+
+The location of sw1 is then ``AMS__R1``, and that of sw2 is ``FRA``.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from ledger.core.schema import Attribute, Kind, Relationship
+from ledger.plan.keys import get_candidate_keys
+from producers.config.model import FilterTable
+from producers.scaffold.catalog import Column, Table, find_synonyms, list_nouns, load_vocabulary, stem
+from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, has_data
+from producers.scaffold.schema import Schema, list_writable_relationships
+
+_Value = Expression | Constant
+
+
+@dataclass(frozen=True, slots=True)
+class _Peers:
+    """The objects of one kind that the rows name.
+
+    Attributes:
+        identity: The text by which a row refers to its object.
+        columns: The column that a row must fill to have one, and then those of its parents. A constant has none.
+        entries: The entries that make the objects, after those of their parents.
+    """
+
+    kind: str
+    identity: _Value
+    columns: Sequence[Column] = ()
+    entries: Sequence[DraftEntry] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Sheet:
+    """The entry of a file, the *origin*, as a source of peers.
+
+    Attributes:
+        files: The entries of all files.
+        holds_ids: Tells whether a column has the row ids of a relationship's peers rather than their names.
+    """
+
+    schema: Schema
+    origin: DraftEntry
+    files: Sequence[DraftEntry]
+    holds_ids: Callable[[Relationship, Column], bool]
+
+    def map_relationship(self, relationship: Relationship) -> list[DraftEntry]:
+        """Add the origin's field for a relationship with one peer, if it can, and return the entries of the peers."""
+        origin = self.origin
+        options = self._list_options(relationship, [origin.kind])
+        own = origin.fields.get(relationship.name)
+        if own is not None and not options:  # Its names must exist in Infrahub.
+            return []
+        is_complete = bool(options) and all(map(has_data, self._choose(options).evaluate(origin.rows)))
+        # With a made-up part in its key, a row would be another object.
+        if not is_complete and not relationship.optional and relationship.name not in origin.key_fields:
+            options += self._list_placeholders(options[-1].kind if options else relationship.peer, [origin.kind])
+        if not options:
+            return []
+        field = origin.fields[relationship.name] = self._build_link(relationship, options)
+        field.comments += own.comments if own else []
+        self._mark_held_columns(options)
+        return [entry for option in options for entry in option.entries]
+
+    # Which column names which kind
+
+    def _list_options(self, relationship: Relationship, path: Sequence[Kind]) -> list[_Peers]:
+        """Return the peers for a relationship of the last kind of ``path``, which leads there from the origin."""
+        options = []
+        for kind, column in self._match_columns(relationship, path[-1]):
+            if kind in path[1:] or not holds_plain_names(self.origin, column) or self.holds_ids(relationship, column):
+                continue
+            if peers := self._derive([*path, kind], self._read(column), column):
+                options.append(peers)
+        return options
+
+    def _match_columns(self, relationship: Relationship, owner: Kind) -> list[tuple[Kind, Column]]:
+        table = self.origin.table
+        allowed = self.schema.parsed.concrete_kinds(relationship.peer)
+        kinds = [kind for kind in self.schema.kinds if kind.kind in allowed]
+        if relationship.name in ("location", "parent") or not relationship.optional:
+            places = self._match_places(kinds, owner)
+            if places:
+                return places
+
+        named = [column for column in table.columns if self.schema.is_named_after(column, owner, relationship.name)]
+        if relationship.name == "parent" and owner is not self.origin.kind:  # That is the parent of the row's object.
+            named = []
+        if len(kinds) > 1:  # Of a generic, a name means the kind that is called so, or that a name alone identifies.
+            namesakes = [kind for kind in kinds if self._is_called(kind, relationship.name)]
+            kinds = namesakes or [kind for kind in kinds if len(self._list_identifiers(kind)) == 1]
+            return [(kinds[0], named[0])] if named and len(kinds) == 1 else []
+        if not kinds:
+            return []
+
+        (kind,) = kinds
+        if named:
+            return [(kind, named[0])]
+        if relationship.optional and not self._is_called(kind, relationship.name):  # A site is no ``backup_site``.
+            return []
+        column = self._find_column(table, kind)
+        if column is None and relationship.name == "location" and self._rank_place(kind) is None:
+            column = _find_site_column(table)
+        return [(kind, column)] if column else []
+
+    def _match_places(self, kinds: Sequence[Kind], owner: Kind) -> list[tuple[Kind, Column]]:
+        """Return those of some kinds that are places around the owner and have a column, the narrowest first."""
+        own_rank = self._rank_place(owner) or 0
+        places: dict[int, tuple[Kind, Column]] = {}
+        for kind in kinds:
+            rank, column = self._rank_place(kind), self._find_column(self.origin.table, kind)
+            if rank and column and rank > own_rank:
+                places.setdefault(rank, (kind, column))
+        return [places[rank] for rank in sorted(places)]
+
+    def _find_column(self, table: Table, kind: Kind) -> Column | None:
+        """Return the column that is named after a kind. For a device type, ``Model`` comes before ``Type``."""
+        names = set(self.schema.list_kind_names(kind))
+        for column in table.columns:
+            if not names.isdisjoint(column.list_names()):
+                return column
+
+        vocabulary = load_vocabulary()
+        synonyms = []
+        for noun in vocabulary.kinds:
+            if self._is_called(kind, noun):
+                last_word = noun.removeprefix("device ") if self._is_called(self.origin.kind, "device") else noun
+                synonyms += [noun, *vocabulary.kinds[noun], *vocabulary.loose_kinds.get(noun, ()), last_word]
+        for synonym in synonyms:
+            if any(stem(synonym) in self.schema.list_kind_names(other) for other in self.schema.kinds):
+                continue  # The column is about that kind.
+            for column in table.columns:
+                if stem(column.name) == stem(synonym):
+                    return column
+        return None
+
+    def _is_called(self, kind: Kind, noun: str) -> bool:
+        return not self.schema.list_kind_names(kind).isdisjoint([*list_nouns(noun), *find_synonyms(noun)])
+
+    def _rank_place(self, kind: Kind) -> int | None:
+        """Return how wide a place is, from 1 for a rack, or None for any other kind."""
+        ranks = enumerate(load_vocabulary().places, start=1)
+        return next((rank for rank, noun in ranks if self._is_called(kind, noun)), None)
+
+    # The entries of the peers
+
+    def _derive(self, path: Sequence[Kind], name: _Value, column: Column | None) -> _Peers | None:
+        """Return objects of the last kind of ``path`` for the rows that fill a column, or None if they need more."""
+        kind = path[-1]
+        identifiers = self._list_identifiers(kind)
+        key_attributes = [kind.attributes[field] for field in identifiers if field in kind.attributes]
+        if len(key_attributes) != 1 or not _is_text(key_attributes[0]):
+            return None
+        name_field = key_attributes[0].name
+        is_placeholder = column is None or name != self._read(column)
+        has_file = not is_placeholder and self._has_file(kind)
+
+        entry = self._start_entry(kind, column, is_placeholder=is_placeholder)
+        entry.identifiers = identifiers
+        entry.fields[name_field] = Field(name_field, name)
+        parents = self._link_parents(entry, path, column, has_file=has_file)
+        if parents is None:
+            return None
+
+        columns = [column] if column else []
+        for options in parents.values():
+            columns += options[0].columns
+        if has_file:
+            return _Peers(kind.kind, _join_identity(entry), columns)
+
+        loose = {link: options for link, options in parents.items() if link not in identifiers and options[0].columns}
+        if column is not None and not is_placeholder and len(identifiers) == 1:
+            self._qualify_twins(entry, [options[0].columns[0] for options in loose.values()], column)
+        if not _fill_attributes(entry, entry.fields[name_field].value):
+            return None
+        entries = [entry]
+        if column is not None:
+            for link, options in loose.items():
+                entries = self._split_orphans(entries, kind.relationships[link], options, column)
+        return _Peers(kind.kind, _join_identity(entry), columns, [*_list_parent_entries(entries, parents), *entries])
+
+    def _has_file(self, kind: Kind) -> bool:
+        return any(other.kind.kind == kind.kind for other in self.files)
+
+    def _list_identifiers(self, kind: Kind) -> tuple[str, ...]:
+        """Return the fields of a key. One with the name comes first, as a made-up slug would find no existing object."""
+        keys = list(get_candidate_keys(kind))
+        if not self._has_file(kind):
+            keys += kind.uniqueness_constraints
+            keys.sort(key=lambda key: all(path.field != "name" for path in key))
+        return tuple(dict.fromkeys(path.field for path in keys[0])) if keys else ()
+
+    def _start_entry(self, kind: Kind, column: Column | None, *, is_placeholder: bool) -> DraftEntry:
+        origin = self.origin
+        entry = DraftEntry(origin.table, kind, origin.rows, list(origin.filters), is_derived=True)
+        if column is None or is_placeholder:
+            entry.comments.append("Guess: a placeholder, because the schema needs a peer that some rows do not name.")
+        else:
+            entry.comments.append(f"One for each {column.name}.")
+        if column is not None:
+            entry.add_filter(self._select_rows(column, is_filled=True))
+        return entry
+
+    def _link_parents(
+        self, entry: DraftEntry, path: Sequence[Kind], column: Column | None, *, has_file: bool
+    ) -> dict[str, list[_Peers]] | None:
+        """Add the links to an entry's parents, and return the options of each. The result is None if one is missing."""
+        kind = entry.kind
+        parents = {}
+        for relationship in list_writable_relationships(kind):
+            is_key = relationship.name in entry.identifiers
+            if not is_key and (has_file or not self._is_parent(kind, relationship)):
+                continue
+            options = self._find_parent(entry, relationship, path) if column else []
+            is_complete = bool(options) and all(map(has_data, self._choose(options).evaluate(entry.rows)))
+            is_needed = is_key or not relationship.optional
+            if is_needed and not is_complete and not has_file:
+                peer = options[0].kind if options else relationship.peer
+                options += self._list_placeholders(peer, path, is_constant=bool(options) or column is None)
+            if options:
+                parents[relationship.name] = options
+                entry.fields[relationship.name] = self._build_link(relationship, options)
+            elif is_needed:
+                return None
+        return parents
+
+    def _is_parent(self, kind: Kind, relationship: Relationship) -> bool:
+        """Return whether a relationship is mandatory, or has the same peer in every row that names an object."""
+        if not relationship.optional:
+            return True
+        if relationship.cardinality != "one":
+            return False
+        if self._rank_place(kind):
+            return relationship.name in ("parent", "location", "site")
+        return self._is_called(kind, "device type") and stem(relationship.name) in find_synonyms("manufacturer")
+
+    def _find_parent(self, entry: DraftEntry, relationship: Relationship, path: Sequence[Kind]) -> list[_Peers]:
+        """Return a list with the peers that most of an entry's rows name, or an empty one."""
+        is_generic = self.schema.parsed.node(relationship.peer) is None
+        if is_generic and relationship.name == "location" and not self._rank_place(entry.kind):
+            return []  # A sheet of ports may name a device's site, but does not know its rack.
+        # If two files make the same objects, they must give them the same parents.
+        tables = [other.table for other in self.files if self._find_column(other.table, entry.kind)]
+        others = [table for table in tables if table.endpoint != entry.table.endpoint]
+
+        best, best_count = [], 0
+        for option in self._list_options(relationship, path):
+            is_shared = all(self._find_column(table, self.schema.parsed.kinds[option.kind]) for table in others)
+            count = sum(map(has_data, self._read(option.columns[0]).evaluate(entry.rows)))
+            is_better = not best or count > best_count
+            if is_better and (is_shared or relationship.name in entry.identifiers):
+                best, best_count = [option], count
+        return best if best_count or not entry.rows else []
+
+    def _list_placeholders(self, peer: str, path: Sequence[Kind], *, is_constant: bool = False) -> list[_Peers]:
+        """Return placeholders of a kind. Each site gets its own floor, for example, so that racks keep their site."""
+        kind = self.schema.parsed.node(peer)
+        if kind is None or kind in path:
+            return []
+        name = f"unassigned-{kind.kind.removeprefix(self.schema.get_namespace(kind)).lower()}"
+        placeholders = []
+        site = None if is_constant else self._find_site_around(kind)
+        if site is not None:
+            placeholders.append(self._derive([*path, kind], Expression(f"{self._read(site)} ~ '/{name}'"), site))
+        if site is None or not all(self._read(site).evaluate(self.origin.rows)):
+            placeholders.append(self._derive([*path, kind], Constant(name), None))
+        return list(filter(None, placeholders))
+
+    def _find_site_around(self, kind: Kind) -> Column | None:
+        """Return the column of the sites, if a kind is a place within a site."""
+        rank, site = self._rank_place(kind), _find_site_column(self.origin.table)
+        is_narrower = rank is not None and rank <= load_vocabulary().places.index("site")
+        return site if is_narrower and site != self._find_column(self.origin.table, kind) else None
+
+    def _qualify_twins(self, entry: DraftEntry, parents: Sequence[Column], column: Column) -> None:
+        """Give the racks R1 of two sites the names "R1 (AMS)" and "R1 (FRA)", as the schema's key has no site."""
+        field = entry.fields[entry.identifiers[0]]
+        plain = self._read(column)
+        for parent in dict.fromkeys(filter(None, [self._find_site_around(entry.kind), *parents])):
+            scope = self._read(parent)
+            scopes: dict[tuple[str, str], set[str]] = defaultdict(set)
+            values = (value.evaluate(entry.rows) for value in (plain, field.value, scope))
+            for plain_name, name, parent_name in zip(*values, strict=True):
+                if parent_name:
+                    scopes[str(plain_name), str(name)].add(str(parent_name))
+            twins = sorted({plain_name for (plain_name, _), found in scopes.items() if len(found) > 1})
+            if twins:
+                suffix = f"' (' ~ {scope} ~ ')' if {scope} and {plain} in {twins!r} else ''"
+                field.value = Expression(f"{field.value} ~ ({suffix})")
+                field.comments.append(f"Guess: a name that occurs with more than one {parent.name} is qualified.")
+
+    def _split_orphans(
+        self, entries: Sequence[DraftEntry], relationship: Relationship, options: Sequence[_Peers], column: Column
+    ) -> list[DraftEntry]:
+        """Let only the rows that name a parent make an object, because a row with a blank cell would contradict them.
+
+        The *orphans*, for which no row names a parent, get an entry of their own.
+        """
+        parent, *placeholders = options
+        if parent.columns[0] == column:
+            return list(entries)
+        result = []
+        for entry in entries:
+            linked = _narrow(entry, self._select_rows(parent.columns[0], is_filled=True))
+            linked.fields[relationship.name] = Field(relationship.name, parent.identity, reference=parent.kind)
+            result.append(linked)
+
+            identity = _join_identity(entry)
+            made = set(map(str, identity.evaluate(linked.rows)))
+            cells = Expression.from_column(column).evaluate(entry.rows)
+            pairs = zip(cells, identity.evaluate(entry.rows), strict=True)
+            names = sorted({str(cell) for cell, name in pairs if str(name) not in made})
+            if not names:
+                continue
+            orphans = _narrow(entry, self._select_rows(parent.columns[0], is_filled=False))
+            orphans.add_filter(FilterTable(field=column.name, operation="in", value=names))
+            orphans.comments = [f"One for each {column.name} that has no {parent.columns[0].name} in any row."]
+            del orphans.fields[relationship.name]
+            if placeholders:
+                orphans.fields[relationship.name] = self._build_link(relationship, placeholders)
+            result.append(orphans)
+        return result
+
+    # Cells
+
+    def _list_padded_cells(self, column: Column) -> set[str]:
+        cells = Expression.from_column(column).evaluate(self.origin.rows)
+        return {cell for cell in cells if isinstance(cell, str) and cell != cell.strip()}
+
+    def _read(self, column: Column) -> Expression:
+        """Return the name in a column. A stray space must not make a second site."""
+        value = Expression.from_column(column)
+        return Expression(f"({value} or '') | trim") if self._list_padded_cells(column) else value
+
+    def _select_rows(self, column: Column, *, is_filled: bool) -> FilterTable:
+        spaces = sorted(cell for cell in self._list_padded_cells(column) if not has_data(cell))
+        if spaces:
+            return FilterTable(field=column.name, operation="not in" if is_filled else "in", value=[None, "", *spaces])
+        return FilterTable(field=column.name, operation="is_not_empty" if is_filled else "is_empty")
+
+    def _choose(self, options: Sequence[_Peers]) -> _Value:
+        """Return the identity of the first option whose column a row fills."""
+        first, *others = options
+        if not first.columns:
+            return first.identity
+        cell = self._read(first.columns[0])
+        otherwise = self._choose(others) if others else "none"
+        if first.identity != cell:
+            return Expression(f"{first.identity} if {cell} else {otherwise}")
+        return Expression(f"{cell} or {otherwise}") if others else cell
+
+    def _build_link(self, relationship: Relationship, options: Sequence[_Peers]) -> Field:
+        kinds = {option.kind for option in options}
+        reference = kinds.pop() if len(kinds) == 1 else relationship.peer
+        column = next(iter(options[0].columns), None)
+        return Field(relationship.name, self._choose(options), column, reference=reference)
+
+    def _mark_held_columns(self, options: Sequence[_Peers]) -> None:
+        """Keep the extension from adding a field for a column whose values all arrive through the row's peer."""
+        held = {column.name: column for option in options for column in option.columns}
+        rows = self.origin.rows
+        for option in [*options, None]:
+            columns = option.columns if option else ()
+            taken = rows
+            if columns:
+                cells = list(zip(rows, self._read(columns[0]).evaluate(rows), strict=True))
+                taken = [row for row, cell in cells if cell]
+                rows = [row for row, cell in cells if not cell]
+            for name, column in list(held.items()):
+                if column not in columns and any(self._read(column).evaluate(taken)):
+                    del held[name]
+
+        table = self.origin.table
+        marked = [item.model_copy(update={"derived": True}) if item.name in held else item for item in table.columns]
+        self.origin.table = table.model_copy(update={"columns": tuple(marked)})
+
+
+def holds_plain_names(entry: DraftEntry, column: Column) -> bool:
+    """Return whether a column has names, rather than numbers, nested rows or identities such as ``AMS__R1``."""
+    sample = next(filter(has_data, Expression.from_column(column).evaluate(entry.rows)), "")
+    return isinstance(sample, str) and "__" not in sample
+
+
+def _find_site_column(table: Table) -> Column | None:
+    return next((column for column in table.columns if stem("site") in column.list_names()), None)
+
+
+def _join_identity(entry: DraftEntry) -> _Value:
+    parts = [entry.fields[name].value for name in entry.identifiers]
+    constants = [part.value for part in parts if isinstance(part, Constant)]
+    if len(constants) == len(parts):
+        return Constant("__".join(constants))
+    return parts[0] if len(parts) == 1 else Expression(" ~ '__' ~ ".join(map(str, parts)))
+
+
+def _is_text(attribute: Attribute) -> bool:
+    return attribute.traits.can_hold_name and not attribute.enum
+
+
+def _fill_attributes(entry: DraftEntry, name: _Value) -> bool:
+    """Give the other mandatory attributes the name or their first choice, and return whether all have a value."""
+    for attribute in entry.kind.attributes.values():
+        is_needed = not attribute.optional or attribute.unique  # To Infrahub, two nulls are equal.
+        if not is_needed or attribute.read_only or attribute.name in entry.fields:
+            continue
+        choices = attribute.choices or attribute.enum
+        if choices:
+            value: _Value = Constant("active" if "active" in choices else next(iter(choices)))
+        elif _is_text(attribute):
+            value = _join_identity(entry) if attribute.unique else name
+        else:
+            return False
+        comment = f"Guess, because the schema needs a value for {attribute.name}."
+        entry.fields[attribute.name] = Field(attribute.name, value, comments=[comment], is_made_up=True)
+    return True
+
+
+def _narrow(entry: DraftEntry, condition: FilterTable) -> DraftEntry:
+    narrowed = replace(entry, filters=list(entry.filters), fields=dict(entry.fields))
+    narrowed.add_filter(condition)
+    return narrowed
+
+
+def _list_parent_entries(entries: Sequence[DraftEntry], parents: Mapping[str, Sequence[_Peers]]) -> list[DraftEntry]:
+    """Return the entries of the parents, without those of a placeholder that no row refers to."""
+    needed: list[DraftEntry] = []
+    for link, options in parents.items():
+        linking = [entry for entry in entries if link in entry.fields]
+        for option in options:
+            name = option.identity
+            if not isinstance(name, Constant) or any(name.value in entry.evaluate(link) for entry in linking):
+                needed += option.entries
+    return needed

@@ -1,0 +1,100 @@
+"""The advice to run ``init --update`` once a column that was empty or absent has a value."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.scaffold.conftest import Trial, choice, kind, row
+from tests.support.plans.lab_schema import attribute, relationship
+
+pytestmark = pytest.mark.slow
+
+CSV = ("--source", "csv", "--source-setting", "directory=.")
+
+
+@pytest.fixture(autouse=True)
+def _use_ledger(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+
+
+def init(trial: Trial, *options: str) -> None:
+    trial.run("init", *options)
+    if (trial.folder / "schema-extension.yml").exists():
+        trial.load_extension()
+
+
+def read_advice(trial: Trial, command: str = "plan") -> str:
+    """Return the columns for which a command names ``init --update``."""
+    output = " ".join(trial.run(command, "--config-file", "config.yml").split())
+    columns = output.partition("now have values are not mapped: ")[2].partition(". Add them")[0]
+    assert ("init --update" in output) == bool(columns)
+    return columns
+
+
+@pytest.mark.parametrize("source", ["netbox", "nautobot"])
+def test_empty_column_of_a_server_is_named_until_the_update(trial: Trial, source: str) -> None:
+    device = row("dcim.devices", 1, "sw1", serial="", comments="", last_updated=None)
+    trial.serve_source({"dcim.devices": [device]}, source)
+    trial.serve_kinds(kind("Device"))
+    init(trial, "--source", source)
+    assert not read_advice(trial)
+
+    device |= {"serial": "A1", "last_updated": "2026-01-01"}
+    assert read_advice(trial) == read_advice(trial, "doctor") == "serial of dcim.devices"
+    init(trial, "--update")
+    assert not read_advice(trial)
+    assert trial.list_creates("AcmeDevice")["sw1"]["serial"] == "A1"
+
+
+def test_column_is_watched_for_each_kind_of_an_endpoint(trial: Trial) -> None:
+    device = row("dcim.devices", 1, "sw1")
+    port = row("dcim.interfaces", 1, "eth0", device=device, type=choice("1000base-t"), mtu=1500)
+    lag = row("dcim.interfaces", 2, "po1", device=device, type=choice("lag"), mtu=None)
+    trial.serve_source({"dcim.devices": [device], "dcim.interfaces": [port, lag]})
+    parent = relationship("device", "AcmeDevice")
+    trial.serve_kinds(kind("Device"), kind("Interface", parent), kind("Lag", parent))
+    init(trial)
+    assert not read_advice(trial)
+
+    lag["mtu"] = 9000
+    assert read_advice(trial) == "mtu of dcim.interfaces"
+
+
+def test_columns_of_a_file_are_named_unless_they_are_secret_or_the_user_has_decided(trial: Trial) -> None:
+    sheet = trial.folder / "devices.csv"
+    sheet.write_text("name,serial,note,Cost centre,password\nsw1,A1,,,\n")
+    trial.serve_kinds(kind("Device", attribute("serial", optional=True), attribute("memo", optional=True)))
+    init(trial, *CSV)
+    config = yaml.safe_load(trial.read())
+    config["schema_mapping"][0]["fields"][1:] = [{"name": "memo", "mapping": "note"}]
+    (trial.folder / "config.yml").write_text(yaml.safe_dump(config))
+    sheet.write_text("name,serial,note,Cost centre,password,token,mgmt.host,spare\nsw1,a,b,c,d,e,f,\n")
+
+    assert read_advice(trial) == read_advice(trial, "doctor") == "Cost centre, mgmt.host of devices"
+    init(trial, "--update")
+    assert not read_advice(trial, "doctor")
+
+
+def test_without_an_extension_only_a_column_that_has_a_field_is_named(trial: Trial) -> None:
+    (trial.folder / "devices.csv").write_text("name,owner,Notes\nsw1,,\n")
+    trial.serve_kinds(kind("Device", attribute("serial", optional=True), attribute("comments", optional=True)))
+    init(trial, *CSV, "--no-extension")
+    (trial.folder / "devices.csv").write_text("name,owner,Notes,Serial,rank\nsw1,Kim,old,A1,1\n")
+
+    assert read_advice(trial) == "Notes, Serial of devices"
+
+
+def test_lock_of_an_earlier_release_still_reveals_a_new_custom_field(trial: Trial) -> None:
+    device = row("dcim.devices", 1, "sw1", custom_fields={})
+    trial.serve_source({"dcim.devices": [device]})
+    trial.serve_kinds(kind("Device"))
+    init(trial)
+    lock = yaml.safe_load(trial.read("config.init.lock")) | {"custom_fields": {"rank": ["dcim.device"]}}
+    del lock["columns"]
+    (trial.folder / "config.init.lock").write_text(yaml.safe_dump(lock))
+    device["custom_fields"] = {"rank": 1, "owner": "Kim", "spare": None}
+
+    assert read_advice(trial) == "custom_fields.owner of dcim.devices"

@@ -1,0 +1,121 @@
+"""``init`` on one flat sheet of devices, whose columns name their peers."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.scaffold.conftest import Trial, dropdown, kind, load_library, read_values
+from tests.support.plans.lab_schema import attribute, relationship
+
+pytestmark = pytest.mark.slow
+
+EXPORT = """Name,Status,Site,Location,Rack,Manufacturer,Type
+sw1,Active,Amsterdam,Hall 1,R1,Acme,X100
+sw2,Active,Berlin,Hall 1,R1,Acme,X100
+sw3,Active,Berlin,,,Acme,X200
+"""
+SITE = relationship("site", "AcmeSite", optional=False)
+SYNC = ("sync", "--yes", "--config-file", "config.yml")
+
+
+def init(trial: Trial, text: str, *options: str, name: str = "devices") -> str:
+    (trial.folder / f"{name}.csv").write_text(text)
+    return trial.run("init", "--source", "csv", "--source-setting", "directory=.", *options)
+
+
+def list_peers(trial: Trial, kind_name: str, field: str) -> dict[str, str | None]:
+    return {name: fields.get(field) for name, fields in trial.list_creates(kind_name).items()}
+
+
+def test_export_gives_devices_with_their_peers_and_stores_nothing_twice(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    trial.serve_schema(load_library())
+    assert "3 of 3 objects will arrive (100%), with 19 of 19 values" in init(trial, EXPORT, name="netbox_devices (2)")
+    assert trial.read("schema-extension.yml").count("kind: Text") == 1  # For the column Location.
+    trial.load_extension()
+
+    assert list_peers(trial, "DcimDevice", "location") == {"sw1": "R1", "sw2": "R1", "sw3": "Berlin"}
+    assert list_peers(trial, "DcimDeviceType", "manufacturer") == {"X100": "Acme", "X200": "Acme"}
+    assert [operation.kind for operation in trial.plan()].count("LocationRack") == 2
+    trial.run(*SYNC)
+    assert not trial.plan()
+    assert "Nothing is new." in trial.run("init", "--update")
+
+
+def test_bare_sheet_gets_placeholders_for_the_peers_that_it_does_not_name(trial: Trial) -> None:
+    vendor = relationship("vendor", "AcmeVendor", optional=False)
+    model = kind("Model", vendor, key=("vendor__name__value", "name__value"))
+    links = [relationship("model", "AcmeModel", optional=False), relationship("backup_site", "AcmeSite")]
+    trial.serve_kinds(kind("Site"), kind("Vendor"), model, kind("Device", SITE, *links))
+    init(trial, "Device name,site,serial\nsw1,AMS,A1\n", "--no-extension", name="inventory")
+
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"site": "AMS", "model": "unassigned-model"}}
+
+
+def test_blank_cells_contradict_no_other_row(trial: Trial) -> None:
+    model = kind("DeviceType", relationship("manufacturer", "AcmeManufacturer", optional=False))
+    device = kind("Device", SITE, relationship("device_type", "AcmeDeviceType"))
+    trial.serve_kinds(kind("Site"), kind("Manufacturer"), model, device)
+    text = "name,site,vendor,model\nsw1,AMS,,X1\nsw2,AMS ,Acme,X1\nsw3, ,,X2\n,FRA,Acme,X3\n"
+
+    assert "3 of 4 objects" in init(trial, text, "--no-extension")
+    assert list_peers(trial, "AcmeDevice", "site") == {"sw1": "AMS", "sw2": "AMS", "sw3": "unassigned-site"}
+    assert list_peers(trial, "AcmeDeviceType", "manufacturer") == {"X1": "Acme", "X2": "unassigned-manufacturer"}
+
+
+def test_racks_of_one_name_keep_their_sites_in_a_hierarchy_of_unique_names(trial: Trial) -> None:
+    floor = kind("Floor", relationship("parent", "AcmeSite", optional=False))
+    rack = kind("Rack", relationship("parent", "AcmeFloor", optional=False))
+    trial.serve_kinds(kind("Site"), floor, rack, kind("Device", relationship("location", "AcmeRack")))
+    init(trial, "name,site,rack\nsw1,AMS,R1\nsw2,FRA,R1\nsw3,FRA,R2\n")
+
+    assert list_peers(trial, "AcmeDevice", "location") == {"sw1": "R1 (AMS)", "sw2": "R1 (FRA)", "sw3": "R2"}
+    assert list_peers(trial, "AcmeRack", "parent")["R1 (AMS)"] == "AMS/unassigned-floor"
+    assert list_peers(trial, "AcmeFloor", "parent") == {"AMS/unassigned-floor": "AMS", "FRA/unassigned-floor": "FRA"}
+
+
+def test_update_tells_a_new_rack_from_its_namesake(trial: Trial) -> None:
+    trial.serve_kinds(kind("Site"), kind("Rack", SITE), kind("Device", relationship("rack", "AcmeRack")))
+    init(trial, "name,site,rack\nsw1,AMS,R1\n")
+    (trial.folder / "devices.csv").write_text("name,site,rack\nsw1,AMS,R1\nsw2,FRA,R1\n")
+    trial.run("init", "--update")
+
+    sites = list_peers(trial, "AcmeRack", "site")
+    racks = list_peers(trial, "AcmeDevice", "rack")
+    assert {name: sites[str(rack)] for name, rack in racks.items()} == {"sw1": "AMS", "sw2": "FRA"}
+
+
+@pytest.mark.parametrize("key", ["name__value", "shortname__value"])
+def test_peer_of_another_source_is_used_and_keeps_its_values(trial: Trial, cli_database: Path, key: str) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    fields = [attribute("shortname"), dropdown("status", "active", "planned", optional=False)]
+    site = kind("Site", *fields, key=(key,), uniqueness_constraints=[["name__value"], ["shortname__value"]])
+    sandbox = trial.serve_kinds(site, kind("Device", SITE))
+    init(
+        trial,
+        "name,shortname,status\nAmsterdam,ams,planned\n",
+        "--config-file",
+        "sites.yml",
+        "--name",
+        "s",
+        name="sites",
+    )
+    trial.run("sync", "--yes", "--config-file", "sites.yml")
+    (trial.folder / "sites.csv").unlink()
+    init(trial, "name,site\nsw1,Amsterdam\nsw2,Berlin\n")
+    trial.run(*SYNC)
+
+    assert read_values(sandbox, "AcmeSite", "shortname") == {"Amsterdam": "ams", "Berlin": "Berlin"}
+    assert read_values(sandbox, "AcmeSite", "status") == {"Amsterdam": "planned", "Berlin": "active"}
+    assert not trial.plan()
+
+
+def test_two_sheets_make_the_same_site_although_only_one_names_its_region(trial: Trial) -> None:
+    site = kind("Site", relationship("parent", "AcmeRegion"))
+    trial.serve_kinds(kind("Region"), site, kind("Device", SITE), kind("Vlan", SITE))
+    (trial.folder / "vlans.csv").write_text("name,site\nusers,AMS\n")
+    init(trial, "name,site,region\nsw1,AMS,EU\n", "--no-extension")
+
+    assert list(trial.list_creates("AcmeSite")) == ["AMS"]
