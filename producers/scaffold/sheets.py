@@ -18,7 +18,6 @@ The location of sw1 is then ``AMS__R1``, and that of sw2 is ``FRA``.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -46,6 +45,7 @@ class _Peers:
     identity: _Value
     columns: Sequence[Column] = ()
     entries: Sequence[DraftEntry] = ()
+    is_placeholder: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,24 +187,32 @@ class Sheet:
             return _Peers(kind.kind, _join_identity(entry), columns)
 
         loose = {link: options for link, options in parents.items() if link not in identifiers and options[0].columns}
-        if column is not None and not is_placeholder and len(identifiers) == 1:
-            self._qualify_twins(entry, [options[0].columns[0] for options in loose.values()], column)
-        if not _fill_attributes(entry, entry.fields[name_field].value):
+        if not _fill_attributes(entry, name):
             return None
         entries = [entry]
         if column is not None:
+            direct = [options[0].columns[0] for options in parents.values() if options[0].columns]
+            self._prepare_for_twins(entry, column, direct)
             for link, options in loose.items():
                 entries = self._split_orphans(entries, kind.relationships[link], options, column)
-        return _Peers(kind.kind, _join_identity(entry), columns, [*_list_parent_entries(entries, parents), *entries])
+        return _Peers(
+            kind.kind,
+            _join_identity(entry),
+            columns,
+            [*_list_parent_entries(entries, parents), *entries],
+            is_placeholder,
+        )
 
     def _has_file(self, kind: Kind) -> bool:
         return any(other.kind.kind == kind.kind for other in self.files)
 
     def _list_identifiers(self, kind: Kind) -> tuple[str, ...]:
-        """Return the fields of a key. One with the name comes first, as a made-up slug would find no existing object."""
+        """Return the fields of a key. One with the name comes first, as a made-up slug finds no existing object."""
         keys = list(get_candidate_keys(kind))
         if not self._has_file(kind):
             keys += kind.uniqueness_constraints
+            if not self._rank_place(kind):  # A type is then found even if the file has no manufacturers.
+                keys.sort(key=len)
             keys.sort(key=lambda key: all(path.field != "name" for path in key))
         return tuple(dict.fromkeys(path.field for path in keys[0])) if keys else ()
 
@@ -265,10 +273,9 @@ class Sheet:
         for option in self._list_options(relationship, path):
             is_shared = all(self._find_column(table, self.schema.parsed.kinds[option.kind]) for table in others)
             count = sum(map(has_data, self._read(option.columns[0]).evaluate(entry.rows)))
-            is_better = not best or count > best_count
-            if is_better and (is_shared or relationship.name in entry.identifiers):
+            if count > best_count and (is_shared or relationship.name in entry.identifiers):
                 best, best_count = [option], count
-        return best if best_count or not entry.rows else []
+        return best if best_count else []
 
     def _list_placeholders(self, peer: str, path: Sequence[Kind], *, is_constant: bool = False) -> list[_Peers]:
         """Return placeholders of a kind. Each site gets its own floor, for example, so that racks keep their site."""
@@ -286,26 +293,33 @@ class Sheet:
 
     def _find_site_around(self, kind: Kind) -> Column | None:
         """Return the column of the sites, if a kind is a place within a site."""
-        rank, site = self._rank_place(kind), _find_site_column(self.origin.table)
-        is_narrower = rank is not None and rank <= load_vocabulary().places.index("site")
+        site = _find_site_column(self.origin.table)
+        is_narrower = self._rank_place(kind) is not None and self._can_repeat(kind)
         return site if is_narrower and site != self._find_column(self.origin.table, kind) else None
 
-    def _qualify_twins(self, entry: DraftEntry, parents: Sequence[Column], column: Column) -> None:
-        """Give the racks R1 of two sites the names "R1 (AMS)" and "R1 (FRA)", as the schema's key has no site."""
-        field = entry.fields[entry.identifiers[0]]
-        plain = self._read(column)
-        for parent in dict.fromkeys(filter(None, [self._find_site_around(entry.kind), *parents])):
-            scope = self._read(parent)
-            scopes: dict[tuple[str, str], set[str]] = defaultdict(set)
-            values = (value.evaluate(entry.rows) for value in (plain, field.value, scope))
-            for plain_name, name, parent_name in zip(*values, strict=True):
-                if parent_name:
-                    scopes[str(plain_name), str(name)].add(str(parent_name))
-            twins = sorted({plain_name for (plain_name, _), found in scopes.items() if len(found) > 1})
-            if twins:
-                suffix = f"' (' ~ {scope} ~ ')' if {scope} and {plain} in {twins!r} else ''"
-                field.value = Expression(f"{field.value} ~ ({suffix})")
-                field.comments.append(f"Guess: a name that occurs with more than one {parent.name} is qualified.")
+    def _prepare_for_twins(self, entry: DraftEntry, column: Column, parents: Sequence[Column]) -> None:
+        """Offer the name "AMS/R1" for a rack, if the schema does not allow an R1 in each site."""
+        scopes = dict.fromkeys(filter(None, [self._find_site_around(entry.kind), *parents]))
+        name = self._read(column)
+        if not scopes or not self._can_repeat(entry.kind):
+            return
+        parts = ", ".join(str(self._read(part)) for part in (*scopes, column))
+        separator = "/" if self._rank_place(entry.kind) else " "
+        for field in entry.fields.values():
+            if field.value == name and self._is_unique(entry.kind, field.name):
+                field.qualify = Expression(f"[{parts}] | select | join({separator!r})")
+
+    def _can_repeat(self, kind: Kind) -> bool:
+        """Return whether one name with two parents means two objects. A site in two regions is a mistake."""
+        is_narrow = (self._rank_place(kind) or 0) <= load_vocabulary().places.index("site")
+        return is_narrow and not self._is_called(kind, "site") and not self._is_called(kind, "device")
+
+    def _is_unique(self, kind: Kind, field: str) -> bool:
+        for owner in filter(None, map(self.schema.parsed.kinds.get, (kind.kind, *kind.inherit_from))):
+            for key in (owner.human_friendly_id, *owner.uniqueness_constraints):
+                if [path.field for path in key] == [field]:
+                    return True
+        return False
 
     def _split_orphans(
         self, entries: Sequence[DraftEntry], relationship: Relationship, options: Sequence[_Peers], column: Column
@@ -320,7 +334,7 @@ class Sheet:
         result = []
         for entry in entries:
             linked = _narrow(entry, self._select_rows(parent.columns[0], is_filled=True))
-            linked.fields[relationship.name] = Field(relationship.name, parent.identity, reference=parent.kind)
+            linked.fields[relationship.name] = replace(self._build_link(relationship, [parent]), value=parent.identity)
             result.append(linked)
 
             identity = _join_identity(entry)
@@ -371,7 +385,9 @@ class Sheet:
         kinds = {option.kind for option in options}
         reference = kinds.pop() if len(kinds) == 1 else relationship.peer
         column = next(iter(options[0].columns), None)
-        return Field(relationship.name, self._choose(options), column, reference=reference)
+        return Field(
+            relationship.name, self._choose(options), column, reference=reference, is_made_up=options[0].is_placeholder
+        )
 
     def _mark_held_columns(self, options: Sequence[_Peers]) -> None:
         """Keep the extension from adding a field for a column whose values all arrive through the row's peer."""
@@ -425,7 +441,7 @@ def _fill_attributes(entry: DraftEntry, name: _Value) -> bool:
         if choices:
             value: _Value = Constant("active" if "active" in choices else next(iter(choices)))
         elif _is_text(attribute):
-            value = _join_identity(entry) if attribute.unique else name
+            value = name
         else:
             return False
         comment = f"Guess, because the schema needs a value for {attribute.name}."

@@ -17,6 +17,7 @@ sw2,Active,Berlin,Hall 1,R1,Acme,X100
 sw3,Active,Berlin,,,Acme,X200
 """
 SITE = relationship("site", "AcmeSite", optional=False)
+SCOPED_KEY = ("site__name__value", "name__value")
 SYNC = ("sync", "--yes", "--config-file", "config.yml")
 
 
@@ -36,7 +37,7 @@ def test_export_gives_devices_with_their_peers_and_stores_nothing_twice(trial: T
     assert trial.read("schema-extension.yml").count("kind: Text") == 1  # For the column Location.
     trial.load_extension()
 
-    assert list_peers(trial, "DcimDevice", "location") == {"sw1": "R1", "sw2": "R1", "sw3": "Berlin"}
+    assert list_peers(trial, "DcimDevice", "location") == {"sw1": "Amsterdam/R1", "sw2": "Berlin/R1", "sw3": "Berlin"}
     assert list_peers(trial, "DcimDeviceType", "manufacturer") == {"X100": "Acme", "X200": "Acme"}
     assert [operation.kind for operation in trial.plan()].count("LocationRack") == 2
     trial.run(*SYNC)
@@ -71,20 +72,29 @@ def test_racks_of_one_name_keep_their_sites_in_a_hierarchy_of_unique_names(trial
     trial.serve_kinds(kind("Site"), floor, rack, kind("Device", relationship("location", "AcmeRack")))
     init(trial, "name,site,rack\nsw1,AMS,R1\nsw2,FRA,R1\nsw3,FRA,R2\n")
 
-    assert list_peers(trial, "AcmeDevice", "location") == {"sw1": "R1 (AMS)", "sw2": "R1 (FRA)", "sw3": "R2"}
-    assert list_peers(trial, "AcmeRack", "parent")["R1 (AMS)"] == "AMS/unassigned-floor"
+    assert list_peers(trial, "AcmeDevice", "location") == {"sw1": "AMS/R1", "sw2": "FRA/R1", "sw3": "R2"}
+    assert list_peers(trial, "AcmeRack", "parent")["AMS/R1"] == "AMS/unassigned-floor"
     assert list_peers(trial, "AcmeFloor", "parent") == {"AMS/unassigned-floor": "AMS", "FRA/unassigned-floor": "FRA"}
 
 
-def test_update_tells_a_new_rack_from_its_namesake(trial: Trial) -> None:
-    trial.serve_kinds(kind("Site"), kind("Rack", SITE), kind("Device", relationship("rack", "AcmeRack")))
-    init(trial, "name,site,rack\nsw1,AMS,R1\n")
-    (trial.folder / "devices.csv").write_text("name,site,rack\nsw1,AMS,R1\nsw2,FRA,R1\n")
-    trial.run("init", "--update")
+@pytest.mark.parametrize(
+    ("key", "earlier"),
+    [(("name__value",), "1,sw1,AMS,R1"), (SCOPED_KEY, "1,sw1,AMS,R1"), (SCOPED_KEY, "")],
+    ids=["by name", "by site and name", "only in Infrahub"],
+)
+def test_rack_keeps_its_name_when_another_site_gets_a_namesake(
+    trial: Trial, cli_database: Path, key: tuple[str, ...], earlier: str
+) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    rack = kind("Rack", SITE, key=key, uniqueness_constraints=[["name__value"]])
+    trial.serve_kinds(kind("Site"), rack, kind("Device", relationship("rack", "AcmeRack")))
+    init(trial, "id,name,site,rack\n1,sw1,AMS,R1\n")
+    trial.run(*SYNC)
+    (trial.folder / "devices.csv").write_text(f"id,name,site,rack\n2,sw2,FRA,R1\n3,sw3,FRA,R1\n{earlier}\n")
 
-    sites = list_peers(trial, "AcmeRack", "site")
-    racks = list_peers(trial, "AcmeDevice", "rack")
-    assert {name: sites[str(rack)] for name, rack in racks.items()} == {"sw1": "AMS", "sw2": "FRA"}
+    assert list_peers(trial, "AcmeRack", "site") == {"FRA/R1": "FRA"}
+    assert list_peers(trial, "AcmeDevice", "rack") == {"sw2": "FRA/R1", "sw3": "FRA/R1"}
+    assert "update" not in {operation.action for operation in trial.plan()}
 
 
 @pytest.mark.parametrize("key", ["name__value", "shortname__value"])

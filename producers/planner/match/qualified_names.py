@@ -10,19 +10,23 @@ row takes a name that no other object has, by the first of these rules that appl
 4. The first qualified name that is free. So row 2 becomes "sw1 (fra)".
 
 A row that finds no name keeps the plain one, and ``twins`` reports it.
+
+In a flat sheet, the row of a device also gives the rack that the device refers to by name. Such a record is *derived*.
+All rows that give the same rack take one name together, and their devices' references follow it.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Container, Hashable, Iterator, Sequence
 from functools import cached_property
+from itertools import groupby
 from typing import Any, NamedTuple
 
 from ledger.plan.canonical import canonical_json_text
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import NodeRecord, SourceRecord
-from producers.planner.extract.references import RowId
+from producers.planner.extract.references import Reference, RowId, UniqueId
 from producers.planner.match.peers import PeerIndex
 from producers.planner.match.row_ids import find_nodes_with_distrusted_ids
 from producers.planner.model import PlanningContext
@@ -60,16 +64,73 @@ def list_name_keys(mapping: CompiledMapping, kind: str, field: str) -> list[Name
 def qualify_names(context: PlanningContext, records: Sequence[SourceRecord]) -> None:
     """Give twins their qualified names. The records are changed in place, before anything else has read them."""
     fields = {field.name for entry in context.mapping.entries for field in entry.fields if field.qualify}
+    if not fields:
+        return
+    derived = _DerivedRecords(context.mapping, records)
+    distinct = [record for record in records if record in derived.copies or record not in derived.referrers]
     for field in sorted(fields):
-        for record, name in _NameChooser(context, records, field).choose().items():
-            record.values[field] = name
+        for record, name in _NameChooser(context, distinct, field, derived.copies).choose().items():
+            if name == record.values[field]:
+                continue
+            for copy in derived.copies.get(record, [record]):
+                copy.values[field] = name
+                derived.update_references(copy)
+
+
+class _DerivedRecords:
+    """The records that another record of the same row refers to by name.
+
+    Attributes:
+        referrers: The records and fields that refer to each.
+        copies: Those that give the same object, by the first of them.
+    """
+
+    def __init__(self, mapping: CompiledMapping, records: Sequence[SourceRecord]) -> None:
+        self._mapping = mapping
+        self.referrers: dict[SourceRecord, list[tuple[SourceRecord, str]]] = {}
+        for _, group in groupby(records, key=lambda record: record.position):
+            siblings = list(group)
+            if len(siblings) > 1:
+                self._add_row(siblings)
+        groups: dict[Hashable, list[SourceRecord]] = defaultdict(list)
+        for record in self.referrers:
+            content = (repr(record.values), frozenset(record.references.items()), record.qualified_names)
+            groups[record.kind, content].append(record)
+        self.copies = {copies[0]: copies for copies in groups.values()}
+
+    def _add_row(self, siblings: Sequence[SourceRecord]) -> None:
+        peers = {(record.kind, self._build_reference(record)): record for record in siblings}
+        for record in siblings:
+            for field, references in record.references.items():
+                for kind in self._mapping.kinds[record.kind].peer_kinds[field]:
+                    peer = peers.get((kind, references))
+                    if peer is not None and peer is not record:
+                        self.referrers.setdefault(peer, []).append((record, field))
+
+    def update_references(self, peer: SourceRecord) -> None:
+        """Make the references to a record spell its current name."""
+        for record, field in self.referrers.get(peer, ()):
+            # Records share equal links, so these are replaced rather than changed.
+            record.references = {**record.references, field: self._build_reference(peer)}
+            if field in self._mapping.get_name_parts(record.kind):
+                self.update_references(record)
+
+    def _build_reference(self, record: SourceRecord) -> tuple[Reference, ...]:
+        parts = []
+        for field in self._mapping.get_name_parts(record.kind):
+            references = record.references.get(field)
+            parts.append(references[0].text if references else str(record.values.get(field)))
+        return (UniqueId("__".join(parts)),)
 
 
 class _NameChooser:
     """Chooses the values of one field in all kinds, because kinds can share the key of a generic."""
 
-    def __init__(self, context: PlanningContext, records: Sequence[SourceRecord], field: str) -> None:
+    def __init__(
+        self, context: PlanningContext, records: Sequence[SourceRecord], field: str, derived: Container[SourceRecord]
+    ) -> None:
         self._context = context
+        self._derived = derived
         self._records = records
         self._field = field
         self._keys = {kind: list_name_keys(context.mapping, kind, field) for kind in context.mapping.kinds}
@@ -137,7 +198,7 @@ class _NameChooser:
             plain, *qualified = self._list_names(record)
             is_twin = bool(self._list_twins(record))
             for rank, name in enumerate([*reversed(qualified), plain]):
-                if (record.kind, name) in self._nodes:
+                if (record.kind, name) in self._nodes and not self._is_elsewhere(record, name):
                     similarity = self._measure_similarity(record, name) if is_twin else 0
                     offers.append((rank, -similarity, record, name))
         for _, _, record, name in sorted(offers, key=lambda offer: offer[:2]):
@@ -149,6 +210,7 @@ class _NameChooser:
         plain, *qualified = self._list_names(record)
         # Among twins of different kinds, such as a manufacturer and a provider, the earlier entry keeps the name.
         has_rival = any(twin.kind == record.kind for twin in self._list_twins(record))
+        has_rival = has_rival or self._is_elsewhere(record, plain)
         if not has_rival and not self._belongs_to_other_kind(record, plain) and self._take(record, plain):
             return
         for name in qualified:
@@ -162,7 +224,8 @@ class _NameChooser:
         """Return the plain name of a record, and then its qualified ones."""
         plain = record.values[self._field]
         names = [plain, *(name for field, name in record.qualified_names if field == self._field and name != plain)]
-        return names if record.row_id is None else [*names, f"{plain} #{record.row_id}"]
+        has_own_id = record.row_id is not None and record not in self._derived
+        return [*names, f"{plain} #{record.row_id}"] if has_own_id else names
 
     def _list_slots(self, record: SourceRecord, name: str) -> list[_Slot]:
         slots = []
@@ -194,6 +257,20 @@ class _NameChooser:
             if key.owner != record.kind and not key.scope:
                 kinds = self._context.schema.concrete_kinds(key.owner)
                 if any((kind, name) in self._nodes for kind in kinds if kind != record.kind):
+                    return True
+        return False
+
+    def _is_elsewhere(self, record: SourceRecord, name: str) -> bool:
+        """Return whether the nodes of a name have other parents in their key than a derived record, so none is its."""
+        nodes = self._nodes.get((record.kind, name))
+        if not nodes or record not in self._derived:
+            return False
+        mapped = self._context.mapping.kinds[record.kind]
+        for field in mapped.identifiers:
+            for reference in record.references.get(field, ()):
+                parents = {node.id for node in self._peers.find_nodes(mapped.peer_kinds[field], reference.text)}
+                pointers = filter(None, (node.one.get(field) for node in nodes))
+                if isinstance(reference, UniqueId) and parents.isdisjoint(pointer.id for pointer in pointers):
                     return True
         return False
 

@@ -102,7 +102,7 @@ fields:
   - [memory, ram]
 
 # The places that the columns of a file can name, from the narrowest to the widest.
-places: [rack, row, room, suite, floor, building, site, campus, city, metro, country, region, continent]
+places: [rack, row, pod, room, hall, suite, floor, building, site, campus, city, metro, country, region, continent]
 
 # The words in a file's name that do not say what its rows are.
 file_words: [netbox, nautobot, network, inventory, export, import, list, sheet, all]
