@@ -25,12 +25,14 @@ class KnownColumns(BaseModel):
     Attributes:
         names: All columns of a file, or the custom fields of a server. Any other one is new.
         empty: By kind, the columns that are only unmapped because none of that kind's rows had a value.
+        misfits: By kind and column, a Jinja test for a value that its fields cannot hold. No row had such a value.
     """
 
     model_config = ConfigDict(frozen=True)
 
     names: list[str] = []
     empty: dict[str, list[str]] = {}
+    misfits: dict[str, dict[str, str]] = {}
 
 
 class InitLock(BaseModel):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -27,9 +28,10 @@ from producers.config.generated import (
     find_extension_path,
     read_lock,
 )
-from producers.config.model import EntryTable, LoadedConfiguration
+from producers.config.model import EntryTable, LoadedConfiguration, TransformTable
 from producers.config.paths import split_path
 from producers.config.secret_names import find_secret_key, is_secret
+from producers.config.transforms import CompiledTransform, apply_transforms, compile_transform, find_transform_paths
 from producers.planner.extract.cells import convert_for_filter
 from producers.sources.context import find_entry_paths
 from producers.sources.object_types import is_same_type, normalize_endpoint
@@ -101,17 +103,23 @@ def list_columns(row: Row, *, is_text: bool) -> dict[str, Any]:
 
 @dataclass(slots=True)
 class _WatchedEntry:
-    """An entry of ``init``, the ``known`` and ``empty`` columns at that time, and those ``filled`` since."""
+    """An entry of ``init``, the ``known`` and ``empty`` columns at that time, and those ``filled`` since.
+
+    ``outgrown`` has the mapped columns for which one of the ``misfit_tests`` has found a value that gets lost.
+    """
 
     entry: EntryTable
     filters: list[CompiledFilter]
     known: set[str]
     empty: set[str]
+    misfit_tests: list[CompiledTransform]
+    tested_columns: set[str]
     filled: set[str] = field(default_factory=set)
+    outgrown: set[str] = field(default_factory=set)
 
 
 class ColumnWatch:
-    """Notices values in the columns that ``init`` did not map because they were empty or absent.
+    """Notices the values for which ``init`` added no field, because no row had any such value.
 
     Show it the rows while they are read, and then ask for its warnings. It watches nothing without a usable lock,
     because a mapping that was written by hand leaves out what it does not need.
@@ -142,11 +150,16 @@ class ColumnWatch:
             columns = KnownColumns(names=names)
         if columns is None or entry.name not in (*lock.kinds.get(endpoint, {}).values(), *columns.empty):
             return None
+        misfits = columns.misfits.get(entry.name, {})
+        tests = [TransformTable(field=path, expression=test) for path, test in misfits.items()]
         try:
             filters = list(map(compile_filter, entry.filters))
-        except ApplyLedgerError:  # Compiling the mapping reports this.
+            compiled_tests = list(map(compile_transform, tests))
+        except ApplyLedgerError:  # Compiling the mapping reports a bad filter.
             return None
-        return _WatchedEntry(entry, filters, set(columns.names), set(columns.empty.get(entry.name, ())))
+        tested = {path[0] for test in tests for path in find_transform_paths(test)}
+        empty = set(columns.empty.get(entry.name, ()))
+        return _WatchedEntry(entry, filters, set(columns.names), empty, compiled_tests, tested)
 
     def list_fields(self) -> dict[str, set[str]]:
         """Return the fields that a server must send besides the mapped ones, by endpoint."""
@@ -155,6 +168,7 @@ class ColumnWatch:
             fields[endpoint] = {_CUSTOM_FIELDS}
             for watched in entries:
                 fields[endpoint].update(path.partition(".")[0] for path in watched.empty)
+                fields[endpoint].update(watched.tested_columns)
         return fields
 
     def observe(self, endpoint: str, row: Row) -> None:
@@ -169,6 +183,9 @@ class ColumnWatch:
             filled = [path for path in waiting if _has_value(columns.get(path))]
             if filled and self._is_selected(watched, row):
                 watched.filled.update(path for path in filled if find_secret_key(columns[path]) is None)
+            misfits = [test.field for test in watched.misfit_tests if _is_misfit(test, row)]
+            if misfits and self._is_selected(watched, row):
+                watched.outgrown.update(misfits)
 
     def _is_selected(self, watched: _WatchedEntry, row: Row) -> bool:
         convert = convert_for_filter if self._is_text else None
@@ -179,19 +196,24 @@ class ColumnWatch:
 
     def list_warnings(self, schema: DestinationSchema) -> list[str]:
         """Return a warning if ``init --update`` would map some of the columns that now have values."""
-        lines = []
+        filled: dict[str, set[str]] = defaultdict(set)
+        outgrown: dict[str, set[str]] = defaultdict(set)
         for endpoint, entries in self._entries.items():
-            paths: set[str] = set()
             for watched in entries:
                 kind = schema.kinds[watched.entry.name]
                 mappable = [path for path in watched.filled if path in watched.empty or self._can_map(kind, path)]
-                paths.update(path for path in mappable if not self._is_decided(watched.entry, path))
-            if paths:
-                lines.append(escape_text(f"{', '.join(sorted(paths))} of {endpoint}"))
-        if not lines:
-            return []
+                filled[endpoint].update(path for path in mappable if not self._is_decided(watched.entry, path))
+                outgrown[endpoint].update(
+                    path for path in watched.outgrown if not self._is_decided(watched.entry, path)
+                )
+
         command = _format_update_command(self._loaded)
-        return [f"Columns that now have values are not mapped: {'; '.join(lines)}. Add them with `{command}`."]
+        warnings = []
+        if columns := _format_columns(filled):
+            warnings.append(f"Columns that now have values are not mapped: {columns}. Add them with `{command}`.")
+        if columns := _format_columns(outgrown):
+            warnings.append(f"Some values do not fit their fields: {columns}. Add fields for them with `{command}`.")
+        return warnings
 
     def _can_map(self, kind: Kind, path: str) -> bool:
         name = path.removeprefix(CUSTOM_PREFIX)
@@ -215,6 +237,20 @@ class ColumnWatch:
             return list(map(EntryTable.model_validate, yaml.safe_load(self._lock.configuration)["schema_mapping"]))
         except (yaml.YAMLError, ValueError, KeyError, TypeError):
             return []
+
+
+def _is_misfit(test: CompiledTransform, row: Row) -> bool:
+    if test.field in row and not row[test.field]:  # As in most rows, which saves the evaluation.
+        return False
+    try:
+        return apply_transforms((test,), row)[test.field] is True
+    except ApplyLedgerError:  # The plan reports this row.
+        return False
+
+
+def _format_columns(paths_by_endpoint: Mapping[str, set[str]]) -> str:
+    parts = [f"{', '.join(sorted(paths))} of {endpoint}" for endpoint, paths in paths_by_endpoint.items() if paths]
+    return escape_text("; ".join(parts))
 
 
 def _has_value(value: Any) -> bool:

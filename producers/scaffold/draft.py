@@ -237,7 +237,11 @@ class DraftEntry:
 
     def is_empty(self, column: Column) -> bool:
         """Return whether no row has data in a column."""
-        return not any(map(has_data, Expression.from_column(column).evaluate(self.rows)))
+        try:
+            values = Expression.from_column(column).evaluate(self.rows)
+        except ApplyLedgerError:  # The catalog computes it from a column that this version of the source lacks.
+            return True
+        return not any(map(has_data, values))
 
     def is_filled(self, name: str) -> bool:
         """Return whether a field is mapped, and has data in every row."""

@@ -26,7 +26,7 @@ from producers.scaffold.catalog import (
     load_vocabulary,
     stem,
 )
-from producers.scaffold.draft import DraftEntry, Row, has_data, list_cells
+from producers.scaffold.draft import DraftEntry, Expression, Field, Row, has_data, list_cells
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.naming import name_field_apart, name_fields, name_object, name_prefixed_fields, split_words
 from producers.scaffold.openapi import ColumnDescription
@@ -212,6 +212,7 @@ def record_columns(
     """Return the columns of each mapped endpoint, for the lock. ``excluded`` has the endpoints that get no kind."""
     names: dict[str, set[str]] = defaultdict(set)
     empty: dict[str, dict[str, set[str]]] = defaultdict(dict)
+    misfits: dict[str, dict[str, dict[str, str]]] = defaultdict(dict)
     for entry in entries:
         if entry.is_derived or entry.table.for_each:
             continue
@@ -229,6 +230,9 @@ def record_columns(
         waiting = {path for path in waiting if _would_map(inventory, entry, path, described.get(path), excluded)}
         if not can_extend or is_built_in(entry.kind):
             waiting = {path for path in waiting if _has_free_field(schema, entry, described.get(path), path)}
+        elif tests := _build_misfit_tests(entry):
+            misfits[endpoint].setdefault(entry.kind.kind, {}).update(tests)
+            waiting -= tests.keys()
         # Tables that share a kind also share its fields.
         empty[endpoint][entry.kind.kind] = waiting & empty[endpoint].get(entry.kind.kind, waiting)
 
@@ -236,8 +240,37 @@ def record_columns(
     for endpoint, paths in names.items():
         listed = [path for path in paths if path.startswith(CUSTOM_PREFIX) or not inventory.catalog.tables]
         by_kind = {kind: sorted(waiting) for kind, waiting in empty[endpoint].items() if waiting}
-        columns[endpoint] = KnownColumns(names=sorted(listed), empty=by_kind)
+        columns[endpoint] = KnownColumns(names=sorted(listed), empty=by_kind, misfits=misfits[endpoint])
     return columns
+
+
+def _build_misfit_tests(entry: DraftEntry) -> dict[str, str]:
+    """Return a test for each column whose fields hold all of today's values, but not all possible ones.
+
+    The first device at position 4.5 needs a second field, for example, and so does the first prefix of a region if the
+    schema's prefixes only have a site.
+    """
+    tests = {}
+    for column in entry.table.columns:
+        value = Expression.from_column(column)
+        fields = [field for field in entry.fields.values() if field.reads(column)]
+        if not fields or not all(_may_lose_values(entry, column, field) for field in fields):
+            continue
+        held = ", ".join(str(field.value) for field in fields)
+        test = Expression(f"{value} and {value} not in [{held}]")
+        if not any(test.evaluate(entry.rows)):
+            tests[_get_path(column)] = f"{{{{ {test.text} }}}}"
+    return tests
+
+
+def _may_lose_values(entry: DraftEntry, column: Column, field: Field) -> bool:
+    """Return whether a field passes on some values of a column unchanged, and drops or rounds the others."""
+    if field.value == Expression.from_column(column):
+        return False
+    if field.reference is not None:
+        return bool(column.peers)
+    is_number = entry.kind.attributes[field.name].kind == "Number"
+    return is_number and column.fractional and not column.unit_column
 
 
 def _get_path(column: Column) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from tests.scaffold.conftest import Row, Trial, choice, dropdown, kind, row
@@ -138,6 +140,28 @@ def test_update_adds_the_field_for_a_first_value_and_keeps_it_after_the_last(tri
     trial.load_extension()
     site["facility"] = "AM8"
     assert trial.list_creates("AcmeSite") == {"AMS": {"facility": "AM8"}}
+
+
+def test_plan_names_the_update_once_a_value_does_not_fit_its_field(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    v4, v6 = (row("ipam.ip-addresses", number, f"v{number}") for number in (4, 6))
+    switch = row("dcim.devices", 1, "sw1", position=4.0, primary_ip=v4, primary_ip4=v4, primary_ip6=None)
+    trial.serve_source({"ipam.ip-addresses": [v4, v6], "dcim.devices": [switch]})
+    fields = attribute("position", "Number", optional=True), relationship("primary_address", "AcmeIPAddress")
+    trial.serve_kinds(kind("IPAddress"), kind("Device", *fields))
+    init_without_additions(trial)
+
+    switch |= {"position": 4.5, "primary_ip": v6, "primary_ip6": v6}
+    output = " ".join(trial.run("plan", "--config-file", "config.yml").split())
+    assert (
+        "fields: position, primary_ip4 of dcim.devices. Add fields for them with `apply-ledger init --update" in output
+    )
+
+    trial.run("init", "--update")
+    trial.load_extension()
+    assert "init --update" not in trial.run("plan", "--config-file", "config.yml")
+    expected = {"netbox_position": "4.5", "primary_address": "v6", "primary_ip4": "v4"}
+    assert trial.list_creates("AcmeDevice") == {"sw1": expected}
 
 
 # The report
