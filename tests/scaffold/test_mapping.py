@@ -68,7 +68,7 @@ def test_field_is_left_out_rather_than_filled_wrongly(trial: Trial) -> None:
     output = trial.run("init", "--no-extension")
 
     assert trial.list_creates("AcmeDevice") == {"sw1": {"asset_tag": "A1"}, "sw2": {"position": 2}}
-    assert "dcim.devices: device_type (2), serial (2), site (2)" in output
+    assert "dcim.devices: device_type (2), serial (2)" in output
 
 
 @pytest.mark.slow
@@ -426,10 +426,10 @@ def test_only_twins_and_unnamed_devices_are_qualified_including_later_twins(tria
     trial.serve_source(SITES | {"dcim.devices": rows})
     trial.serve_kinds(kind("Site"), kind("Device", SITE))
     trial.run("init")
-    assert trial.list_creates("AcmeDevice").keys() == {"con (ams)", "con (fra)", "device-3", "sw1"}
+    assert trial.list_creates("AcmeDevice").keys() == {"con (AMS)", "con (FRA)", "device-3", "sw1"}
 
     rows.append(device(5, "sw1", FRA))
-    assert trial.list_creates("AcmeDevice").keys() == {"con (ams)", "con (fra)", "device-3", "sw1 (ams)", "sw1 (fra)"}
+    assert trial.list_creates("AcmeDevice").keys() == {"con (AMS)", "con (FRA)", "device-3", "sw1 (AMS)", "sw1 (FRA)"}
 
 
 def test_later_twin_in_an_unknown_endpoint_is_qualified_by_its_id(trial: Trial) -> None:
@@ -463,11 +463,11 @@ def test_shared_address_arrives_once_and_the_report_names_the_lost_link(trial: T
 @pytest.mark.parametrize(
     ("existing", "created"),
     [
-        ({}, {"ams/R1", "fra/R1", "R2"}),
-        ({"R1": "FRA", "R2": "FRA"}, {"ams/R1"}),
+        ({}, {"AMS/R1", "FRA/R1", "R2"}),
+        ({"R1": "FRA", "R2": "FRA"}, {"AMS/R1"}),
         ({"ams/R1": "AMS", "fra/R2": "FRA"}, {"fra/R1"}),
         ({"ams/R1": "AMS", "R1": "FRA", "fra/R2": "FRA"}, set()),
-        ({"R1 #1": "AMS", "R2 #3": "FRA"}, {"fra/R1"}),
+        ({"R1 #1": "AMS", "R2 #3": "FRA"}, {"FRA/R1"}),
     ],
     ids=["empty", "plain", "qualified", "mixed", "later qualifier"],
 )

@@ -270,6 +270,8 @@ def _agrees(record: Record, column: str, shown: Any) -> bool:
         return value is shown
     if value == shown or str(value) == str(shown):
         return True
+    if (record.endpoint, column, value) == ("ipam.namespaces", "name", "Global"):  # Nautobot's default namespace.
+        return bool(shown == "default")
     if isinstance(value, int | float):
         return _is_same_quantity(value, record.columns.get(f"{column}_unit"), shown)
     if isinstance(value, list):
