@@ -144,12 +144,18 @@ def _translate_choices(candidate: Candidate, value: Expression) -> _Conversion:
     source_values = _list_source_values(candidate, value)
     choices = _index_choices(candidate)
     exact = _match_own_words(source_values, choices)
+    words = _respell_peers(candidate, [item for item in source_values if item not in exact])
+    free_choices = {spelling: choice for spelling, choice in choices.items() if choice not in exact.values()}
+    by_word = _match_own_words(list(words.values()), free_choices)
+    exact |= {item: by_word[word] for item, word in words.items() if word in by_word}
     unmatched = [item for item in source_values if item not in exact]
 
     # If a column is no choice and shares no value with the attribute, they probably only share their name.
     is_related = candidate.column.choices is not None or bool(exact)
     if is_related and candidate.can_add_choices:
         added = _name_new_choices(unmatched, set(choices.values()))
+        taken = {*choices.values(), *added.values()}
+        added |= {item: word for item, word in words.items() if item in added and word not in taken}
         return _Conversion(_build_lookup(value, exact | added), new_choices=list(added.values()))
 
     near = _match_choices(unmatched, choices, load_vocabulary().near_choices)
@@ -179,6 +185,19 @@ def _list_source_values(candidate: Candidate, value: Expression) -> list[Any]:
     if any(isinstance(item, Mapping | list) for item in values):
         raise UnmappableError("its values are not choices")
     return sorted(set(filter(has_data, values)), key=str)
+
+
+def _respell_peers(candidate: Candidate, values: Sequence[Any]) -> dict[Any, str]:
+    """Return a word for each value that is a peer, such as a role. It comes from the name, which every source has.
+
+    Peers that would share a word get none.
+    """
+    peers: dict[str, list[Any]] = defaultdict(list)
+    for row in _read_choice_rows(candidate.inventory, candidate.entry, candidate.column):
+        value = row.get("slug") or row.get("name")
+        if value in values and row.get("name"):
+            peers[re.sub(r"[\s_-]+", "-", _lower(row["name"]))].append(value)
+    return {items[0]: word for word, items in peers.items() if len(items) == 1}
 
 
 def _index_choices(candidate: Candidate) -> dict[Any, Any]:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from scripts.paths import ROOT
-from tests.scaffold.conftest import Row, Trial, choice, dropdown, kind, read_values, row
+from tests.scaffold.conftest import Row, Trial, choice, dropdown, kind, row
 from tests.support.harness.cli import SYNC
 from tests.support.plans.lab_schema import attribute, relationship
 from tests.support.servers.rest_source import load_inventory
@@ -122,6 +122,17 @@ def test_device_is_named_by_its_id_if_the_schema_refuses_its_place(trial: Trial)
     generate(trial, "netbox", "--no-extension")
 
     assert trial.list_creates("AcmeDevice").keys() == {"device-7"}
+
+
+def test_new_choice_comes_from_the_name_of_a_role_and_not_from_its_slug(trial: Trial) -> None:
+    role = row("dcim.device-roles", 1, "Patch Panel") | {"slug": "pp"}
+    trial.serve_source({"dcim.device-roles": [role], "dcim.devices": [row("dcim.devices", 1, "p1", role=role)]})
+    trial.serve_kinds(kind("Device", dropdown("role", "core")))
+    generate(trial, "netbox")
+    trial.load_extension()
+
+    assert trial.list_creates("AcmeDevice")["p1"]["role"] == "patch-panel"
+    assert "Nothing is new." in trial.run("init", "--update")
 
 
 # Files of release 0.4.0
