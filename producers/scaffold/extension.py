@@ -390,7 +390,7 @@ def propose_keys(
     """Return a proposal with a uniqueness constraint for each paired kind that is ``keyless``.
 
     That is the usual key of its table, if the kind has the fields for it. Otherwise the kind gets an attribute for the
-    row's id, unless it takes several endpoints, whose ids could be equal.
+    name that the catalog makes up, or else for the row's id, unless it takes several endpoints.
     """
     keys: dict[str, Definition] = {}
     additions = list(proposed.additions)
@@ -399,13 +399,14 @@ def propose_keys(
         if pair.kind.kind in keyless and paths and all(paths):
             keys[pair.kind.kind] = schema.restate(pair.kind) | {"uniqueness_constraints": [paths]}
     for pair in pairs:
-        kind, row_id = pair.kind.kind, _find_column(pair.table, id_field)
+        kind = pair.kind.kind
+        column = _find_name(pair.table) if pair.table.unnamed else _find_column(pair.table, id_field)
         endpoints = {other.table.endpoint for other in pairs if other.kind.kind == kind}
-        if kind not in keyless or kind in keys or row_id is None or len(endpoints) > 1:
+        if kind not in keyless or kind in keys or column is None or len(endpoints) > 1:
             continue
-        keys[kind] = schema.restate(pair.kind) | {"uniqueness_constraints": [[f"{id_field}__value"]]}
-        if not _has_field(pair.kind, id_field):
-            additions.append(Addition(kind, _define_attribute(id_field, [row_id]) | {"optional": False}))
+        keys[kind] = schema.restate(pair.kind) | {"uniqueness_constraints": [[f"{column.name}__value"]]}
+        if not _has_field(pair.kind, column.name):
+            additions.append(Addition(kind, _define_attribute(column.name, [column]) | {"optional": False}))
     return Extension([*proposed.nodes, *keys.values()], additions, proposed.generics)
 
 

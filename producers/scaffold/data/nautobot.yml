@@ -253,7 +253,7 @@ tables:
           | select | sort | join(' <-> ') or '#' ~ id
       former: ["$name or '#' ~ id"]
     columns:
-      {label: {fields: [name]}, status, tags,
+      {label: {type: text, fields: [name]}, status, tags,
        color: {value: color, is_open_ended: true,
                choices: [aa1409, f44336, e91e63, ffe4e1, ff66ff, 9c27b0, 673ab7, 3f51b5, 2196f3, 03a9f4, 00bcd4, "009688",
                          00ffff, 2f6a31, 4caf50, 8bc34a, cddc39, ffeb3b, ffc107, ff9800, ff5722, "795548", c0c0c0,
