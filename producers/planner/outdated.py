@@ -33,7 +33,6 @@ from producers.config.secret_names import find_secret_key, is_secret
 from producers.planner.extract.cells import convert_for_filter
 from producers.sources.context import find_entry_paths
 from producers.sources.object_types import is_same_type, normalize_endpoint
-from producers.sources.pages import Row
 
 _CUSTOM_FIELDS = "custom_fields"
 CUSTOM_PREFIX = f"{_CUSTOM_FIELDS}."
@@ -87,9 +86,9 @@ def _has_fields(kind: Kind | None, change: Mapping[str, Any]) -> bool:
     return all(definition["name"] in kind.relationships for definition in change.get("relationships") or ())
 
 
-def list_columns(row: Row, *, is_text: bool) -> dict[str, Any]:
+def list_columns(row: Mapping[str, Any], *, is_text: bool) -> dict[str, Any]:
     """Return the values of a row by dotted path. Each custom field is a column, and so is each cell of a CSV file."""
-    columns = {}
+    columns: dict[str, Any] = {}
     for name, value in row.items():
         is_group = isinstance(value, dict) and (name == _CUSTOM_FIELDS or (is_text and "id" not in value))
         if is_group:
@@ -157,7 +156,7 @@ class ColumnWatch:
                 fields[endpoint].update(path.partition(".")[0] for path in watched.empty)
         return fields
 
-    def observe(self, endpoint: str, row: Row) -> None:
+    def observe(self, endpoint: str, row: Mapping[str, Any]) -> None:
         """Note the watched columns that have a value in a row. No value is kept."""
         if endpoint not in self._entries:
             return
@@ -170,7 +169,7 @@ class ColumnWatch:
             if filled and self._is_selected(watched, row):
                 watched.filled.update(path for path in filled if find_secret_key(columns[path]) is None)
 
-    def _is_selected(self, watched: _WatchedEntry, row: Row) -> bool:
+    def _is_selected(self, watched: _WatchedEntry, row: Mapping[str, Any]) -> bool:
         convert = convert_for_filter if self._is_text else None
         try:
             return all(condition.matches(row, convert) for condition in watched.filters)

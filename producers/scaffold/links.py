@@ -89,7 +89,7 @@ class LinkMapper:
         Raises:
             UnmappableError: A mandatory relationship cannot be filled.
         """
-        derived = []
+        derived: list[DraftEntry] = []
         for relationship in list_writable_relationships(entry.kind):
             links = self._find_links(entry, relationship)
             is_relaxed = self._should_relax(entry.kind, relationship, links)
