@@ -52,9 +52,9 @@ def refer_to(model: str) -> dict[str, str]:
     return {"$ref": f"#/components/schemas/{model}"}
 
 
-def extend(trial: Trial) -> dict[str, Row]:
+def extend(trial: Trial, *options: str) -> dict[str, Row]:
     """Run ``init``, load its extension, and return what that states for each kind."""
-    trial.run("init")
+    trial.run("init", *options)
     trial.load_extension()
     document = yaml.safe_load(trial.read("schema-extension.yml"))
     definitions = {item["namespace"] + item["name"]: item for item in document.get("nodes", ())}
@@ -105,7 +105,7 @@ def test_cable_can_end_on_a_port_of_a_new_kind(trial: Trial, has_library: bool) 
     kinds = extend(trial)
 
     assert kinds["DcimRearPort"]["inherit_from"] == ["DcimEndpoint" if has_library else "DcimCableTermination"]
-    assert count_links(trial, "DcimCable", "b_terminations") == 1
+    assert count_links(trial, "DcimCable", "b_terminations") == (0 if has_library else 1)
     assert count_links(trial, "DcimCable", "connected_endpoints") == (2 if has_library else 0)
 
 
@@ -218,6 +218,7 @@ def test_peer_of_a_type_that_does_not_fit_gets_its_own_relationship(trial: Trial
     trial.serve_kinds(kind("Site"), kind("VLANGroup", relationship("site", "AcmeSite")))
     extend(trial)
     groups.append(row("ipam.vlan-groups", 2, "wide", scope=region, scope_type="dcim.region"))
+    extend(trial, "--update")
 
     assert trial.list_creates("AcmeVLANGroup") == {"local": {"site": "AMS"}, "wide": {"scope_region": "Europe"}}
 
@@ -246,7 +247,7 @@ def test_first_peer_of_a_type_that_does_not_fit_stops_nothing(trial: Trial) -> N
 
 
 @pytest.mark.slow
-def test_known_links_that_are_empty_today_arrive_tomorrow(trial: Trial) -> None:
+def test_known_links_that_are_empty_today_arrive_after_an_update(trial: Trial) -> None:
     tenant = row("tenancy.tenants", 1, "Bank")
     v4, v6 = (row("ipam.ip-addresses", number, f"address {number}") for number in (4, 6))
     switch = SW1 | dict.fromkeys(["tenant", "primary_ip", "primary_ip4", "primary_ip6"])
@@ -254,6 +255,7 @@ def test_known_links_that_are_empty_today_arrive_tomorrow(trial: Trial) -> None:
     trial.serve_kinds(kind("Device"), kind("IPAddress"))
     extend(trial)
     switch |= {"tenant": tenant, "primary_ip": v6, "primary_ip4": v4, "primary_ip6": v6}
+    extend(trial, "--update")
 
     expected = {"tenant": "Bank", "primary_ip4": "address 4", "primary_ip6": "address 6"}
     assert trial.list_creates("AcmeDevice") == {"sw1": expected}
@@ -286,6 +288,7 @@ def test_description_gives_types_choices_and_computed_columns(trial: Trial, monk
     trial.serve_kinds(kind("Site"))
     fields = get_fields(extend(trial)["DcimFeed"])
     feed |= {"phase": choice("three"), "amperage": 16, "backup": AMS}
+    extend(trial, "--update")
 
     assert fields["phase"]["choices"] == [{"name": "single"}, {"name": "three"}]
     assert trial.list_creates("DcimFeed") == {"A": {"phase": "three", "amperage": 16, "backup": "AMS"}}

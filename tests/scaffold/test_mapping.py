@@ -143,9 +143,9 @@ def test_mandatory_choice_is_guessed_and_reported_unless_the_source_contradicts_
     assert "AcmeDevice needs a value for status" in output
 
 
-@pytest.mark.parametrize(("options", "status"), [((), "planned"), (("--no-extension",), "provisioning")])
+@pytest.mark.parametrize(("options", "status"), [((), "staged"), (("--no-extension",), "provisioning")])
 def test_missing_choice_is_added_or_else_approximated(trial: Trial, options: tuple[str, ...], status: str) -> None:
-    rows = [device(1, "sw1", status=choice("active")), device(2, "sw2", status=choice("planned"))]
+    rows = [device(1, "sw1", status=choice("active")), device(2, "sw2", status=choice("staged"))]
     trial.serve_source({"dcim.devices": rows})
     trial.serve_kinds(kind("Device", dropdown("status", "Active", "provisioning", default_value="Active")))
     trial.run("init", *options)
