@@ -236,10 +236,8 @@ class Team:
 
 def create_account(server: LiveInfrahub, role: str, accounts: ExitStack) -> str:
     """Create an account with one of the documented roles, and return its token."""
-    edges = server.query("{ CoreBasePermission { edges { node { id identifier { value } } } } }")
-    existing = {
-        edge["node"]["identifier"]["value"]: edge["node"]["id"] for edge in edges["CoreBasePermission"]["edges"]
-    }
+    found = server.query("{ CoreBasePermission { edges { node { id display_label } } } }")["CoreBasePermission"]
+    existing = {edge["node"]["display_label"]: edge["node"]["id"] for edge in found["edges"]}
     permissions = []
     for identifier in read_documented_role(role, ["Dcim", "Interface", "Location"]):
         scope, attributes = parse_permission(identifier)
