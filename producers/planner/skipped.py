@@ -38,7 +38,7 @@ def find_skipped_nodes(context: PlanningContext, matches: Matches, problems: Pro
     """Return the nodes that the rows which are skipped by now may describe. They are neither released nor deleted.
 
     A row without a match may describe any unmatched node that has its row id, or whose claimed identity agrees with
-    the parts of the row's identity that are valid.
+    the parts of the row's identity that are valid. That includes a node which an earlier pass has released.
     """
     reserved = find_reserved_nodes(context, matches.rows, matches.unidentified, problems)
     node_ids = {node_id for node_id in reserved if matches.get_row(node_id) is None}
@@ -55,7 +55,7 @@ def find_skipped_nodes(context: PlanningContext, matches: Matches, problems: Pro
         else:
             partial_identities.add(row.record, row.ref.identity, row.invalid_fields)
 
-    for node_id in context.claims.own:
+    for node_id in context.claims.own | context.claims.dropped:
         if matches.get_row(node_id) is None and partial_identities.fits_claim(node_id):
             node_ids.add(node_id)
     return node_ids
@@ -80,11 +80,12 @@ class _PartialIdentities:
         by_fields.setdefault(fields, set()).add(self._encode(values, fields))
 
     def fits_claim(self, node_id: str) -> bool:
-        """Return whether any of them agrees with the identity under which this source has claimed a node."""
+        """Return whether any of them agrees with the identity under which this source last mapped a node."""
         node = self._context.destination.nodes.get(node_id)
         if node is None or node.kind not in self._encoded_parts:
             return False
-        claim = self._context.claims.get_own_claim(node_id)
+        claims = self._context.claims
+        claim = claims.get_dropped_claim(node_id) or claims.get_own_claim(node_id)
         if claim is None or claim.identity is None:
             return False
         by_fields = self._encoded_parts[node.kind]

@@ -32,6 +32,7 @@ from tests.support.web.visitors import visitor
 pytestmark = pytest.mark.slow
 
 PRUNE = PlanOptions(prune=True, allow_rowcount_drop=True)
+LENIENT = PlanOptions(prune=True, allow_rowcount_drop=True, continue_on_error=True)
 GUARDED = PlanOptions(prune=True)
 SITES = entry("LabSite", "s", ["name"], mapped("name"))
 DEVICES = entry("LabDevice", "d", ["name"], mapped("name"), mapped("serial"), mapped("site", reference="LabSite"))
@@ -154,6 +155,15 @@ async def test_row_that_returns_keeps_its_node_and_gets_a_new_period(net: Networ
     assert net.read() == {name: node_id}
 
 
+async def test_row_that_returns_without_a_valid_key_protects_its_node(net: Network) -> None:
+    await net.sync("d1 s1")
+    await net.sync("")
+    await net.sync("d1", LENIENT, after=8, columns={"d1": {"id": None, "name": None}})
+    assert net.read().keys() == {"d1"}
+    await net.sync("")
+    assert net.read() == {}
+
+
 async def test_takeover_keeps_a_node_but_enrichment_and_transfer_change_no_date(net: Network, context: Context) -> None:
     await net.sync("d1 d2")
     before = net.read()
@@ -175,6 +185,40 @@ async def test_delete_that_makes_room_does_not_wait(net: Network) -> None:
     await net.sync("")
     await net.sync("d3", columns={"d3": {"serial": "d1"}})
     assert net.read().keys() == {"d2", "d3"}
+
+
+@pytest.mark.parametrize("is_approved", [True, False], ids=["approved", "rejected"])
+async def test_early_delete_shares_the_fate_of_a_held_replacement(net: Network, is_approved: bool) -> None:
+    await net.sync("d1 p1@d1 d2")
+    await net.sync("d2")
+    lookalike = "d2\N{ZERO WIDTH SPACE}"
+    columns = {"d3": {"name": lookalike, "serial": "d1"}}
+    held = await net.sync("d2 d3", columns=columns)
+    assert (list_causes(held), set(net.read())) == ({"similar_key"}, {"d1", "p1", "d2"})
+    assert held.held_run is not None
+    assert (await net.sync("d2 d3", columns=columns)).outcome == "duplicate"
+    if is_approved:
+        await net.approve(held)
+    else:
+        await net.app.reject(held.held_run.run_id, reason="A typo.")
+    await net.sync("d2 d3", columns=columns)
+    assert net.read().keys() == ({"d2", lookalike} if is_approved else {"d1", "p1", "d2"})
+
+
+async def test_skipped_replacement_ends_no_period(net: Network) -> None:
+    await net.sync("d1 p1@d1")
+    await net.sync("")
+    result = await net.sync("d2 d3", LENIENT, columns={"d2": {"serial": "d1"}, "d3": {"serial": "d1"}})
+    assert net.read().keys() == read_dates(result.plan).keys() == {"d1", "p1"}
+
+
+async def test_blocked_replacement_ends_no_period_of_a_referrer(net: Network) -> None:
+    await net.sync("s1 s2 d1@s1")
+    await net.sync("d2@s1", name="other", mapping=[DEVICES])
+    before = net.read()
+    plan = (await net.sync("s2", columns={"s2": {"name": "s1"}})).plan
+    assert (net.read(), list(read_dates(plan))) == (before, ["d1"])
+    assert [problem.examples for problem in plan.findings] == [["LabSite 's1'"]]
 
 
 async def test_cascade_takes_no_object_before_its_date(net: Network) -> None:

@@ -30,7 +30,7 @@ from producers.planner.order.dependencies import Dependencies, find_dependencies
 from producers.planner.order.grace import iter_release_needs
 from producers.planner.order.graph import Ordering, order_operations
 from producers.planner.order.needs import list_referrer_needs
-from producers.planner.order.prune import Prune, hold_replacements, plan_prune, prepare_prune
+from producers.planner.order.prune import Prune, hold_replacements, iter_early_delete_needs, plan_prune, prepare_prune
 from producers.planner.order.template_order import find_circular_creates
 from producers.planner.problems import Problems, RootCause, get_blocked_delete_cause
 from producers.planner.skipped import explain_unreachable, find_skipped_nodes, is_unreachable
@@ -131,12 +131,14 @@ def order_changes(
     # A node that a skipped row may describe is not missing from the source, so its delete is not even recorded.
     untouched = find_skipped_nodes(context, diff.matches, problems)
     omitted_ids = {delete.operation.operation_id for delete in recorded if delete.node.id in untouched}
+    drafts = diff.list_planned_drafts(problems)
+    grace_needs = [*iter_release_needs(context, attempt.delete_plan.postponed), *iter_early_delete_needs(prune, drafts)]
     return OrderedChanges(
         operations=[operation for operation in ordering.operations if operation.operation_id not in omitted_ids],
-        drafts=diff.list_planned_drafts(problems),
+        drafts=drafts,
         recorded=[delete for delete in recorded if delete.node.id not in untouched],
         delete_plan=attempt.delete_plan,
-        needs=[*ordering.needs, *iter_release_needs(context, attempt.delete_plan.postponed)],
+        needs=[*ordering.needs, *grace_needs],
         untouched=untouched,
         holds=hold_replacements(context, prune, dependencies),
         blocked_replacements=blocked_replacements | newly_blocked,
@@ -152,8 +154,8 @@ def _find_assumed_gone(context: PlanningContext, diff: Diff, prune: Prune, probl
     """
     delete_plan = plan_prune(context, diff, prune, problems)
     displaced = diff.matches.displaced & prune.candidates
-    blocked = delete_plan.blocked.keys() & prune.replaced
-    return delete_plan.removed.keys() | displaced | blocked
+    staying = {*delete_plan.blocked, *delete_plan.postponed} & prune.replaced
+    return delete_plan.removed.keys() | displaced | staying
 
 
 def _attempt_order(

@@ -15,7 +15,8 @@ children of this source. A person must confirm that delete.
 An *adopted* node existed before any source mapped it. Without ``--prune-adopted``, it is deleted only if it is
 replaced, and a person must then confirm that. Otherwise it stays, and blocks any delete that cascades to it.
 
-With ``prune_after``, a dropped node that is not replaced becomes a candidate only when it is due (see ``grace``).
+With ``prune_after``, a dropped node that is not replaced becomes a candidate only when it is due (see ``grace``). A
+replaced one goes *early*, but only together with the write that replaces it.
 
 :func:`prepare_prune` chooses the candidates, and reads what their deletes would affect. :func:`plan_prune` turns them
 into deletes. It can be called again when more rows have been skipped, which can only take deletes away.
@@ -23,15 +24,17 @@ into deletes. It can be called again when more rows have been skipped, which can
 
 from __future__ import annotations
 
-from collections.abc import Sequence, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 
 from ledger.infrahub.cascades import DeleteGraph, Link
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.holds import Hold
+from ledger.plan.ids import TargetId
+from ledger.plan.split import find_reachable
 from producers.planner.diff import Diff, is_removable
-from producers.planner.extract.records import SourceRecord
-from producers.planner.model import Draft, PlanningContext, ReadCascades, StageHolds
+from producers.planner.extract.records import NodeRecord, SourceRecord
+from producers.planner.model import Draft, Need, PlanningContext, ReadCascades, StageHolds
 from producers.planner.order.deletes import DeletePlan, ExplainKept, plan_deletes
 from producers.planner.order.dependencies import Dependencies, find_dependencies
 from producers.planner.order.grace import DueDates, find_due_dates, inherit_due_dates
@@ -53,6 +56,8 @@ class Prune:
         candidates: The replaced nodes and, with ``--prune``, the dropped ones that are due and not protected.
         not_due: The nodes that will be candidates when their grace period ends.
         in_grace: The nodes of any source that are in their grace period, and in the way of a candidate.
+        early: The replaced nodes that would otherwise be in ``not_due``.
+        early_by_write: Those of them that each write needs out of its way.
     """
 
     graph: DeleteGraph
@@ -61,6 +66,8 @@ class Prune:
     candidates: Set[str] = frozenset()
     not_due: DueDates = field(default_factory=dict)
     in_grace: DueDates = field(default_factory=dict)
+    early: DueDates = field(default_factory=dict)
+    early_by_write: Mapping[Draft, Set[str]] = field(default_factory=dict)
 
 
 def prepare_prune(
@@ -86,7 +93,9 @@ def prepare_prune(
     dropped = own | gone.intersection(diff.matches.displaced)
     drafts = diff.list_planned_drafts(problems)
     drafts += [draft for draft in diff.drafts if draft.record in blocked_replacements]
-    replaced = _find_replaced(context, read_cascades, diff, drafts, dropped)
+    in_the_way = _find_in_the_way(context, diff, drafts, dropped)
+    replaced = {node_id for node_ids in in_the_way.values() for node_id in node_ids}
+    replaced |= _include_attached(context, read_cascades, replaced & dropped, dropped)
 
     pruned = set()
     if context.options.prune_mode:
@@ -97,13 +106,36 @@ def prepare_prune(
         return replace(nothing, not_due=not_due)
     graph = _read_graph(context, read_cascades, candidates)
     in_grace = _find_blockers_in_grace(context, diff, graph, replaced, not_due)
-    return Prune(graph, dropped, replaced, candidates, not_due, in_grace)
+    early = find_due_dates(context, pruned & replaced)
+    early_by_write = _group_early_nodes(graph, in_the_way, replaced, early)
+    return Prune(graph, dropped, replaced, candidates, not_due, in_grace, early, early_by_write)
 
 
 def plan_prune(context: PlanningContext, diff: Diff, prune: Prune, problems: Problems) -> DeletePlan:
     """Return the executed, blocked and postponed deletes, given the rows that are skipped by now."""
     if not prune.candidates and not prune.not_due:
         return DeletePlan()
+    plan = _plan_candidates(context, diff, prune, problems)
+
+    # A node keeps its period if no remaining write replaces it. A blocked one stays as it is, to explain the skip.
+    needless = prune.early.keys() & plan.removed.keys()
+    for draft in diff.list_planned_drafts(problems):
+        needless.difference_update(prune.early_by_write.get(draft, ()))
+    if not needless:
+        return plan
+    dates = {node_id: prune.early[node_id] for node_id in needless}
+    prune = replace(prune, not_due={**prune.not_due, **dates}, in_grace={**prune.in_grace, **dates})
+    return _plan_candidates(context, diff, prune, problems)
+
+
+def iter_early_delete_needs(prune: Prune, drafts: Sequence[Draft]) -> Iterator[Need]:
+    """Yield that an early delete needs the writes for which it makes room, so that it is held or rejected with them."""
+    for draft in drafts:
+        for node_id in prune.early_by_write.get(draft, ()):
+            yield Need(dependant=TargetId(node_id), needed=draft.operation.target)
+
+
+def _plan_candidates(context: PlanningContext, diff: Diff, prune: Prune, problems: Problems) -> DeletePlan:
     skipped = find_skipped_nodes(context, diff.matches, problems)
 
     def explain_kept(node_id: str) -> str | None:
@@ -159,26 +191,21 @@ def is_protected_as_adopted(context: PlanningContext, node_id: str) -> bool:
 # Replaced nodes
 
 
-def _find_replaced(
-    context: PlanningContext, read_cascades: ReadCascades, diff: Diff, drafts: Sequence[Draft], dropped: Set[str]
-) -> set[str]:
-    displaced = _find_displaced_by(context, diff, drafts)
-    dropped_in_the_way = displaced.intersection(dropped) | _find_awaited_by(context, diff, drafts, dropped)
-    return displaced | _include_attached(context, read_cascades, dropped_in_the_way, dropped)
-
-
-def _find_displaced_by(context: PlanningContext, diff: Diff, drafts: Sequence[Draft]) -> set[str]:
-    """Return the nodes whose keys some drafts take. ``matches.displaced`` also has those of skipped renames."""
-    namesakes = (node.id for draft in drafts for node in context.destination.find(draft.row.ref))
-    return {node_id for node_id in namesakes if node_id in diff.matches.displaced}
-
-
-def _find_awaited_by(context: PlanningContext, diff: Diff, drafts: Sequence[Draft], dropped: Set[str]) -> set[str]:
-    """Return the dropped nodes for whose deletes some drafts would wait, if all dropped nodes were deleted."""
-    if not dropped or not drafts:
-        return set()
-    dependencies = find_dependencies(context, diff, dropped, Problems())  # Its errors are found again later.
-    return {node.id for draft in drafts for node in dependencies.awaited_deletes.get(draft, ())}
+def _find_in_the_way(
+    context: PlanningContext, diff: Diff, drafts: Sequence[Draft], dropped: Set[str]
+) -> dict[Draft, set[str]]:
+    """Return the nodes that each draft displaces, and the dropped ones for whose deletes it would wait, if any."""
+    awaited: Mapping[Draft, Mapping[NodeRecord, str]] = {}
+    if dropped and drafts:
+        awaited = find_dependencies(context, diff, dropped, Problems()).awaited_deletes  # Its errors come again later.
+    in_the_way = {}
+    for draft in drafts:
+        namesakes = context.destination.find(draft.row.ref)
+        node_ids: set[str] = {node.id for node in namesakes if node.id in diff.matches.displaced}
+        node_ids.update(node.id for node in awaited.get(draft, ()))
+        if node_ids:
+            in_the_way[draft] = node_ids
+    return in_the_way
 
 
 def _include_attached(
@@ -196,6 +223,20 @@ def _include_attached(
 
 
 # Grace periods
+
+
+def _group_early_nodes(
+    graph: DeleteGraph, in_the_way: Mapping[Draft, Set[str]], replaced: Set[str], early: DueDates
+) -> dict[Draft, set[str]]:
+    """Return the ``early`` nodes that are in the way of each write, or must go along with a node that is."""
+    if not early:
+        return {}
+    attached = {}
+    for node_id in graph.objects.keys() & replaced:
+        cascade = graph.get_cascade(node_id)
+        referrers = [link.holder.id for link in graph.find_references(cascade)]
+        attached[node_id] = [*cascade, *referrers]
+    return {draft: early.keys() & find_reachable(attached, node_ids) for draft, node_ids in in_the_way.items()}
 
 
 def _find_blockers_in_grace(
