@@ -223,7 +223,7 @@ def record_columns(
         described = {_get_path(column): column for column in entry.table.columns}
         names[endpoint].update(path for path, column in described.items() if not column.derived)
 
-        waiting = names[endpoint] - {_get_path(field.column) for field in entry.fields.values() if field.column}
+        waiting = names[endpoint] - _list_mapped_paths(entry)
         for row in entry.rows:
             cells = list_columns(row, is_text=inventory.yields_text)
             waiting -= {path for path in waiting if has_data(cells.get(path))}
@@ -271,6 +271,15 @@ def _may_lose_values(entry: DraftEntry, column: Column, field: Field) -> bool:
         return bool(column.peers)
     is_number = entry.kind.attributes[field.name].kind == "Number"
     return is_number and column.fractional and not column.unit_column
+
+
+def _list_mapped_paths(entry: DraftEntry) -> set[str]:
+    paths = set()
+    for field in entry.fields.values():
+        if field.column is not None:
+            paths.add(_get_path(field.column))
+            paths.update(field.column.repeats[:1])  # The primary address has room for IPv4, but not for IPv6 as well.
+    return paths
 
 
 def _get_path(column: Column) -> str:

@@ -66,7 +66,8 @@ def test_blank_cells_contradict_no_other_row(trial: Trial) -> None:
     assert list_peers(trial, "AcmeDeviceType", "manufacturer") == {"X1": "Acme", "X2": "unassigned-manufacturer"}
 
 
-def test_racks_of_one_name_keep_their_sites_in_a_hierarchy_of_unique_names(trial: Trial) -> None:
+def test_racks_of_one_name_keep_their_sites_in_a_hierarchy_of_unique_names(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     floor = kind("Floor", relationship("parent", "AcmeSite", optional=False))
     rack = kind("Rack", relationship("parent", "AcmeFloor", optional=False))
     trial.serve_kinds(kind("Site"), floor, rack, kind("Device", relationship("location", "AcmeRack")))
@@ -75,6 +76,10 @@ def test_racks_of_one_name_keep_their_sites_in_a_hierarchy_of_unique_names(trial
     assert list_peers(trial, "AcmeDevice", "location") == {"sw1": "AMS/R1", "sw2": "FRA/R1", "sw3": "R2"}
     assert list_peers(trial, "AcmeRack", "parent")["AMS/R1"] == "AMS/unassigned-floor"
     assert list_peers(trial, "AcmeFloor", "parent") == {"AMS/unassigned-floor": "AMS", "FRA/unassigned-floor": "FRA"}
+
+    trial.run(*SYNC)
+    (trial.folder / "devices.csv").write_text("name,site,rack\nsw4,AMS,R2\nsw3,FRA,R2\n")
+    assert list_peers(trial, "AcmeDevice", "location") == {"sw4": "AMS/R2"}
 
 
 @pytest.mark.parametrize(
