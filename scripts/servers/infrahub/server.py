@@ -103,6 +103,16 @@ class InfrahubServer:
         """Return the peak resident memory of each process in MB."""
         return self._processes.peak_memory()
 
+    def count_tasks(self) -> int:
+        """Return the number of unfinished background tasks, without the periodic ones.
+
+        This asks Prefect, because Infrahub's own list omits some, such as a pipeline that has just been requested.
+        """
+        unfinished = {"flow_runs": {"state": {"type": {"any_": ["SCHEDULED", "PENDING", "RUNNING"]}}}}
+        url = f"http://127.0.0.1:{self._commands.ports.prefect}/api/flow_runs/filter"
+        runs = httpx.post(url, json=unfinished, trust_env=False, timeout=120).raise_for_status().json()
+        return sum(not run["auto_scheduled"] for run in runs)
+
     def kill_api(self) -> None:
         """Send SIGKILL to the API."""
         self._processes.stop("api", signal.SIGKILL)

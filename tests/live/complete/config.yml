@@ -18,7 +18,7 @@ schema_mapping:
     mapping: dcim.racks
     identifiers: [site, name]
     fields:
-      - {name: name, mapping: name}
+      - {name: name, mapping: name, qualify: true}
       - {name: site, mapping: site, reference: LocationSite}
       - {name: height, mapping: u_height}
 

@@ -6,6 +6,7 @@ The scenario needs an empty, complete server, so ``make live`` does not collect 
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import subprocess
 from collections.abc import Callable
@@ -20,7 +21,8 @@ import yaml
 from tenacity import Retrying, retry_if_result, stop_after_delay, wait_fixed
 
 from scripts.paths import ROOT
-from tests.live.infrahub import LiveBranch, LiveInfrahub
+from scripts.servers.infrahub.server import InfrahubServer
+from tests.live.infrahub import HOME, LiveBranch, LiveInfrahub
 from tests.live.program import LiveProgram
 from tests.support.permissions import parse_permission, read_documented_role
 
@@ -58,6 +60,7 @@ def test_team_retires_a_site_with_the_documented_accounts(
         load_three_sites(team)
         render_configurations(team)
         run_id = retire_akron(team)
+        delete_what_the_merge_left(team)
         revert_the_retirement(team, run_id)
         rename_the_kind_of_racks(team)
         team.run("Planning", "verify")
@@ -122,6 +125,14 @@ def retire_akron(team: Team) -> str:
     assert team.list_names("BuiltinTag") == [f"monitor-{name}" for name in ROUTERS]
     assert team.run("Proposals", "sync", "--yes", "--prune")["outcome"] == "unchanged"
     return run_id
+
+
+def delete_what_the_merge_left(team: Team) -> None:
+    for kind in ("CoreArtifact", "CoreGeneratorInstance"):
+        found = team.server.query(f"{{ {kind}(object__isnull: true) {{ edges {{ node {{ id }} }} }} }}")
+        for edge in found[kind]["edges"]:
+            team.server.query(f"mutation($id: String!) {{ {kind}Delete(data: {{id: $id}}) {{ ok }} }}", edge["node"])
+        assert team.list_targets(kind) == ROUTERS[1:]
 
 
 def revert_the_retirement(team: Team, run_id: str) -> None:
@@ -217,21 +228,19 @@ class Team:
         return sorted(node["object"]["node"]["display_label"] for node in nodes if node["status"]["value"] == "Ready")
 
     def merge_proposal(self) -> None:
-        """Merge the one open Proposed Change, once its pipeline has ended."""
+        """Merge the one open Proposed Change, once its pipeline has passed."""
         changes = self.read("CoreProposedChange", "state { value }")
         [change_id] = [change["id"] for change in changes if change["state"]["value"] == "open"]
-        self._wait_for_tasks()
+        wait_for_tasks()
+        validators = self.read("CoreValidator", "display_label conclusion { value }")
+        assert {validator["conclusion"]["value"] for validator in validators} == {"success"}, validators
         merge = (
             "mutation($id: String!) { CoreProposedChangeMerge(data: {id: $id}, wait_until_completion: false) { ok } }"
         )
         self.server.query(merge, {"id": change_id})
         merged = {"id": change_id, "state": {"value": "merged"}}
         wait_until(lambda: merged in self.read("CoreProposedChange", "state { value }"))
-        self._wait_for_tasks()
-
-    def _wait_for_tasks(self) -> None:
-        query = "{ InfrahubTask(state: [SCHEDULED, PENDING, RUNNING]) { count } }"
-        wait_until(lambda: self.server.query(query)["InfrahubTask"]["count"] == 0)
+        wait_for_tasks()
 
 
 def create_account(server: LiveInfrahub, role: str, accounts: ExitStack) -> str:
@@ -253,6 +262,12 @@ def create(server: LiveInfrahub, kind: str, attributes: dict[str, Any], **links:
     data = {name: {"value": value} for name, value in attributes.items()}
     mutation = f"mutation($data: {kind}CreateInput!) {{ {kind}Create(data: $data) {{ object {{ id }} }} }}"
     return str(server.query(mutation, {"data": data | links})[f"{kind}Create"]["object"]["id"])
+
+
+def wait_for_tasks() -> None:
+    """Wait until the server has no background work."""
+    server = InfrahubServer(Path(os.environ[HOME]))
+    wait_until(lambda: server.count_tasks() == 0)
 
 
 def wait_until(condition: Callable[[], bool]) -> None:
