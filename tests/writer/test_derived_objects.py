@@ -168,6 +168,15 @@ def test_rendering_disturbs_neither_a_waiting_replacement_nor_its_decision(cli: 
     assert (host in find_ids(cli, "LabHost")) == (decision == "reject")
 
 
+@pytest.mark.slow
+def test_membership_of_a_query_group_is_no_drift(cli: CommandLine) -> None:
+    operation = {"@type": "upsert", "object": "LabHost", "value": {"a": {"name": "a", "member_of_groups": []}}}
+    (cli.folder / "hosts.ndjson").write_text(json.dumps(operation))
+    cli.expect(0, "sync", "--document", "hosts.ndjson", "--name", "hosts", "--yes")
+    render(cli, find_ids(cli, "LabHost")[0])
+    assert cli.read(0, "drift", "--branch", cli.branch) == []
+
+
 # Plans that are made by hand
 
 

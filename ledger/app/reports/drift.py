@@ -35,6 +35,7 @@ from ledger.infrahub.authors import EditedField
 from ledger.infrahub.nodes import (
     NodeLookup,
     ObservedObject,
+    PeerPointer,
     get_pointers,
     is_readable,
     iter_batches,
@@ -43,6 +44,7 @@ from ledger.infrahub.nodes import (
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership.baseline import Baseline
 from ledger.plan.coverage import EditAuthor
+from ledger.plan.derived import is_query_membership
 from ledger.plan.kinds import KindRenames
 from ledger.plan.values import is_blank
 from ledger.store.history import FieldWrite, Node, Order
@@ -428,14 +430,14 @@ class _Comparison:
     def _build_edit(self, observed: ObservedObject, name: str) -> EditedField:
         if name in observed.attributes or name in observed.inherited:
             return EditedField(observed.kind, observed.id, name)
-        peer_ids = {peer.id for peer in get_pointers(observed, name)}
+        peer_ids = {peer.id for peer in _list_compared_peers(observed, name)}
         added_peers = self.links.find_unexpected(_End(observed.id, name), peer_ids)
         return EditedField(observed.kind, observed.id, name, added_peers)
 
     def _has_baseline(self, item: _KnownObject, observed: ObservedObject, name: str) -> bool:
         if name in observed.attributes:
             return self.lookup.matches(observed, name, item.baseline.values[name])
-        end, peers = _End(item.id, name), get_pointers(observed, name)
+        end, peers = _End(item.id, name), _list_compared_peers(observed, name)
         if name in observed.inherited and self.links.matches(end, set()):
             return True
         peer_ids = {peer.id for peer in peers}
@@ -455,6 +457,10 @@ class _Comparison:
             return item.baseline.values[name]
         peers = self.links.list_references(_End(item.id, name))
         return peers if name in item.baseline.peers else next(iter(peers), None)
+
+
+def _list_compared_peers(observed: ObservedObject, name: str) -> list[PeerPointer]:
+    return [peer for peer in get_pointers(observed, name) if not is_query_membership(name, peer.kind)]
 
 
 def _list_unknown_kinds(objects: Iterable[_KnownObject], schema: DestinationSchema) -> list[DriftView]:
