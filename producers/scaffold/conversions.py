@@ -7,6 +7,7 @@ so. Nothing here changes the entry.
 
 from __future__ import annotations
 
+import math
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -37,6 +38,9 @@ from producers.scaffold.schema import Schema
 from producers.sources.object_types import is_same_type
 
 _PEER_NAMES = ("name", "model", "address", "cid", "display")
+
+_ROUNDING_TOLERANCE = 0.01
+"""The share by which a converted measurement may be off and still count as the same: 10 ft are 305 cm."""
 
 _DECIMAL_AS_TEXT = Templates(
     current=("none if $name is none else ($name | int if $name == $name | int else $name) | string",),
@@ -341,7 +345,10 @@ def _convert_unit(candidate: Candidate, value: Expression, unit: str) -> _Conver
     else:
         converted = f"{value} / {_round_factor(sizes[unit] / sizes[column.unit])}"
     comment = f"Converted to {unit} and rounded. What would become 0 stays empty."
-    return _Conversion(Expression(f"(({converted}) | round | int or none) if {value} else none"), [comment])
+    exact = Expression(f"({converted}) | round(6) if {value} else 0").evaluate(candidate.entry.rows)
+    is_lossy = not all(math.isclose(number, round(number), rel_tol=_ROUNDING_TOLERANCE) for number in exact)
+    rounded = Expression(f"(({converted}) | round | int or none) if {value} else none")
+    return _Conversion(rounded, [comment], is_lossy=is_lossy)
 
 
 def _round_factor(factor: float) -> float:

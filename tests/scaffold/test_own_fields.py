@@ -126,6 +126,16 @@ def test_values_that_the_schema_holds_today_get_no_second_field(trial: Trial) ->
     assert "8 of 8 values" in init_without_additions(trial)
 
 
+@pytest.mark.parametrize(("megabytes", "expected"), [(4096, {"memory_gb": 4}), (256, {"memory": 256})])
+def test_converted_value_gets_a_second_field_if_rounding_loses_it(trial: Trial, megabytes: int, expected: Row) -> None:
+    machine = row("virtualization.virtual-machines", 1, "vm1", memory=megabytes, serial="A1")
+    trial.serve_source({"virtualization.virtual-machines": [machine]})
+    trial.serve_kinds(kind("VirtualMachine", attribute("memory_gb", "Number", optional=True)))
+    extend(trial)
+
+    assert trial.list_creates("AcmeVirtualMachine") == {"vm1": expected | {"serial": "A1"}}
+
+
 def test_update_adds_the_field_for_a_first_value_and_keeps_it_after_the_last(trial: Trial) -> None:
     site = AMS | {"facility": ""}
     trial.serve_source({"dcim.sites": [site]})
