@@ -18,6 +18,7 @@ from producers.scaffold.catalog import Column, Templates, find_synonyms, stem
 from producers.scaffold.conversions import Candidate, build_field, find_sample_peer
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, UnmappableError
 from producers.scaffold.inventory import Inventory
+from producers.scaffold.naming import name_prefixed_fields
 from producers.scaffold.schema import Schema, is_built_in
 
 _STAND_INS = ("unknown", "other", 0, False)
@@ -154,7 +155,8 @@ def _copy_name(entry: DraftEntry, attribute: Attribute) -> None:
     """Map the table's name column, if it has one, to an attribute of free text that has no column yet."""
     is_free_text = attribute.traits.is_free_text and not attribute.enum
     column = next((column for column in entry.table.columns if column.is_name), None)
-    if attribute.name in entry.fields or not is_free_text or column is None:
+    is_for_row_ids = attribute.name in name_prefixed_fields("id")  # Those of another source.
+    if attribute.name in entry.fields or not is_free_text or is_for_row_ids or column is None:
         return
     comment = f"Guess: the name, because the schema needs a value for {attribute.name}."
     entry.fields[attribute.name] = Field(attribute.name, Expression.from_column(column), column, comments=[comment])

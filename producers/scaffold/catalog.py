@@ -80,7 +80,7 @@ class Column(_Data):
         peer_type: The path of the type of a link's peer: in the row or, for a list, in each peer.
         placeholder: The name of a placeholder, for rows that lack this link.
         as_text: Its value in an attribute of free text, if other sources spell it differently.
-        required: Whether rows without this link are rather left out than given a placeholder.
+        required: Whether rows without this link are rather left out than given a placeholder or keyed by their id.
         quantity: What it measures, as a key of ``Vocabulary.units``.
         unit, unit_column: Its unit, or the path of the unit in the row.
         is_usual_unit: Whether a schema that states no unit most likely means ``unit``.

@@ -113,10 +113,16 @@ class Constant:
 
 @dataclass(frozen=True, slots=True)
 class Spelling:
-    """One way to make up a value, and whether only earlier releases chose it for new objects."""
+    """One way to make up a value.
+
+    Attributes:
+        is_former: Whether only earlier releases chose it for new objects.
+        link: For the name of a placeholder, the value of the relationship that refers to it.
+    """
 
     value: Expression
     is_former: bool = False
+    link: Expression | None = None
 
 
 def list_spellings(templates: Templates, name: Expression, rows: Sequence[Row]) -> list[Spelling]:

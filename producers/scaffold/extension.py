@@ -215,7 +215,7 @@ def _choose_key(inventory: Inventory, table: Table, peers: _PeerKinds) -> tuple[
         if is_single and not column.derived and column.peers != (table.endpoint,) and peers.find_peer(column.peers[0]):
             links[column.name] = column
     possible_owners = [links[name] for name in inventory.catalog.owners if name in links]
-    owner = next((link for link in possible_owners if link.mandatory), None)
+    owner = next((link for link in possible_owners if _owns_every_row(inventory, table, link)), None)
 
     key_columns = [found for name in table.key if (found := _find_column(table, name))]
     key_links = [column for column in key_columns if column.peers]
@@ -236,6 +236,12 @@ def _choose_key(inventory: Inventory, table: Table, peers: _PeerKinds) -> tuple[
             if link.mandatory and not possible_owners and _is_unique(rows, [link, name]):
                 return link, (link.name, name.name)
     return owner, (inventory.catalog.id_field,)
+
+
+def _owns_every_row(inventory: Inventory, table: Table, owner: Column) -> bool:
+    if owner.required:
+        return all(Expression.from_column(owner).evaluate(inventory.read(table.endpoint)))
+    return owner.mandatory
 
 
 def _is_unique(rows: Sequence[Mapping[str, Any]], columns: Sequence[Column]) -> bool:

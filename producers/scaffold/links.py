@@ -361,6 +361,16 @@ class LinkMapper:
         spellings = list_spellings(column.placeholder, Expression.from_column(column), entry.rows)
         if not spellings:
             return []
+        link_field = entry.fields[relationship.name]
+        link_values = [f"{link_field.value} or {spelling.value}" for spelling in spellings]
+        if links[-1].column.many:
+            # No filter tells whether a list has exactly one peer that fits, so those rows share an unused placeholder.
+            # Release 0.4.0 did not read the list.
+            current = Spelling(Expression(f"'global' if {link_field.value} else {spellings[0].value}"))
+            link_values[1:] = [f"{column.name} or {spelling.value}" for spelling in spellings]
+            spellings = [current, *(replace(spelling, is_former=True) for spelling in spellings)]
+        spellings = [replace(item, link=Expression(text)) for item, text in zip(spellings, link_values, strict=True)]
+
         name = spellings[0].value
         peer = self._schema.parsed.kinds[min(links[0].kinds)]  # Any will do, if it is the same each time.
         comment = f"Guess: placeholders, because each {entry.kind.kind} needs a {relationship.name}."
@@ -368,9 +378,9 @@ class LinkMapper:
         if placeholders is None:  # The report shows the rows without a peer.
             return []
         for link in links:
-            placeholders.entry.add_filter(FilterTable(field=link.column.name, operation="is_empty"))
-        entry.fields[relationship.name].add_fallback(name)
-        entry.fields[relationship.name].spellings = spellings
+            if not link.column.many:
+                placeholders.entry.add_filter(FilterTable(field=link.column.name, operation="is_empty"))
+        link_field.value, link_field.spellings = Expression(link_values[0]), spellings
         for field in placeholders.entry.fields.values():
             if field.value == name:
                 field.spellings = spellings

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from ledger.plan.values import check_value
 from producers.config.model import EntryTable
 from producers.planner.extract.destination import DestinationSide
-from producers.scaffold.draft import DraftEntry, Expression, Field, Spelling
+from producers.scaffold.draft import DraftEntry, Field, Spelling
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,12 +35,14 @@ class SpellingChooser:
                 if not field.spellings or field.reference:
                     continue
                 best = self.choose(entry, field, field.spellings)
-                for user in (field, *_list_links(entries, field.spellings)):
-                    user.replace_part(field.spellings[0].value, best)
+                field.replace_part(field.spellings[0].value, best.value)
+                if best.link is not None:
+                    for link in _list_links(entries, field.spellings):
+                        link.value = best.link
 
     def choose(
         self, entry: DraftEntry, field: Field, spellings: Sequence[Spelling], ignored: Set[object] = frozenset()
-    ) -> Expression:
+    ) -> Spelling:
         """Return the best of one or more spellings for an attribute. The ``ignored`` values speak for none of them."""
         if written := self._find_written(entry, field, spellings):
             return written
@@ -55,14 +57,14 @@ class SpellingChooser:
             refused = sum(bool(check_value(attribute, value)) for value in made_up)
             return len(found), is_still_used, -refused, not spelling.is_former, len(values[spelling]), bool(made_up)
 
-        return max(spellings, key=rank).value
+        return max(spellings, key=rank)
 
-    def _find_written(self, entry: DraftEntry, field: Field, spellings: Sequence[Spelling]) -> Expression | None:
+    def _find_written(self, entry: DraftEntry, field: Field, spellings: Sequence[Spelling]) -> Spelling | None:
         texts = set()
         for written in self.written:
             if (written.name, written.mapping) == (entry.kind.kind, entry.table.endpoint):
                 texts.update(_list_expressions(written, field.name))
-        return next((spelling.value for spelling in spellings if spelling.value.text in texts), None)
+        return next((spelling for spelling in spellings if spelling.value.text in texts), None)
 
 
 def _list_expressions(entry: EntryTable, field_name: str) -> list[str]:

@@ -34,7 +34,7 @@ def prepare_for_twins(entries: Sequence[DraftEntry], mapping: CompiledMapping, c
             templates = _list_templates(entry, [key for key in keys if not key.scope], mapping)
             spellings = list_spellings(templates, name, entry.rows)
             plain_names = set(name.evaluate(entry.rows))
-            field.qualify = chooser.choose(entry, field, spellings, plain_names) if spellings else True
+            field.qualify = chooser.choose(entry, field, spellings, plain_names).value if spellings else True
 
 
 def _is_keyed_by_address(entry: DraftEntry) -> bool:

@@ -135,6 +135,26 @@ def test_new_choice_comes_from_the_name_of_a_role_and_not_from_its_slug(trial: T
     assert "Nothing is new." in trial.run("init", "--update")
 
 
+@pytest.mark.parametrize(("existing", "domain"), [("other", "DM-Akron"), ("site-DM-Akron", "site-DM-Akron")])
+def test_site_is_the_domain_of_its_vlans_unless_it_has_a_placeholder(trial: Trial, existing: str, domain: str) -> None:
+    serve_four_sites(trial, "nautobot", {"dcim.locations", "dcim.location-types", "ipam.vlans", "ipam.vlan-groups"})
+    domains = [kind(name, inherit_from=["AcmeDomain"]) for name in ("Site", "VLANGroup")]
+    vlan = kind("VLAN", relationship("vlan_group", "AcmeDomain", optional=False))
+    generic = kind("Domain", used_by=["AcmeSite", "AcmeVLANGroup"])
+    trial.serve_kinds(*domains, vlan, generics=(generic,)).store.create("AcmeVLANGroup", {"name": existing})
+    generate(trial, "nautobot", "--no-extension")
+
+    assert trial.list_creates("AcmeVLAN")["DM-Akron/Data"]["vlan_group"] == domain
+
+
+def test_name_is_not_passed_off_as_the_row_id_of_another_source(trial: Trial) -> None:
+    trial.serve_source({"dcim.sites": [AMS]})
+    trial.serve_kinds(kind("Site", attribute("nautobot_id"), key=("nautobot_id__value",)))
+    generate(trial, "netbox")
+
+    assert "name: nautobot_id" not in trial.read()
+
+
 # Files of release 0.4.0
 
 

@@ -32,8 +32,8 @@ columns:
   platform: {peers: [dcim.platforms]}
   provider: {peers: [circuits.providers]}
   location: {peers: [dcim.locations], peer_type: location.location_type.id, fields: [site, parent, scope]}
-  locations: {peers: [dcim.locations], peer_type: location_type.id, many: true, fields: [site, scope]}
-  device: {peers: [dcim.devices]}
+  locations: &locations {peers: [dcim.locations], peer_type: location_type.id, many: true, fields: [site, scope]}
+  device: {peers: [dcim.devices], required: true}  # Only the ports of a spare module have none.
   primary_ip: {value: primary_ip4 or primary_ip6, peers: [ipam.ip-addresses], derived: true,
                repeats: [primary_ip4, primary_ip6]}
   admin_status: {value: "'up' if enabled else 'down'", choices: [up, down], derived: true, repeats: [enabled],
@@ -131,12 +131,13 @@ tables:
           (vlan_group.name if vlan_group else locations | map(attribute='name') | min | default('global'))
           | lower | replace(' ', '-') ~ '/' ~ $name
     columns:
-      {name, vid: {fields: [number]}, description, status, role, locations, tenant, tags,
+      {name, vid: {fields: [number]}, description, status, role, tenant, tags,
        vlan_group: {peers: [ipam.vlan-groups], fields: [group, l2domain, vlan_domain, domain],
                     placeholder: {current: [
                       "'site-' ~ locations | map(attribute='name') | min if locations else 'global'",
                       "'site-' ~ locations | map(attribute='name') | min | lower | replace(' ', '-')
-                       if locations else 'global'"]}}}
+                       if locations else 'global'"]}},
+       locations: {<<: *locations, fields: [site, scope, vlan_group, l2domain, vlan_domain, domain]}}
 
   - name: lag interface
     endpoint: dcim.interfaces
