@@ -32,6 +32,7 @@ from producers.scaffold.draft import (
     DraftEntry,
     Expression,
     Field,
+    Spelling,
     UnmappableError,
     has_data,
     list_peer_urls,

@@ -12,13 +12,15 @@ Release 0.4.0 called it "site-dm-akron". The first of these rules that tells the
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Sequence, Set
 from dataclasses import dataclass
 
 from ledger.plan.values import check_value
 from producers.config.model import EntryTable
 from producers.planner.extract.destination import DestinationSide
-from producers.scaffold.draft import DraftEntry, Field, Spelling
+from producers.scaffold.catalog import find_synonyms, stem
+from producers.scaffold.draft import DraftEntry, Expression, Field, Spelling
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +36,7 @@ class SpellingChooser:
             for field in entry.fields.values():
                 if not field.spellings or field.reference:
                     continue
-                best = self.choose(entry, field, field.spellings)
+                best = self.choose(entry, field, [*field.spellings, *self._look_up_slugs(entry, field)])
                 field.replace_part(field.spellings[0].value, best.value)
                 if best.link is not None:
                     for link in _list_links(entries, field.spellings):
@@ -58,6 +60,23 @@ class SpellingChooser:
             return len(found), is_still_used, -refused, not spelling.is_former, len(values[spelling]), bool(made_up)
 
         return max(spellings, key=rank)
+
+    def _look_up_slugs(self, entry: DraftEntry, field: Field) -> list[Spelling]:
+        """Return a table of existing slugs, if the name stands in for one. Nothing else leads from Ohio to us-oh."""
+        name_field = entry.fields.get("name")
+        is_slug = stem(field.name) in find_synonyms("slug")
+        if not is_slug or name_field is None or field.column is None or field.column != name_field.column:
+            return []
+        slugs = defaultdict(list)
+        for node in self.destination.get_nodes(entry.kind.kind):
+            slugs[node.values.get("name")].append(node.values.get(field.name))
+
+        guess = field.spellings[-1].value
+        exceptions = {}
+        for name, guessed in zip(entry.evaluate("name"), guess.evaluate(entry.rows), strict=True):
+            if len(slugs[name]) == 1 and slugs[name][0] not in (None, guessed):
+                exceptions[name] = slugs[name][0]
+        return [Spelling(Expression(f"{exceptions!r}.get({name_field.value}, {guess})"))] if exceptions else []
 
     def _find_written(self, entry: DraftEntry, field: Field, spellings: Sequence[Spelling]) -> Spelling | None:
         texts = set()

@@ -155,6 +155,16 @@ def test_name_is_not_passed_off_as_the_row_id_of_another_source(trial: Trial) ->
     assert "name: nautobot_id" not in trial.read()
 
 
+def test_source_without_slugs_finds_the_objects_that_a_slug_identifies(trial: Trial) -> None:
+    serve_four_sites(trial, "nautobot", {"dcim.locations", "dcim.location-types"})
+    store = trial.serve_kinds(kind("Site", attribute("shortname"), key=("shortname__value",))).store
+    for name, slug in zip(SITES, ["akr", "dm-albany", "bgm"], strict=False):
+        store.create("AcmeSite", {"name": name, "shortname": slug})
+    generate(trial, "nautobot", "--no-extension")
+
+    assert trial.list_creates("AcmeSite") == {"DM-Buffalo": {"shortname": "dm-buffalo"}}
+
+
 # Files of release 0.4.0
 
 
