@@ -238,7 +238,7 @@ class ColumnWatch:
             return []
 
 
-def _is_misfit(test: CompiledTransform, row: Row) -> bool:
+def _is_misfit(test: CompiledTransform, row: Mapping[str, Any]) -> bool:
     if test.field in row and not row[test.field]:  # As in most rows, which saves the evaluation.
         return False
     try:

@@ -469,9 +469,8 @@ def _find_loose_ends(
 def _define_end(kind: str, definition: Definition, far_end: Relationship) -> Addition:
     direction = OPPOSITE_DIRECTIONS.get(far_end.direction, far_end.direction)
     comment = f"The other end of {definition['peer']}.{far_end.name}, through which a sync fills that."
-    return Addition(
-        kind, definition | {"identifier": far_end.identifier, "direction": direction}, comment, is_home=True
-    )
+    same_link = {"identifier": far_end.identifier, "direction": direction}
+    return Addition(kind, definition | same_link, comment, is_home=True)
 
 
 # New fields
