@@ -38,7 +38,8 @@ def find_skipped_nodes(context: PlanningContext, matches: Matches, problems: Pro
     """Return the nodes that the rows which are skipped by now may describe. They are neither released nor deleted.
 
     A row without a match may describe any unmatched node that has its row id, or whose claimed identity agrees with
-    the parts of the row's identity that are valid. That includes a node which an earlier pass has released.
+    the parts of the row's identity that are valid. If a part is invalid, that includes a node which an earlier pass has
+    released. Otherwise matching has decided that the row is another object, which may be waiting for that node to go.
     """
     reserved = find_reserved_nodes(context, matches.rows, matches.unidentified, problems)
     node_ids = {node_id for node_id in reserved if matches.get_row(node_id) is None}
@@ -84,12 +85,17 @@ class _PartialIdentities:
         node = self._context.destination.nodes.get(node_id)
         if node is None or node.kind not in self._encoded_parts:
             return False
-        claims = self._context.claims
-        claim = claims.get_dropped_claim(node_id) or claims.get_own_claim(node_id)
+        dropped_claim = self._context.claims.get_dropped_claim(node_id)
+        claim = dropped_claim or self._context.claims.get_own_claim(node_id)
         if claim is None or claim.identity is None:
             return False
-        by_fields = self._encoded_parts[node.kind]
-        return any(self._encode(claim.identity, fields) in texts for fields, texts in by_fields.items())
+        identifiers = self._context.mapping.kinds[node.kind].identifiers
+        for fields, texts in self._encoded_parts[node.kind].items():
+            if dropped_claim is not None and len(fields) == len(identifiers):
+                continue
+            if self._encode(claim.identity, fields) in texts:
+                return True
+        return False
 
     @staticmethod
     def _encode(values: Mapping[str, Any], fields: _Fields) -> str:
