@@ -14,10 +14,6 @@ nodes:
     generate_profile: false
     attributes:
       - {name: name, kind: Text, optional: false, unique: true}
-      - {name: description, kind: Text, optional: true}
-      - {name: comments, kind: TextArea, optional: true}
-    relationships:
-      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: organizationtenant__tags}
   - name: Location
     namespace: Dcim
     label: Location
@@ -29,31 +25,8 @@ nodes:
     include_in_menu: true
     generate_profile: false
     attributes:
-      - {name: facility, kind: Text, optional: true}
-      - {name: time_zone, kind: Text, optional: true}
       - {name: status, kind: Text, optional: true}
-      - {name: physical_address, kind: Text, optional: true}
-      - {name: comments, kind: TextArea, optional: true}
       - {name: location_type, kind: Text, optional: true}
-      # Custom field (multi-select).
-      - {name: compliance, kind: List, optional: true, label: compliance}
-      # Custom field (date).
-      - {name: contract_end, kind: DateTime, optional: true, label: contract_end}
-      # Custom field (text).
-      - {name: cost_center, kind: Text, optional: true, label: cost_center}
-      # Custom field (integer).
-      - {name: power_budget, kind: Number, optional: true, label: power_budget}
-      # Custom field (select).
-      - name: support_tier
-        kind: Dropdown
-        optional: true
-        label: support_tier
-        choices:
-          - {name: next-day}
-          - {name: silver}
-          - {name: gold}
-    relationships:
-      - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimlocation__tenant}
   - name: CircuitType
     namespace: Circuits
     label: Circuit type
@@ -65,7 +38,6 @@ nodes:
     generate_profile: false
     attributes:
       - {name: name, kind: Text, optional: false, unique: true}
-      - {name: description, kind: Text, optional: true}
   - name: ProviderNetwork
     namespace: Circuits
     label: Provider network
@@ -77,11 +49,8 @@ nodes:
     generate_profile: false
     attributes:
       - {name: name, kind: Text, optional: false}
-      - {name: description, kind: Text, optional: true}
-      - {name: comments, kind: TextArea, optional: true}
     relationships:
       - {name: provider, peer: OrganizationProvider, kind: Parent, cardinality: one, optional: false, identifier: circuitsprovidernetwork__provider}
-      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: circuitsprovidernetwork__tags}
   - name: CableType
     namespace: Dcim
     label: Cable type
@@ -102,9 +71,6 @@ nodes:
       - {name: total_lanes, kind: Number, optional: true}
       - {name: is_shuffle, kind: Boolean, optional: true}
       - {name: strands_per_lane, kind: Number, optional: true}
-    relationships:
-      - {name: manufacturer, peer: OrganizationManufacturer, kind: Attribute, cardinality: one, optional: true, identifier: dcimcabletype__manufacturer}
-      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcabletype__tags}
   - name: ClusterType
     namespace: Virtualization
     label: Cluster type
@@ -116,7 +82,6 @@ nodes:
     generate_profile: false
     attributes:
       - {name: name, kind: Text, optional: false, unique: true}
-      - {name: description, kind: Text, optional: true}
   - name: Phase1Policy
     namespace: Vpn
     label: VPN phase 1 policy
@@ -135,9 +100,6 @@ nodes:
       - {name: ike_version, kind: Text, optional: true}
       - {name: aggressive_mode, kind: Boolean, optional: true}
       - {name: lifetime_seconds, kind: Number, optional: true}
-    relationships:
-      - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: vpnphase1policy__tenant}
-      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: vpnphase1policy__tags}
   - name: Phase2Policy
     namespace: Vpn
     label: VPN phase 2 policy
@@ -154,9 +116,6 @@ nodes:
       - {name: pfs_group, kind: List, optional: true}
       - {name: description, kind: Text, optional: true}
       - {name: lifetime, kind: Number, optional: true}
-    relationships:
-      - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: vpnphase2policy__tenant}
-      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: vpnphase2policy__tags}
   - name: Profile
     namespace: Vpn
     label: VPN profile
@@ -174,19 +133,11 @@ nodes:
       - {name: keepalive_retries, kind: Number, optional: true}
       - {name: nat_traversal, kind: Boolean, optional: true}
     relationships:
-      - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: vpnprofile__tenant}
       - {name: vpn_phase1_policies, peer: VpnPhase1Policy, kind: Attribute, cardinality: many, optional: true, identifier: vpnprofile__vpn_phase1_policies}
       - {name: vpn_phase2_policies, peer: VpnPhase2Policy, kind: Attribute, cardinality: many, optional: true, identifier: vpnprofile__vpn_phase2_policies}
-      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: vpnprofile__tags}
 
 extensions:
   nodes:
-    - kind: ClusterHosting
-      attributes:
-        - {name: comments, kind: TextArea, optional: true}
-      relationships:
-        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: clusterhosting__tenant}
-        - {name: cluster_type, peer: VirtualizationClusterType, kind: Attribute, cardinality: one, optional: true, identifier: clusterhosting__cluster_type}
     - kind: DcimCable
       attributes:
         - {name: total_lanes, kind: Number, optional: true}
@@ -210,11 +161,8 @@ extensions:
           optional: true
           choices:
             - {name: ffffff}
-      relationships:
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcable__tags}
     - kind: DcimCircuit
       attributes:
-        - {name: comments, kind: TextArea, optional: true}
         # Adds choices to the existing ones.
         - name: status
           kind: Dropdown
@@ -226,23 +174,13 @@ extensions:
             - {name: planned}
       relationships:
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuit__tenant}
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcircuit__tags}
-        # The kind's own circuit_type cannot hold all of the source's circuit_type.
-        - {name: nautobot_circuit_type, peer: CircuitsCircuitType, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuit__nautobot_circuit_type}
     - kind: DcimCircuitEndpoint
-      attributes:
-        - {name: xconnect_id, kind: Text, optional: true}
-        - {name: port_speed, kind: Text, optional: true, label: Port speed (kbps)}
-        - {name: upstream_speed, kind: Text, optional: true, label: Upstream speed (kbps)}
       relationships:
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcircuitendpoint__tags}
         - {name: provider_network, peer: CircuitsProviderNetwork, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuitendpoint__provider_network}
         # Becomes optional, because the source can leave it empty. Load this file whenever you load yours.
         - {name: location, peer: LocationHosting, kind: Attribute, cardinality: one, identifier: circuit_endpoint__location, direction: bidirectional, max_count: 1, optional: true, min_count: 0}
     - kind: DcimDevice
       attributes:
-        - {name: asset_tag, kind: Text, optional: true}
-        - {name: comments, kind: TextArea, optional: true}
         # Custom field (multi-select).
         - {name: compliance, kind: List, optional: true, label: compliance}
         # Custom field (date).
@@ -257,43 +195,33 @@ extensions:
           optional: true
           label: support_tier
           choices:
+            - {name: gold}
             - {name: next-day}
             - {name: silver}
-            - {name: gold}
         # Adds choices to the existing ones.
         - name: status
           kind: Dropdown
           optional: true
           choices:
-            - {name: decommissioning}
             - {name: failed}
-            - {name: inventory}
             - {name: offline}
-            - {name: planned}
             - {name: staged}
         # Adds choices to the existing ones.
         - name: role
           kind: Dropdown
           optional: true
           choices:
-            - {name: access_switch}
-            - {name: application_server}
-            - {name: database_server}
-            - {name: distribution_switch}
-            - {name: patch_panel}
+            - {name: access-switch}
+            - {name: application-server}
+            - {name: database-server}
+            - {name: distribution-switch}
+            - {name: patch-panel}
             - {name: pdu}
             - {name: router}
       relationships:
         # The kind's own location cannot hold all of the source's location.
         - {name: nautobot_location, peer: LocationGeneric, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__nautobot_location}
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__tenant}
-        - {name: primary_ip4, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__primary_ip4}
-        - {name: primary_ip6, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__primary_ip6}
-    - kind: DcimDeviceType
-      attributes:
-        - {name: comments, kind: TextArea, optional: true}
-      relationships:
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimdevicetype__tags}
     - kind: DcimInterface
       attributes:
         # Adds choices to the existing ones.
@@ -303,42 +231,21 @@ extensions:
           choices:
             - {name: decommissioning}
             - {name: failed}
-            - {name: planned}
     - kind: InterfaceLag
       attributes:
-        - {name: nautobot_label, kind: Text, optional: true}
         - {name: type, kind: Text, optional: true}
         - {name: enabled, kind: Boolean, optional: true}
         - {name: mgmt_only, kind: Boolean, optional: true}
-        - {name: speed, kind: Text, optional: true, label: Speed (kbps)}
-      relationships:
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: interfacelag__tags}
-        - {name: vrf, peer: IpamVRF, kind: Attribute, cardinality: one, optional: true, identifier: interfacelag__vrf}
-        - {name: parent_interface, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacelag__parent_interface, direction: outbound}
-        - {name: lag, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacelag__lag, direction: outbound}
     - kind: InterfacePhysical
       attributes:
-        - {name: nautobot_label, kind: Text, optional: true}
         - {name: type, kind: Text, optional: true}
         - {name: enabled, kind: Boolean, optional: true}
         - {name: mgmt_only, kind: Boolean, optional: true}
-        - {name: speed, kind: Text, optional: true, label: Speed (kbps)}
-      relationships:
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: interfacephysical__tags}
-        - {name: vrf, peer: IpamVRF, kind: Attribute, cardinality: one, optional: true, identifier: interfacephysical__vrf}
-        - {name: parent_interface, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacephysical__parent_interface, direction: outbound}
-        - {name: lag, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacephysical__lag, direction: outbound}
     - kind: InterfaceVirtual
       attributes:
-        - {name: nautobot_label, kind: Text, optional: true}
         - {name: type, kind: Text, optional: true}
         - {name: enabled, kind: Boolean, optional: true}
         - {name: mgmt_only, kind: Boolean, optional: true}
-        - {name: speed, kind: Text, optional: true, label: Speed (kbps)}
-      relationships:
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: interfacevirtual__tags}
-        - {name: vrf, peer: IpamVRF, kind: Attribute, cardinality: one, optional: true, identifier: interfacevirtual__vrf}
-        - {name: lag, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacevirtual__lag, direction: outbound}
     - kind: IpamIPAddress
       attributes:
         - {name: type, kind: Text, optional: true}
@@ -352,45 +259,22 @@ extensions:
             - {name: hsrp}
             - {name: vip}
             - {name: vrrp}
-      relationships:
-        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: ipamipaddress__tenant}
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: ipamipaddress__tags}
-        - {name: interfaces, peer: InterfaceLayer3, kind: Attribute, cardinality: many, optional: true, identifier: ipamipaddress__interfaces}
     - kind: IpamPrefix
       attributes:
         - {name: type, kind: Text, optional: true}
-      relationships:
-        - {name: locations, peer: LocationGeneric, kind: Attribute, cardinality: many, optional: true, identifier: ipamprefix__locations}
-        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: ipamprefix__tenant}
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: ipamprefix__tags}
-        - {name: vrfs, peer: IpamVRF, kind: Attribute, cardinality: many, optional: true, identifier: ipamprefix__vrfs}
-    - kind: IpamRouteTarget
-      relationships:
-        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: ipamroutetarget__tenant}
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: ipamroutetarget__tags}
     - kind: IpamVLAN
       relationships:
         - {name: locations, peer: LocationGeneric, kind: Attribute, cardinality: many, optional: true, identifier: ipamvlan__locations}
-        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: ipamvlan__tenant}
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: ipamvlan__tags}
     - kind: IpamVRF
-      attributes:
-        - {name: status, kind: Text, optional: true}
       relationships:
         - {name: namespace, peer: IpamNamespace, kind: Attribute, cardinality: one, optional: true, identifier: ipamvrf__namespace}
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: ipamvrf__tenant}
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: ipamvrf__tags}
     - kind: LocationRack
       attributes:
         - {name: width, kind: Number, optional: true, label: Width (in)}
-        - {name: type, kind: Text, optional: true}
         - {name: desc_units, kind: Boolean, optional: true}
-        - {name: comments, kind: TextArea, optional: true}
-      relationships:
-        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: locationrack__tenant}
     - kind: LocationSite
       attributes:
-        - {name: comments, kind: TextArea, optional: true}
         - {name: location_type, kind: Text, optional: true}
         # Custom field (multi-select).
         - {name: compliance, kind: List, optional: true, label: compliance}
@@ -406,9 +290,9 @@ extensions:
           optional: true
           label: support_tier
           choices:
+            - {name: gold}
             - {name: next-day}
             - {name: silver}
-            - {name: gold}
         # Adds choices to the existing ones.
         - name: status
           kind: Dropdown
@@ -418,8 +302,6 @@ extensions:
       relationships:
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: locationsite__tenant}
     - kind: OrganizationProvider
-      attributes:
-        - {name: comments, kind: TextArea, optional: true}
       relationships:
         - {name: provider_networks, peer: CircuitsProviderNetwork, kind: Component, cardinality: many, optional: true, identifier: circuitsprovidernetwork__provider}
     - kind: VirtualizationVirtualMachine
@@ -429,8 +311,5 @@ extensions:
         - {name: nautobot_memory, kind: Number, optional: true, label: Nautobot memory (MB)}
         # The kind's own disk cannot hold all of the source's disk.
         - {name: nautobot_disk, kind: Number, optional: true, label: Nautobot disk (GB)}
-        - {name: comments, kind: TextArea, optional: true}
       relationships:
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__tenant}
-        - {name: primary_ip4, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__primary_ip4}
-        - {name: primary_ip6, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__primary_ip6}

@@ -14,10 +14,6 @@ nodes:
     generate_profile: false
     attributes:
       - {name: name, kind: Text, optional: false, unique: true}
-      - {name: description, kind: Text, optional: true}
-      - {name: comments, kind: TextArea, optional: true}
-    relationships:
-      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: organizationtenant__tags}
   - name: Region
     namespace: Dcim
     label: Region
@@ -28,8 +24,6 @@ nodes:
     uniqueness_constraints: [[name__value]]
     include_in_menu: true
     generate_profile: false
-    attributes:
-      - {name: comments, kind: TextArea, optional: true}
   - name: DeviceRole
     namespace: Dcim
     label: Device role
@@ -41,12 +35,8 @@ nodes:
     generate_profile: false
     attributes:
       - {name: name, kind: Text, optional: false, unique: true}
-      - {name: description, kind: Text, optional: true}
       - {name: color, kind: Text, optional: true}
       - {name: vm_role, kind: Boolean, optional: true}
-      - {name: comments, kind: TextArea, optional: true}
-    relationships:
-      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimdevicerole__tags}
   - name: CircuitType
     namespace: Circuits
     label: Circuit type
@@ -58,10 +48,6 @@ nodes:
     generate_profile: false
     attributes:
       - {name: name, kind: Text, optional: false, unique: true}
-      - {name: description, kind: Text, optional: true}
-      - {name: comments, kind: TextArea, optional: true}
-    relationships:
-      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: circuitscircuittype__tags}
   - name: ProviderNetwork
     namespace: Circuits
     label: Provider network
@@ -73,11 +59,8 @@ nodes:
     generate_profile: false
     attributes:
       - {name: name, kind: Text, optional: false}
-      - {name: description, kind: Text, optional: true}
-      - {name: comments, kind: TextArea, optional: true}
     relationships:
       - {name: provider, peer: OrganizationProvider, kind: Parent, cardinality: one, optional: false, identifier: circuitsprovidernetwork__provider}
-      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: circuitsprovidernetwork__tags}
   - name: MACAddress
     namespace: Dcim
     label: MAC address
@@ -91,11 +74,8 @@ nodes:
       - {name: netbox_id, kind: Number, optional: false, unique: true}
       - {name: mac_address, kind: Text, optional: true}
       - {name: is_primary, kind: Boolean, optional: true}
-      - {name: description, kind: Text, optional: true}
-      - {name: comments, kind: TextArea, optional: true}
     relationships:
       - {name: assigned_object, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: dcimmacaddress__assigned_object}
-      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimmacaddress__tags}
   - name: ClusterType
     namespace: Virtualization
     label: Cluster type
@@ -107,10 +87,6 @@ nodes:
     generate_profile: false
     attributes:
       - {name: name, kind: Text, optional: false, unique: true}
-      - {name: description, kind: Text, optional: true}
-      - {name: comments, kind: TextArea, optional: true}
-    relationships:
-      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: virtualizationclustertype__tags}
 
 extensions:
   nodes:
@@ -120,7 +96,6 @@ extensions:
         - {name: locations, peer: LocationGeneric, kind: Attribute, cardinality: many, identifier: clustergeneric__locationgeneric, direction: bidirectional, optional: true, min_count: 0}
     - kind: ClusterHosting
       attributes:
-        - {name: comments, kind: TextArea, optional: true}
         # Adds choices to the existing ones.
         - name: status
           kind: Dropdown
@@ -128,15 +103,9 @@ extensions:
           choices:
             - {name: decommissioning}
             - {name: offline}
-            - {name: planned}
             - {name: staging}
-      relationships:
-        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: clusterhosting__tenant}
-        - {name: type, peer: VirtualizationClusterType, kind: Attribute, cardinality: one, optional: true, identifier: clusterhosting__type}
     - kind: DcimCable
       attributes:
-        - {name: description, kind: Text, optional: true}
-        - {name: comments, kind: TextArea, optional: true}
         # Adds choices to the existing ones.
         - name: status
           kind: Dropdown
@@ -156,14 +125,8 @@ extensions:
           optional: true
           choices:
             - {name: ffffff}
-      relationships:
-        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimcable__tenant}
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcable__tags}
-        - {name: a_terminations, peer: DcimEndpoint, kind: Attribute, cardinality: many, optional: true, identifier: dcimcable__a_terminations}
-        - {name: b_terminations, peer: DcimEndpoint, kind: Attribute, cardinality: many, optional: true, identifier: dcimcable__b_terminations}
     - kind: DcimCircuit
       attributes:
-        - {name: comments, kind: TextArea, optional: true}
         # Adds choices to the existing ones.
         - name: status
           kind: Dropdown
@@ -175,26 +138,15 @@ extensions:
             - {name: planned}
       relationships:
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuit__tenant}
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcircuit__tags}
-        - {name: type, peer: CircuitsCircuitType, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuit__type}
     - kind: DcimCircuitEndpoint
       attributes:
-        - {name: xconnect_id, kind: Text, optional: true}
-        - {name: port_speed, kind: Text, optional: true, label: Port speed (kbps)}
-        - {name: upstream_speed, kind: Text, optional: true, label: Upstream speed (kbps)}
         - {name: mark_connected, kind: Boolean, optional: true}
       relationships:
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcircuitendpoint__tags}
-        - {name: termination_region, peer: DcimRegion, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuitendpoint__termination_region}
         - {name: termination_provider_network, peer: CircuitsProviderNetwork, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuitendpoint__termination_provider_network}
         # Becomes optional, because the source can leave it empty. Load this file whenever you load yours.
         - {name: location, peer: LocationHosting, kind: Attribute, cardinality: one, identifier: circuit_endpoint__location, direction: bidirectional, max_count: 1, optional: true, min_count: 0}
     - kind: DcimDevice
       attributes:
-        - {name: asset_tag, kind: Text, optional: true}
-        # The kind's own position cannot hold all of the source's position.
-        - {name: netbox_position, kind: Text, optional: true, label: Netbox position (U)}
-        - {name: comments, kind: TextArea, optional: true}
         # Custom field (multiselect).
         - {name: compliance, kind: List, optional: true}
         # Custom field (date).
@@ -216,11 +168,8 @@ extensions:
           kind: Dropdown
           optional: true
           choices:
-            - {name: decommissioning}
             - {name: failed}
-            - {name: inventory}
             - {name: offline}
-            - {name: planned}
             - {name: staged}
         # Adds choices to the existing ones.
         - name: role
@@ -237,40 +186,16 @@ extensions:
       relationships:
         - {name: site, peer: LocationSite, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__site}
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__tenant}
-        # The kind's own role cannot hold all of the source's role.
-        - {name: device_role, peer: DcimDeviceRole, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__device_role}
-        - {name: primary_ip4, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__primary_ip4}
-        - {name: primary_ip6, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__primary_ip6}
-        - {name: oob_ip, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__oob_ip}
         # Custom field (object).
         - {name: backup_site, peer: LocationSite, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__backup_site}
     - kind: DcimDeviceType
       attributes:
-        - {name: u_height, kind: Text, optional: true, label: U height (U)}
         - {name: exclude_from_utilization, kind: Boolean, optional: true}
-        - {name: comments, kind: TextArea, optional: true}
-      relationships:
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimdevicetype__tags}
-        - {name: default_platform, peer: DcimPlatform, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevicetype__default_platform}
-    - kind: DcimPlatform
-      attributes:
-        - {name: comments, kind: TextArea, optional: true}
-      relationships:
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimplatform__tags}
     - kind: InterfaceLag
       attributes:
-        - {name: netbox_label, kind: Text, optional: true}
         - {name: type, kind: Text, optional: true}
-        - {name: enabled, kind: Boolean, optional: true}
         - {name: mgmt_only, kind: Boolean, optional: true}
-        - {name: speed, kind: Text, optional: true, label: Speed (kbps)}
         - {name: mark_connected, kind: Boolean, optional: true}
-      relationships:
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: interfacelag__tags}
-        - {name: vrf, peer: IpamVRF, kind: Attribute, cardinality: one, optional: true, identifier: interfacelag__vrf}
-        - {name: parent, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacelag__parent, direction: outbound}
-        - {name: lag, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacelag__lag, direction: outbound}
-        - {name: primary_mac_address, peer: DcimMACAddress, kind: Attribute, cardinality: one, optional: true, identifier: interfacelag__primary_mac_address}
     - kind: InterfaceLayer2
       attributes:
         # Adds choices to the existing ones.
@@ -281,40 +206,18 @@ extensions:
             - {name: q-in-q}
     - kind: InterfacePhysical
       attributes:
-        - {name: netbox_label, kind: Text, optional: true}
         - {name: type, kind: Text, optional: true}
-        - {name: enabled, kind: Boolean, optional: true}
         - {name: mgmt_only, kind: Boolean, optional: true}
-        - {name: speed, kind: Text, optional: true, label: Speed (kbps)}
         - {name: mark_connected, kind: Boolean, optional: true}
       relationships:
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: interfacephysical__tags}
-        - {name: vrf, peer: IpamVRF, kind: Attribute, cardinality: one, optional: true, identifier: interfacephysical__vrf}
-        - {name: parent, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacephysical__parent, direction: outbound}
-        - {name: lag, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacephysical__lag, direction: outbound}
         - {name: primary_mac_address, peer: DcimMACAddress, kind: Attribute, cardinality: one, optional: true, identifier: interfacephysical__primary_mac_address}
     - kind: InterfaceVirtual
       attributes:
-        - {name: netbox_label, kind: Text, optional: true}
         - {name: type, kind: Text, optional: true}
-        - {name: enabled, kind: Boolean, optional: true}
         - {name: mgmt_only, kind: Boolean, optional: true}
-        - {name: speed, kind: Text, optional: true, label: Speed (kbps)}
         - {name: mark_connected, kind: Boolean, optional: true}
-      relationships:
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: interfacevirtual__tags}
-        - {name: vrf, peer: IpamVRF, kind: Attribute, cardinality: one, optional: true, identifier: interfacevirtual__vrf}
-        - {name: lag, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacevirtual__lag, direction: outbound}
-        - {name: primary_mac_address, peer: DcimMACAddress, kind: Attribute, cardinality: one, optional: true, identifier: interfacevirtual__primary_mac_address}
-    - kind: IpamAggregate
-      attributes:
-        - {name: comments, kind: TextArea, optional: true}
-      relationships:
-        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: ipamaggregate__tenant}
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: ipamaggregate__tags}
     - kind: IpamIPAddress
       attributes:
-        - {name: comments, kind: TextArea, optional: true}
         # Adds choices to the existing ones.
         - name: status
           kind: Dropdown
@@ -332,80 +235,31 @@ extensions:
             - {name: hsrp}
             - {name: vip}
             - {name: vrrp}
-      relationships:
-        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: ipamipaddress__tenant}
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: ipamipaddress__tags}
     - kind: IpamPrefix
       attributes:
         - {name: mark_utilized, kind: Boolean, optional: true}
-        - {name: comments, kind: TextArea, optional: true}
         # Adds choices to the existing ones.
         - name: status
           kind: Dropdown
           optional: true
           choices:
             - {name: container}
-      relationships:
-        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: ipamprefix__tenant}
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: ipamprefix__tags}
-    - kind: IpamRouteTarget
-      relationships:
-        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: ipamroutetarget__tenant}
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: ipamroutetarget__tags}
     - kind: IpamVLAN
-      attributes:
-        - {name: comments, kind: TextArea, optional: true}
       relationships:
-        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: ipamvlan__tenant}
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: ipamvlan__tags}
         - {name: site, peer: LocationSite, kind: Attribute, cardinality: one, optional: true, identifier: ipamvlan__site}
     - kind: IpamVLANGroup
       attributes:
         - {name: vid_ranges, kind: JSON, optional: true}
-        - {name: comments, kind: TextArea, optional: true}
-      relationships:
-        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: ipamvlangroup__tenant}
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: ipamvlangroup__tags}
-        - {name: scope_rack, peer: LocationRack, kind: Attribute, cardinality: one, optional: true, identifier: ipamvlangroup__scope_rack}
-        - {name: scope_hosting, peer: ClusterHosting, kind: Attribute, cardinality: one, optional: true, identifier: ipamvlangroup__scope_hosting}
     - kind: IpamVRF
-      attributes:
-        - {name: comments, kind: TextArea, optional: true}
       relationships:
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: ipamvrf__tenant}
-        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: ipamvrf__tags}
     - kind: LocationRack
       attributes:
-        - {name: description, kind: Text, optional: true}
-        - {name: weight, kind: Text, optional: true}
-        - {name: max_weight, kind: Text, optional: true}
-        - {name: outer_width, kind: Text, optional: true}
-        - {name: outer_height, kind: Text, optional: true}
-        - {name: outer_depth, kind: Text, optional: true}
         - {name: width, kind: Number, optional: true, label: Width (in)}
-        - {name: mounting_depth, kind: Text, optional: true, label: Mounting depth (mm)}
         - {name: starting_unit, kind: Number, optional: true}
-        - name: weight_unit
-          kind: Dropdown
-          optional: true
-          choices:
-            - {name: kg}
-            - {name: g}
-            - {name: lb}
-            - {name: oz}
         - {name: desc_units, kind: Boolean, optional: true}
-        - name: outer_unit
-          kind: Dropdown
-          optional: true
-          choices:
-            - {name: mm}
-            - {name: in}
-        - {name: comments, kind: TextArea, optional: true}
-      relationships:
-        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: locationrack__tenant}
     - kind: LocationSite
       attributes:
-        - {name: comments, kind: TextArea, optional: true}
         # Custom field (multiselect).
         - {name: compliance, kind: List, optional: true}
         # Custom field (date).
@@ -432,17 +286,9 @@ extensions:
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: locationsite__tenant}
         # Custom field (object).
         - {name: backup_site, peer: LocationSite, kind: Attribute, cardinality: one, optional: true, identifier: locationsite__backup_site, direction: outbound}
-    - kind: OrganizationManufacturer
-      attributes:
-        - {name: comments, kind: TextArea, optional: true}
     - kind: OrganizationProvider
-      attributes:
-        - {name: comments, kind: TextArea, optional: true}
       relationships:
         - {name: provider_networks, peer: CircuitsProviderNetwork, kind: Component, cardinality: many, optional: true, identifier: circuitsprovidernetwork__provider}
-    - kind: OrganizationRIR
-      attributes:
-        - {name: comments, kind: TextArea, optional: true}
     - kind: VirtualizationVirtualMachine
       attributes:
         - {name: vcpus, kind: Text, optional: true}
@@ -462,7 +308,6 @@ extensions:
             - {name: decommissioning}
             - {name: paused}
         - {name: start_on_boot, kind: Text, optional: true}
-        - {name: comments, kind: TextArea, optional: true}
         # Adds choices to the existing ones.
         - name: role
           kind: Dropdown
@@ -478,9 +323,4 @@ extensions:
             - {name: tor-switch}
       relationships:
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__tenant}
-        # The kind's own role cannot hold all of the source's role.
-        - {name: device_role, peer: DcimDeviceRole, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__device_role}
         - {name: site, peer: LocationSite, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__site}
-        - {name: device, peer: DcimDevice, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__device}
-        - {name: primary_ip4, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__primary_ip4}
-        - {name: primary_ip6, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__primary_ip6}
