@@ -141,11 +141,11 @@ def test_kind_whose_name_is_taken_gets_another_in_every_run(trial: Trial) -> Non
 
 @pytest.mark.slow
 def test_kind_without_a_key_or_a_usual_one_is_keyed_by_the_id(trial: Trial) -> None:
-    trial.serve_source({"dcim.cables": [unnamed("dcim.cables", number, label="patch") for number in (1, 2)]})
-    keyless = node("Acme", "Cable", attributes=[attribute("label", optional=True)])
+    trial.serve_source({"dcim.splices": [unnamed("dcim.splices", number, label="patch") for number in (1, 2)]})
+    keyless = node("Acme", "Splice", attributes=[attribute("label", optional=True)])
     trial.serve_kinds(keyless | {"human_friendly_id": None, "uniqueness_constraints": None})
 
-    assert extend(trial)["AcmeCable"]["uniqueness_constraints"] == [["netbox_id__value"]]
+    assert extend(trial)["AcmeSplice"]["uniqueness_constraints"] == [["netbox_id__value"]]
     assert [item.payload for item in trial.plan()] == [{"netbox_id": number, "label": "patch"} for number in (1, 2)]
 
 
