@@ -146,7 +146,8 @@ def test_kind_without_a_key_or_a_usual_one_is_keyed_by_the_id(trial: Trial) -> N
     trial.serve_kinds(keyless | {"human_friendly_id": None, "uniqueness_constraints": None})
 
     assert extend(trial)["AcmeSplice"]["uniqueness_constraints"] == [["netbox_id__value"]]
-    assert [item.payload for item in trial.plan()] == [{"netbox_id": number, "label": "patch"} for number in (1, 2)]
+    payloads = sorted((item.payload or {} for item in trial.plan()), key=lambda payload: payload["netbox_id"])
+    assert payloads == [{"netbox_id": number, "label": "patch"} for number in (1, 2)]
 
 
 @pytest.mark.parametrize(
