@@ -6,9 +6,10 @@ import re
 from pathlib import Path
 from typing import Any, get_args
 
+import pytest
 import yaml
 
-from producers.config.model import FilterOperation
+from producers.config.model import ConfigTable, EntryTable, FieldTable, FilterOperation, SyncConfiguration
 from producers.config_loader import load_configuration
 from producers.planner.result import Plan
 from scripts.paths import ROOT
@@ -71,3 +72,12 @@ def test_all_filter_operations_are_documented() -> None:
     table = TEXT[TEXT.index("| Operation |") : TEXT.index("Rows that no entry selects")]
     documented = {name for row in table.splitlines()[2:] for name in re.findall(r"`([^`]+)`", row.split(" | ")[0])}
     assert documented == set(get_args(FilterOperation))
+
+
+@pytest.mark.parametrize(
+    ("heading", "model"),
+    [("At the top of the file", SyncConfiguration), ("In an entry", EntryTable), ("In a field", FieldTable)],
+)
+def test_all_keys_are_documented(heading: str, model: type[ConfigTable]) -> None:
+    section = TEXT.partition(f"### {heading}\n")[2].partition("\n#")[0]
+    assert set(re.findall(r"^\| `(\w+)` \|", section, re.MULTILINE)) == set(model.model_fields)
