@@ -46,6 +46,7 @@ from ledger.core.errors import (
 )
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy, PolicyChanges
+from ledger.events.run_state import RunState
 from ledger.infrahub.errors import DestinationReadError, IncompleteExtractionError
 from ledger.lifecycle.approvals import Approval, Decision
 from ledger.lifecycle.run import Run
@@ -89,6 +90,7 @@ __all__ = [
     "Reporter",
     "Review",
     "Run",
+    "RunState",
     "Settings",
     "SyncBusyError",
     "SyncResult",

@@ -57,6 +57,11 @@ def test_types_and_errors_of_a_member_are_exported(name: str) -> None:
     assert set(re.findall(r"\w+Error\b", function.__doc__ or "")) <= exported.keys()
 
 
+def test_state_of_a_run_is_exported() -> None:
+    exported = import_all("ledger")
+    assert exported["Run"].model_fields["state"].annotation is exported["RunState"]
+
+
 def test_application_has_nothing_internal() -> None:
     public = {name for name in dir(Application(mock.sentinel.context)) if not name.startswith("_")}
     assert public - set(USE_CASES) == {"open", "settings", "actor", "acting_as"}
