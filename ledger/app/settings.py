@@ -7,6 +7,7 @@ ledger is, and what runs on a schedule.
 from __future__ import annotations
 
 import os
+import shlex
 import tomllib
 from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
@@ -540,6 +541,11 @@ def load_settings(*, config: Path | None = None) -> Settings:
     except OSError as exc:
         raise _build_settings_error(path, exc.strerror or str(exc)) from exc
     except (UnicodeDecodeError, tomllib.TOMLDecodeError, SettingsError) as exc:
+        if isinstance(exc, tomllib.TOMLDecodeError) and path is not None and path.suffix in (".yml", ".yaml"):
+            raise ConfigurationError(
+                f"The settings must be a TOML file, such as {FILE_NAME}, but {path} is not one.",
+                next_action=f"if it configures a sync, put `--config-file {shlex.quote(str(path))}` after the command",
+            ) from exc
         raise _build_settings_error(path, str(exc)) from exc
 
 

@@ -9,6 +9,7 @@ import gc
 import io
 import os
 import platform
+import shlex
 import sys
 import textwrap
 from collections.abc import Sequence
@@ -18,6 +19,7 @@ from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import typer
+from typer._click.exceptions import NoSuchOption
 from typer.core import TyperCommand, TyperGroup
 from typer.exceptions import TyperException
 from typer.main import get_group
@@ -101,6 +103,28 @@ COMMANDS = {entry.name: entry for entries in SECTIONS.values() for entry in entr
 
 class SectionedCommand(TyperCommand):
     """A command whose help has a section for each ``rich_help_panel``. Typer does that only in its Rich format."""
+
+    allow_extra_args = True  # parse_args() refuses them with a better message.
+
+    def parse_args(self, ctx: Context, args: list[str]) -> list[str]:
+        """Parse the arguments, and name the right option if a file is given in the wrong way."""
+        takes_config_file = any("--config-file" in parameter.opts for parameter in self.params)
+        try:
+            extra = super().parse_args(ctx, args)
+        except NoSuchOption as error:
+            if error.option_name != "--config":
+                raise
+            advice = f"For a settings file, put it first: `apply-ledger --config FILE {self.name}`."
+            if takes_config_file:
+                advice = f"For the configuration of a sync, use `--config-file FILE`.\n{advice}"
+            ctx.fail(f"`{self.name}` has no option --config.\n{advice}")
+        if extra and not ctx.resilient_parsing:
+            message = f"Got unexpected extra argument(s) ({escape_text(' '.join(extra))})"
+            if takes_config_file and extra[0].endswith((".yml", ".yaml")):
+                file = escape_text(shlex.quote(extra[0]))
+                message += f"\nFor the configuration of a sync, use `--config-file {file}`."
+            ctx.fail(message)
+        return extra
 
     def format_options(self, ctx: Context, formatter: HelpFormatter) -> None:
         """Write the arguments, the options without a section, and then the sections."""
@@ -227,15 +251,23 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def _print_usage_error(error: TyperException) -> None:
     show = getattr(error, "show", None)
     if show is not None:
-        show()
+        message = io.StringIO()
+        show(message)
+        _print_message(message.getvalue().removesuffix("\n"))
     else:
-        typer.secho(error.format_message(), fg="red", err=True)
+        _print_message(error.format_message(), "red")
+
+
+def _print_message(message: str, style: str | None = None) -> None:
+    from ledger.cli.console import MessageConsole  # The help does not need Rich.
+
+    MessageConsole(stderr=True, highlight=False, markup=False, emoji=False, soft_wrap=True).print(message, style=style)
 
 
 def _report_system_error(error: OSError) -> int:
     """Report a problem of this machine, such as a full disk or a missing permission."""
     path = f": {error.filename}" if error.filename else ""
-    typer.secho(escape_text(f"error: {error.strerror or error}{path}."), fg="red", err=True)
+    _print_message(escape_text(f"error: {error.strerror or error}{path}."), "red")
     return ExitCode.ERROR
 
 

@@ -29,6 +29,7 @@ from rich.table import Table
 from rich.text import Text
 
 from ledger.app.context import ProgressCallback
+from ledger.cli.console import MessageConsole
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, Finding, format_sentence
 from ledger.core.text import escape_json, escape_text, format_count, format_rate
 from ledger.plan.report import Problem
@@ -41,8 +42,8 @@ HEADINGS = {"writer_epoch": "epoch", "operation_id": "operation", "run_id": "run
 _COLUMN_GAP = 2
 _MIN_FOLDED_WIDTH = 24
 
-stderr = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
-"""The console for messages. It does not wrap lines, so that commands and checksums can be copied."""
+stderr = MessageConsole(stderr=True, highlight=False, markup=False, soft_wrap=True)
+"""The console for messages."""
 
 LINE_INTERVAL = 10.0
 """Seconds between two progress lines when stderr is not a terminal."""
@@ -91,7 +92,7 @@ def get_stdout() -> TextIO:
 def get_stdout_console() -> Console:
     """Return a console for tables, as wide as the terminal or ``PIPE_WIDTH`` in a pipe."""
     stdout = get_stdout()
-    return Console(file=stdout, highlight=False, markup=False, width=None if stdout.isatty() else PIPE_WIDTH)
+    return MessageConsole(file=stdout, highlight=False, markup=False, width=None if stdout.isatty() else PIPE_WIDTH)
 
 
 def format_time(value: datetime | None) -> str:
@@ -313,14 +314,19 @@ def print_warning(message: str) -> None:
     stderr.print(Text.assemble(("warning: ", "yellow"), message))
 
 
-def print_next(command: str) -> None:
-    """Print the command to run next."""
-    stderr.print(Text.assemble(("next: ", "dim"), (command, "bold")))
+def print_next(step: str) -> None:
+    """Print the command to run next. The remark in ``COMMAND   (REMARK)`` goes below it if the terminal is narrow."""
+    command, remark = step, ""
+    if stderr.file.isatty() and cell_len(f"next: {step}") > stderr.width:
+        command, _, remark = step.partition("   (")
+    stderr.print(Text.assemble(("next: ", "dim"), (command, "bold")), no_wrap=True)
+    if remark:
+        stderr.print(f"      ({remark}", style="dim")
 
 
-def print_line(text: str, style: str = "") -> None:
-    """Print one line of a result to stdout, escaped and unwrapped."""
-    get_stdout_console().print(Text(escape_text(text), style=style), soft_wrap=True)
+def print_line(text: str, style: str = "", *, no_wrap: bool = False) -> None:
+    """Print one line of a result to stdout, escaped. With ``no_wrap``, it stays one line at a terminal too."""
+    get_stdout_console().print(Text(escape_text(text), style=style), soft_wrap=True, no_wrap=no_wrap)
 
 
 # Progress: a bar on a terminal, and a line every ten seconds elsewhere

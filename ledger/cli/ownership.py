@@ -151,7 +151,7 @@ def _print_precedence_lines(found: Sequence[ConflictView], *, is_remote: bool) -
     file = "the service's apply-ledger.toml" if is_remote else "apply-ledger.toml"
     print_line(f"in {file}, and sync the source that the line prefers:")
     for line in sorted(lines):
-        print_line(f"  {line}")
+        print_line(f"  {line}", no_wrap=True)
 
 
 @with_option_groups

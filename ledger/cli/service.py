@@ -182,7 +182,7 @@ def _print_embedded_status(app: Context) -> None:
         state = f"runs as process {server.pid}"
     stderr.print(f"The embedded database in {server.folder} {state}.")
     if server.pid and server.reader:
-        stderr.print(f"To query it: psql '{server.reader}'")
+        stderr.print(f"To query it: psql '{server.reader}'", no_wrap=True)
         stderr.print(f"The password is the value of 'reader' in {server.credentials}")
 
 
@@ -259,7 +259,7 @@ async def _run_server(
             stderr.print(f"People sign in at {settings.dashboard_url}/login, through {settings.oidc.issuer}.")
         else:
             stderr.print("Log in with a token. To create one, run this in another terminal:")
-            stderr.print("  apply-ledger token create NAME --role operator  # or reader, or approver")
+            stderr.print("  apply-ledger token create NAME --role operator  # or reader, or approver", no_wrap=True)
         stderr.print("Press Ctrl-C to stop.")
         await serve_until(stop, web_app, listener, shutdown_timeout=5, certificate=tls)
 

@@ -127,7 +127,7 @@ def _update(context: typer.Context, options: InitOptions) -> None:
     with TerminalReporter().progress("rows") as report_progress:
         result = asyncio.run(update_scaffold(get_settings(context), options, report_progress))
     for line in result.diff.splitlines():
-        print_line(line, _DIFF_STYLES.get(line[0], ""))
+        print_line(line, _DIFF_STYLES.get(line[0], ""), no_wrap=True)
     if result.conflicts and not result.had_lock:
         print_warning(f"{get_lock_path(config_file)} was missing, so all that the files had counts as yours.")
     for warning in (*result.conflicts, *result.omissions):

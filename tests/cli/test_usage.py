@@ -154,3 +154,27 @@ def test_closed_pipe_is_not_success() -> None:
     result = subprocess.run(command, stdout=writer, stderr=subprocess.PIPE, cwd=ROOT, check=False)
     os.close(writer)
     assert (result.returncode, result.stderr) == (ExitCode.BROKEN_PIPE, b"")
+
+
+@pytest.mark.parametrize(
+    ("command", "code", "advice"),
+    [
+        ("sync config.yml", ExitCode.USAGE, "use `--config-file config.yml`"),
+        ("plan 'my sync.yaml' --prune", ExitCode.USAGE, "use `--config-file 'my sync.yaml'`"),
+        ("sync --config config.yml", ExitCode.USAGE, "use `--config-file FILE`"),
+        ("status --config=other.toml", ExitCode.USAGE, "`apply-ledger --config FILE status`"),
+        ("--config config.yml sync --yes", ExitCode.ERROR, "put `--config-file config.yml` after the command"),
+    ],
+)
+def test_misplaced_file_names_the_right_option(offline: CommandLine, command: str, code: int, advice: str) -> None:
+    (offline.folder / "config.yml").write_text("name: tags\n", encoding="utf-8")
+    result = offline.run(*shlex.split(command))
+    assert result.returncode == code
+    assert advice in result.stderr
+
+
+@pytest.mark.parametrize("command", ["sync now", "status config.yml"])
+def test_other_extra_argument_is_refused_without_advice(offline: CommandLine, command: str) -> None:
+    result = offline.run(*command.split())
+    assert result.returncode == ExitCode.USAGE
+    assert "--config-file" not in result.stderr
