@@ -82,11 +82,8 @@ def test_racks_of_one_name_keep_their_sites_in_a_hierarchy_of_unique_names(trial
     assert list_peers(trial, "AcmeDevice", "location") == {"sw4": "AMS/R2"}
 
 
-@pytest.mark.parametrize(
-    ("key", "earlier"),
-    [(("name__value",), "1,sw1,AMS,R1"), (SCOPED_KEY, "1,sw1,AMS,R1"), (SCOPED_KEY, "")],
-    ids=["by name", "by site and name", "only in Infrahub"],
-)
+@pytest.mark.parametrize("key", [("name__value",), SCOPED_KEY], ids=["by name", "by site and name"])
+@pytest.mark.parametrize("earlier", ["1,sw1,AMS,R1", ""], ids=["in the sheet", "only in Infrahub"])
 def test_rack_keeps_its_name_when_another_site_gets_a_namesake(
     trial: Trial, cli_database: Path, key: tuple[str, ...], earlier: str
 ) -> None:
@@ -100,6 +97,36 @@ def test_rack_keeps_its_name_when_another_site_gets_a_namesake(
     assert list_peers(trial, "AcmeRack", "site") == {"FRA/R1": "FRA"}
     assert list_peers(trial, "AcmeDevice", "rack") == {"sw2": "FRA/R1", "sw3": "FRA/R1"}
     assert "update" not in {operation.action for operation in trial.plan()}
+
+
+@pytest.mark.parametrize("column", ["floor", "note"], ids=["named floors", "placeholders"])
+def test_device_moves_to_another_site_without_its_rack(trial: Trial, cli_database: Path, column: str) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    floor = kind("Floor", relationship("parent", "AcmeSite", optional=False))
+    rack = kind("Rack", relationship("parent", "AcmeFloor", optional=False))
+    trial.serve_kinds(kind("Site"), floor, rack, kind("Device", relationship("location", "AcmeRack")))
+    text = f"id,name,site,{column},rack\n1,sw1,AMS,F1,R1\n2,sw2,FRA,F1,R2\n"
+    init(trial, text, "--no-extension")
+    trial.run(*SYNC)
+    assert not trial.plan()
+    (trial.folder / "devices.csv").write_text(text.replace("AMS", "FRA"))
+
+    assert list(trial.list_creates("AcmeRack")) == ["FRA/F1/R1" if column == "floor" else "FRA/R1"]
+    assert [operation.kind for operation in trial.plan() if operation.action == "update"] == ["AcmeDevice"]
+
+
+def test_type_stays_the_same_when_a_manufacturer_replaces_its_placeholder(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    model = kind("DeviceType", relationship("manufacturer", "AcmeManufacturer", optional=False))
+    trial.serve_kinds(kind("Manufacturer"), model, kind("Device", relationship("device_type", "AcmeDeviceType")))
+    init(trial, "name,vendor,model\nsw1,Acme,X1\nsw2,,X2\n")
+    trial.run(*SYNC)
+    (trial.folder / "devices.csv").write_text("name,vendor,model\nsw1,Acme,X1\nsw2,Acme,X2\n")
+    assert [(operation.action, operation.kind) for operation in trial.plan()] == [("update", "AcmeDeviceType")]
+
+    trial.run(*SYNC)
+    (trial.folder / "devices.csv").write_text("name,vendor,model\nsw1,Acme,X1\nsw2,,X2\n")
+    assert not trial.plan()
 
 
 @pytest.mark.parametrize("key", ["name__value", "shortname__value"])
