@@ -15,6 +15,9 @@ INIT_SOURCES = ("netbox", "nautobot", "csv", "json", "jsonl")
 SIGNATURE = "# Written by `apply-ledger init`."
 """How each file of ``init`` starts."""
 
+PLACEHOLDER_PREFIX = "unassigned-"
+"""Marks a peer that ``init`` makes up, as in ``unassigned-site`` or ``AMS/unassigned-floor``."""
+
 BUILT_IN_KINDS = ("BuiltinTag", "IpamNamespace")
 """The kinds of Infrahub itself that ``init`` maps, but never extends."""
 

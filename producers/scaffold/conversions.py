@@ -160,7 +160,8 @@ def _translate_choices(candidate: Candidate, value: Expression) -> _Conversion:
         added = _name_new_choices([item for item in unmatched if item not in near], set(choices.values()))
         names = {*choices.values(), *added.values()}
         added |= {item: word for item, word in words.items() if item in added and word not in names}
-        return _Conversion(_build_lookup(value, exact | near | added), _explain_near(near), list(added.values()))
+        lookup = _build_lookup(candidate, value, exact | near | added)
+        return _Conversion(lookup, _explain_near(near), list(added.values()))
 
     near = _match_choices(unmatched, choices, load_vocabulary().near_choices)
     missing = [item for item in unmatched if item not in near]
@@ -176,7 +177,8 @@ def _translate_choices(candidate: Candidate, value: Expression) -> _Conversion:
     in_use = set(filter(has_data, value.evaluate(candidate.entry.rows)))
     arriving = {translation[item] for item in in_use if item in translation}
     is_lossy = len(arriving) < len(set(map(_lower, in_use)))
-    return _Conversion(_build_lookup(value, translation, drops_others=drops_missing), comments, is_lossy=is_lossy)
+    lookup = _build_lookup(candidate, value, translation, drops_others=drops_missing)
+    return _Conversion(lookup, comments, is_lossy=is_lossy)
 
 
 def _explain_near(near: Mapping[Any, Any]) -> list[str]:
@@ -285,7 +287,9 @@ def _match_choices(
     return translation
 
 
-def _build_lookup(value: Expression, translation: Mapping[Any, Any], *, drops_others: bool = False) -> Expression:
+def _build_lookup(
+    candidate: Candidate, value: Expression, translation: Mapping[Any, Any], *, drops_others: bool = False
+) -> Expression:
     """Return the translated value. One that is not listed is kept or, with ``drops_others``, becomes null."""
     translation = {source: translation[source] for source in sorted(translation, key=str)}
     changed = {source: choice for source, choice in translation.items() if source != choice}
@@ -298,6 +302,10 @@ def _build_lookup(value: Expression, translation: Mapping[Any, Any], *, drops_ot
         if all(isinstance(source, str) for source in translation):
             return Expression(f"({guard}{operand} or '') | lower")
         return Expression(f"none if {value} is none else {value} | lower")  # "or" would drop 0 and false.
+    irregular = {source: choice for source, choice in translation.items() if str(source).lower() != choice}
+    if candidate.inventory.yields_text and changed.keys() - irregular.keys():
+        # A file does not list its choices. If it has "Active" today, it may have "Maintenance" tomorrow.
+        return Expression(f"{guard}{irregular!r}.get({operand}, {operand} and {operand} | lower)")
     return Expression(f"{guard}{changed!r}.get({operand}, {operand})")
 
 

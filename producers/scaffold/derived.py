@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from ledger.core.schema import Kind, Relationship
 from ledger.plan.keys import get_candidate_keys
+from producers.config.generated import PLACEHOLDER_PREFIX
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field
 from producers.scaffold.schema import Schema, list_writable_relationships
 
@@ -90,8 +91,8 @@ class Deriver:
         noun = kind.kind.removeprefix(self.schema.get_namespace(kind)).lower()
         for ancestor in self._list_mandatory_ancestors(kind):
             if site := self._find_site_column(origin, ancestor):
-                return Expression(f"{site}.name ~ '/unassigned-{noun}'")
-        return Constant(f"unassigned-{noun}")
+                return Expression(f"{site}.name ~ '/{PLACEHOLDER_PREFIX}{noun}'")
+        return Constant(f"{PLACEHOLDER_PREFIX}{noun}")
 
     def _list_mandatory_ancestors(self, kind: Kind) -> list[str]:
         """Return the kinds of the parent that a kind must have, of the parent of that, and so on."""

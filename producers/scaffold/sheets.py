@@ -23,6 +23,7 @@ from dataclasses import dataclass, replace
 
 from ledger.core.schema import Attribute, Kind, Relationship
 from ledger.plan.keys import get_candidate_keys
+from producers.config.generated import PLACEHOLDER_PREFIX
 from producers.config.model import FilterTable
 from producers.scaffold.catalog import Column, Table, find_synonyms, list_nouns, load_vocabulary, stem
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, has_data
@@ -282,7 +283,7 @@ class Sheet:
         kind = self.schema.parsed.node(peer)
         if kind is None or kind in path:
             return []
-        name = f"unassigned-{kind.kind.removeprefix(self.schema.get_namespace(kind)).lower()}"
+        name = f"{PLACEHOLDER_PREFIX}{kind.kind.removeprefix(self.schema.get_namespace(kind)).lower()}"
         placeholders = []
         site = None if is_constant else self._find_site_around(kind)
         if site is not None:

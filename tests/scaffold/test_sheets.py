@@ -161,3 +161,11 @@ def test_two_sheets_make_the_same_site_although_only_one_names_its_region(trial:
     init(trial, "name,site,region\nsw1,AMS,EU\n", "--no-extension")
 
     assert list(trial.list_creates("AcmeSite")) == ["AMS"]
+
+
+def test_capitalized_choice_that_no_row_had_arrives_without_an_update(trial: Trial) -> None:
+    trial.serve_kinds(kind("Device", dropdown("status", "active", "provisioning", "maintenance")))
+    init(trial, "name,status\nsw1,Active\nsw2,Planned\n")
+    (trial.folder / "devices.csv").write_text("name,status\nsw1,Maintenance\nsw2,Planned\nsw3,\n")
+
+    assert list_peers(trial, "AcmeDevice", "status") == {"sw1": "maintenance", "sw2": "provisioning", "sw3": None}

@@ -12,18 +12,20 @@ row takes a name that no other object has, by the first of these rules that appl
 A row that finds no name keeps the plain one, and ``twins`` reports it.
 
 In a flat sheet, the row of a device also gives the rack that the device refers to by name. Such a record is *derived*.
-All rows that give the same rack take one name together, and their devices' references follow it.
+All rows that give the same rack take one name together, and their devices' references follow it. It never takes the
+name of a node with another parent, because that would move the R1 of another site, with all that is in it.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Container, Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from functools import cached_property
 from itertools import groupby
 from typing import Any, NamedTuple
 
 from ledger.plan.canonical import canonical_json_text
+from producers.config.generated import PLACEHOLDER_PREFIX
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import NodeRecord, SourceRecord
 from producers.planner.extract.references import Reference, RowId, UniqueId
@@ -69,7 +71,7 @@ def qualify_names(context: PlanningContext, records: Sequence[SourceRecord]) -> 
     derived = _DerivedRecords(context.mapping, records)
     distinct = [record for record in records if record in derived.copies or record not in derived.referrers]
     for field in sorted(fields):
-        for record, name in _NameChooser(context, distinct, field, derived.copies).choose().items():
+        for record, name in _NameChooser(context, distinct, field, derived).choose().items():
             if name == record.values[field]:
                 continue
             for copy in derived.copies.get(record, [record]):
@@ -82,12 +84,14 @@ class _DerivedRecords:
 
     Attributes:
         referrers: The records and fields that refer to each.
+        peers: The reverse, by the record and field that refer.
         copies: Those that give the same object, by the first of them.
     """
 
     def __init__(self, mapping: CompiledMapping, records: Sequence[SourceRecord]) -> None:
         self._mapping = mapping
         self.referrers: dict[SourceRecord, list[tuple[SourceRecord, str]]] = {}
+        self.peers: dict[tuple[SourceRecord, str], SourceRecord] = {}
         for _, group in groupby(records, key=lambda record: record.position):
             siblings = list(group)
             if len(siblings) > 1:
@@ -106,6 +110,7 @@ class _DerivedRecords:
                     peer = peers.get((kind, references))
                     if peer is not None and peer is not record:
                         self.referrers.setdefault(peer, []).append((record, field))
+                        self.peers[record, field] = peer
 
     def update_references(self, peer: SourceRecord) -> None:
         """Make the references to a record spell its current name."""
@@ -127,7 +132,7 @@ class _NameChooser:
     """Chooses the values of one field in all kinds, because kinds can share the key of a generic."""
 
     def __init__(
-        self, context: PlanningContext, records: Sequence[SourceRecord], field: str, derived: Container[SourceRecord]
+        self, context: PlanningContext, records: Sequence[SourceRecord], field: str, derived: _DerivedRecords
     ) -> None:
         self._context = context
         self._derived = derived
@@ -224,7 +229,7 @@ class _NameChooser:
         """Return the plain name of a record, and then its qualified ones."""
         plain = record.values[self._field]
         names = [plain, *(name for field, name in record.qualified_names if field == self._field and name != plain)]
-        has_own_id = record.row_id is not None and record not in self._derived
+        has_own_id = record.row_id is not None and record not in self._derived.copies
         return [*names, f"{plain} #{record.row_id}"] if has_own_id else names
 
     def _list_slots(self, record: SourceRecord, name: str) -> list[_Slot]:
@@ -260,19 +265,47 @@ class _NameChooser:
                     return True
         return False
 
+    # Where a derived record is
+
     def _is_elsewhere(self, record: SourceRecord, name: str) -> bool:
-        """Return whether the nodes of a name have other parents in their key than a derived record, so none is its."""
+        """Return whether the nodes of a name have other parents than a derived record, so that none is its node."""
         nodes = self._nodes.get((record.kind, name))
-        if not nodes or record not in self._derived:
+        if not nodes or record not in self._derived.copies:
+            return False
+        return all(self._has_other_parent(record, node) for node in nodes)
+
+    def _has_other_parent(self, record: SourceRecord, node: NodeRecord) -> bool:
+        for field in record.references:
+            pointer = node.one.get(field)
+            if pointer is None:
+                continue
+            current = self._context.destination.nodes.get(pointer.id)  # None if the mapping does not read its kind.
+            if self._names_other_peer(record, field, current):
+                return True
+            # Each site can have a "Floor 1", so the parent's name is not enough.
+            parent = self._derived.peers.get((record, field))
+            if current is None or parent is None or parent.kind == record.kind:
+                continue
+            is_ambiguous = bool(parent.qualified_names) or field in record.entry.create_only_fields
+            if is_ambiguous and self._has_other_parent(parent, current):
+                return True
+        return False
+
+    def _names_other_peer(self, record: SourceRecord, field: str, current: NodeRecord | None) -> bool:
+        references = record.references[field]
+        if not references or not isinstance(references[0], UniqueId):
             return False
         mapped = self._context.mapping.kinds[record.kind]
-        for field in mapped.identifiers:
-            for reference in record.references.get(field, ()):
-                parents = {node.id for node in self._peers.find_nodes(mapped.peer_kinds[field], reference.text)}
-                pointers = filter(None, (node.one.get(field) for node in nodes))
-                if isinstance(reference, UniqueId) and parents.isdisjoint(pointer.id for pointer in pointers):
-                    return True
-        return False
+        is_made_up = field in record.entry.create_only_fields or (current is not None and _is_placeholder(current))
+        if is_made_up and field not in mapped.identifiers:
+            return False
+        if current is None:
+            return True
+        parent = self._derived.peers.get((record, field))
+        if parent is not None and any(current.values.get(key) == name for key, name in parent.qualified_names):
+            return False
+        named = self._peers.find_nodes(mapped.peer_kinds[field], references[0].text)
+        return all(node.id != current.id for node in named)
 
     # Which of several rows a node is, if the ledger does not know
 
@@ -304,6 +337,10 @@ class _NameChooser:
     @cached_property
     def _peers(self) -> PeerIndex:
         return PeerIndex(self._context, self._records)
+
+
+def _is_placeholder(node: NodeRecord) -> bool:
+    return any(PLACEHOLDER_PREFIX in part for part in (node.identity or {}).values() if isinstance(part, str))
 
 
 def _encode_field(record: SourceRecord, field: str) -> Hashable:
