@@ -296,6 +296,11 @@ def _build_lookup(
     if not changed and not drops_others:
         return value
     guard, operand = value.split_guard()  # Such as "role and " and "role.slug".
+    if drops_others and candidate.inventory.yields_text:
+        # A file does not list its choices, so tomorrow's rows may have any of the attribute's.
+        own_choices = {_lower(choice): choice for choice in sorted(_index_choices(candidate).values(), key=str)}
+        fallback = f"{own_choices!r}.get(({operand} or '') | lower)"
+        return Expression(f"{guard}{translation!r}.get({operand}, {fallback})")
     if drops_others:
         return Expression(f"{guard}{translation!r}.get({operand})")
     if all(str(source).lower() == choice for source, choice in translation.items()):

@@ -116,6 +116,23 @@ def test_kind_is_kept_if_a_new_one_can_be_its_mandatory_peer(trial: Trial) -> No
     assert trial.list_creates("AcmeVirtualMachine") == {"vm1": {"host": "prod"}}
 
 
+def test_nautobots_device_roles_go_to_the_kind_that_netbox_has_added(trial: Trial) -> None:
+    role = row("extras.roles", 1, "Core", content_types=["dcim.device", "dcim.rack"])
+    trial.serve_source({"extras.roles": [role], "dcim.racks": [row("dcim.racks", 1, "R1", role=role)]}, "nautobot")
+    added = [kind(name) | {"kind": f"Dcim{name}", "namespace": "Dcim"} for name in ("DeviceRole", "RackRole")]
+    rack = kind("Rack") | {"relationships": [relationship("role", "DcimRackRole")]}
+    trial.serve_kinds(rack, *added)
+
+    assert "device role=DcimDeviceRole" in run(trial, "init", "--source", "nautobot")
+
+
+def test_nautobots_device_roles_keep_the_kind_of_an_earlier_release(trial: Trial) -> None:
+    trial.serve_source({"extras.roles": [row("extras.roles", 1, "Core", content_types=["dcim.device"])]}, "nautobot")
+    trial.serve_kinds(kind("DeviceRole") | {"kind": "ExtrasDeviceRole", "namespace": "Extras"})
+
+    assert "DcimDeviceRole" not in run(trial, "init", "--source", "nautobot")
+
+
 def test_kind_of_a_loaded_extension_keeps_its_table(trial: Trial) -> None:
     trial.serve_source({"dcim.devices": [SW1]})
     trial.serve_kinds(kind("Device"))

@@ -169,3 +169,11 @@ def test_capitalized_choice_that_no_row_had_arrives_without_an_update(trial: Tri
     (trial.folder / "devices.csv").write_text("name,status\nsw1,Maintenance\nsw2,Planned\nsw3,\n")
 
     assert list_peers(trial, "AcmeDevice", "status") == {"sw1": "maintenance", "sw2": "provisioning", "sw3": None}
+
+
+def test_choice_that_no_row_had_arrives_although_another_value_is_dropped(trial: Trial) -> None:
+    trial.serve_kinds(kind("Device", dropdown("status", "active", "maintenance")))
+    init(trial, "name,status\nsw1,Active\nsw2,Lent\n", "--no-extension")
+    (trial.folder / "devices.csv").write_text("name,status\nsw1,Maintenance\nsw2,Lent\nsw3,\n")
+
+    assert list_peers(trial, "AcmeDevice", "status") == {"sw1": "maintenance", "sw2": None, "sw3": None}

@@ -91,6 +91,7 @@ tables:
     columns: {model: {fields: [name]}, part_number, u_height, is_full_depth, manufacturer, tags}
   - name: device role
     endpoint: extras.roles
+    namespace: Dcim  # As from NetBox.
     where: {column: content_types, contains: dcim.device}
     columns: {name, description, color}
   - {name: virtual chassis, endpoint: dcim.virtual-chassis, columns: {name, domain, tags}}
