@@ -19,7 +19,6 @@ from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import typer
-from typer._click.exceptions import NoSuchOption
 from typer.core import TyperCommand, TyperGroup
 from typer.exceptions import TyperException
 from typer.main import get_group
@@ -111,8 +110,8 @@ class SectionedCommand(TyperCommand):
         takes_config_file = any("--config-file" in parameter.opts for parameter in self.params)
         try:
             extra = super().parse_args(ctx, args)
-        except NoSuchOption as error:
-            if error.option_name != "--config":
+        except typer.TyperException as error:  # Typer does not export the class for an unknown option.
+            if getattr(error, "option_name", None) != "--config":
                 raise
             advice = f"For a settings file, put it first: `apply-ledger --config FILE {self.name}`."
             if takes_config_file:
