@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Collection
 
 import structlog
-from pydantic_core import to_json
+from pydantic import TypeAdapter
 
 from consumers.writer.lease import LeaseKeeper
 from consumers.writer.settings import POLICY_SETTINGS, WriterSettings
@@ -42,11 +42,15 @@ def describe_leftover_settings(policy: PolicyChanged, declared: Collection[str])
         value, default = getattr(policy, name), getattr(defaults, name)
         if value == default:
             continue
-        reset = "{}" if name == "precedence" else to_json(default).decode()
-        message = f"The recorded {name} = {to_json(value).decode()} is still in force, but is not in the settings."
+        reset = "{}" if name == "precedence" else _format_value(default)
+        message = f"The recorded {name} = {_format_value(value)} is still in force, but is not in the settings."
         advice = f"Add it to the [[destination]], or set {name} = {reset} there and restart any worker."
         descriptions.append((message, advice))
     return descriptions
+
+
+def _format_value(value: object) -> str:
+    return TypeAdapter(object).dump_json(value).decode()
 
 
 async def record_policy(

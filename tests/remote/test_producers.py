@@ -166,8 +166,9 @@ def test_held_changes_wait_once_and_are_released_at_a_terminal(producer: Command
     assert producer.read(0, "runs", "show", held["run_id"])["deleted"] == 11
 
 
-def test_write_without_an_answer_is_checked_before_the_next_plan(producer: CommandLine) -> None:
-    producer.sandbox.faults.add(FaultRule(branch=producer.branch, answer=FaultAnswer.DROP, write=True))
+def test_write_with_an_unknown_outcome_is_checked_before_the_next_plan(producer: CommandLine) -> None:
+    # After a dropped connection, the worker would continue the run by itself, and race with the plan.
+    producer.sandbox.faults.add(FaultRule(branch=producer.branch, answer=FaultAnswer.UNAUTHORISED_401, write=True))
     assert producer.sync(code=5)["run"]["state"] == "interrupted"
     assert producer.plan()["claims_count"] == 2
 

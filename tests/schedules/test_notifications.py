@@ -58,8 +58,8 @@ async def fail_pass(app: Application) -> None:
 
 async def fail_run(app: Application) -> str:
     plan = await app.plan(write_source(red="refused"))
+    (plan.run_dir / "A/BuiltinTag.parquet").write_text("")
     receipt = await app.commit(plan.run, expected_checksum=plan.plan_checksum)
-    (plan.run_dir / "plan/operations.jsonl").write_text("")
     return (await app.wait(receipt)).run_id
 
 
