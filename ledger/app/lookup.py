@@ -207,9 +207,7 @@ def parse_url_option(url: str) -> str:
 async def select_bindings(ledger: Ledger, url: str | None, branch: str | None) -> list[BindingRow]:
     """Return the bindings that match ``url`` and ``branch``. Raise ``UsageError`` if a filter matches none."""
     rows = await ledger.list_bindings()
-    url = None if url is None else parse_url_option(url)
-    if url is not None and all(row.url != url for row in rows):
-        url = await ledger.find_log_of_address(url) or url  # The server may have moved there.
+    url = await _find_log_url(ledger, url)
     matches = [row for row in rows if url in (None, row.url) and branch in (None, row.branch)]
     if not matches and (url is not None or branch is not None):
         requested = f"{url or 'any url'} [{branch or 'any branch'}]"
@@ -220,13 +218,30 @@ async def select_bindings(ledger: Ledger, url: str | None, branch: str | None) -
     return matches
 
 
+async def select_active_bindings(ledger: Ledger, url: str | None, branch: str | None) -> list[BindingRow]:
+    """Return the result of :func:`select_bindings` without the dormant bindings, unless only those match."""
+    url = await _find_log_url(ledger, url)
+    rows = await ledger.list_active_bindings()
+    matches = [row for row in rows if url in (None, row.url) and branch in (None, row.branch)]
+    return matches or await select_bindings(ledger, url, branch)
+
+
+async def _find_log_url(ledger: Ledger, url: str | None) -> str | None:
+    if url is None:
+        return None
+    url = parse_url_option(url)
+    if any(row.url == url for row in await ledger.list_active_bindings()):  # A default branch is always active.
+        return url
+    return await ledger.find_log_of_address(url) or url  # The server may have moved there.
+
+
 async def select_bindings_in_use(ledger: Ledger, url: str | None, branch: str | None) -> list[BindingRow]:
     """Return the matching bindings without empty logs, finished branches and proposals, unless only those match."""
-    rows = await select_bindings(ledger, url, branch)
-    closed = await ledger.list_closed_binding_ids()
-    in_use = [row for row in rows if row.head_position and row.id not in closed]
+    rows = await select_active_bindings(ledger, url, branch)
+    open_ids = await ledger.list_open_binding_ids()
+    in_use = [row for row in rows if row.head_position and row.id in open_ids]
     without_proposals = [row for row in in_use if not row.branch.startswith(BRANCH_PREFIX)]
-    return without_proposals or rows
+    return without_proposals or await select_bindings(ledger, url, branch)
 
 
 async def select_binding(ledger: Ledger, url: str | None, branch: str | None) -> BindingRow:

@@ -65,13 +65,20 @@ class Witness:
         return head
 
     async def check_changed_logs(self, ledger: Ledger) -> list[KnownHead]:
-        """Check each log whose head is not the remembered one, and return the lost heads that stop writers."""
-        hashes = {row.binding: row.head_hash for row in await ledger.list_bindings() if row.head_position}
+        """Check each log whose head is not the remembered one, and return the lost heads that stop writers.
+
+        A log that has become dormant is checked once more. It cannot lose a write unless the default branch loses the
+        later record of its end, and its receipt stays.
+        """
+        hashes = {row.binding: row.head_hash for row in await ledger.list_active_bindings() if row.head_position}
         for binding in hashes.keys() | self._heads.keys():
             remembered = {head.hash for head in self._heads[binding]}
-            if remembered != {hashes.get(binding)}:
-                _, lost = await self._compare(ledger, binding)
-                await _report(ledger, lost)
+            if remembered == {hashes.get(binding)}:
+                continue
+            present, lost = await self._compare(ledger, binding)
+            await _report(ledger, lost)
+            if binding not in hashes and not lost and self._heads[binding] == {present}:
+                del self._heads[binding]
         return [head for head in await ledger.list_lost_heads() if head.origin != "topic"]
 
     async def find_lost_heads(self, ledger: Ledger) -> list[KnownHead]:

@@ -115,7 +115,8 @@ def _print_run_table(latest: Sequence[Run], bindings: Sequence[BindingView]) -> 
         stderr.print(_format_binding(binding))
     rows = [_build_table_row(run) for run in latest]
     columns = list(COLUMNS)
-    if len(bindings) <= 1:
+    destinations = {binding.id for binding in bindings} | {run.binding_id for run in latest}
+    if len(destinations) <= 1:
         columns.remove("destination")
     if not any(row["queued"] for row in rows):
         columns.remove("queued")

@@ -110,17 +110,21 @@ class BindingQueries:
     async def get_binding(self, binding: DestinationBinding) -> BindingRow | None:
         """Return the current state of a binding, or None if it is not registered."""
         normalised = binding.normalised()
-        rows = await self._session.fetch_all("bindings", normalised.url, normalised.branch, None)
+        rows = await self._session.fetch_all("bindings", normalised.url, normalised.branch, None, False)
         return _parse_binding(rows[0]) if rows else None
 
     async def get_binding_by_id(self, binding_id: int) -> BindingRow | None:
         """Return the binding with this ID, or None."""
-        rows = await self._session.fetch_all("bindings", None, None, binding_id)
+        rows = await self._session.fetch_all("bindings", None, None, binding_id, False)
         return _parse_binding(rows[0]) if rows else None
 
     async def list_bindings(self) -> list[BindingRow]:
         """Return all bindings, oldest first."""
-        return [_parse_binding(row) for row in await self._session.fetch_all("bindings", None, None, None)]
+        return [_parse_binding(row) for row in await self._session.fetch_all("bindings", None, None, None, False)]
+
+    async def list_active_bindings(self) -> list[BindingRow]:
+        """Return the bindings without the dormant ones: ended branches that have nothing left to do or to project."""
+        return [_parse_binding(row) for row in await self._session.fetch_all("bindings", None, None, None, True)]
 
     async def append_control(
         self, binding_id: int, events: Sequence[NewEvent], *, expected_head: bytes | None = None

@@ -96,7 +96,7 @@ class Projector:
         return await self._session.fetch_value("projected_position", binding_id) or 0
 
     async def get_projection_lags(self, binding_id: int | None = None) -> dict[int, int]:
-        """Return the number of events that the tables do not include yet, by binding ID."""
+        """Return the number of events that the tables do not include yet, for one binding or each active one."""
         rows = await self._session.fetch_all("projection_progress", binding_id)
         return {row["binding_id"]: row["head_position"] - (row["position"] or 0) for row in rows}
 

@@ -308,9 +308,9 @@ class HistoryQueries(ServerQueries):
             outcomes.append(build_record(OutcomeRow, row, **decoded))
         return outcomes
 
-    async def list_closed_binding_ids(self) -> set[int]:
-        """Return the bindings of the branches that were merged or deleted."""
-        return {row["binding_id"] for row in await self._session.fetch_all("closed_bindings")}
+    async def list_open_binding_ids(self) -> set[int]:
+        """Return all bindings but the branches that were merged or deleted, unless their name is in use again."""
+        return {row["binding_id"] for row in await self._session.fetch_all("open_bindings")}
 
     async def find_branch_end(self, binding_id: int, run_id: str) -> BranchEnd | None:
         """Return what became of the branch on which a run started, or None if it is open or is no branch."""

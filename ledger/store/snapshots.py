@@ -48,6 +48,7 @@ RELATIONS = (
     Relation("effective_event", ("position", "branch_position")),
     Relation("branch_life", ("opened_position",)),
     Relation("present_life", ()),
+    Relation("open_binding", ()),
     Relation("unchecked_write", ("position",)),
     Relation("accepted_loss", ("position",)),
     # A plan can be stored before its commit, and the inbox has other commands than commits.

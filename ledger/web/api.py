@@ -20,6 +20,7 @@ from ledger.app.lookup import (
     find_run_bindings,
     parse_run_id,
     require_one_binding,
+    select_active_bindings,
     select_bindings,
     select_bindings_in_use,
 )
@@ -108,8 +109,10 @@ class BindingsQuery(ApiQuery):
     url: Text | None = None
     branch: Text | None = None
     run: Text | None = Field(default=None, description="Only those to which this run was committed, in that order.")
-    only: Literal["in_use", "with_conflicts"] | None = Field(
-        default=None, description="`in_use` leaves out empty logs, ended branches and proposals, if any other matches."
+    only: Literal["active", "in_use", "with_conflicts"] | None = Field(
+        default=None,
+        description="`in_use` leaves out empty logs, ended branches and proposals, if any other matches."
+        " `active` leaves out only the ended branches that have nothing left to do.",
     )
     one: bool = Field(default=False, description="Require that exactly one matches.")
     refresh: bool = Field(default=False, description="First ask Infrahub whether an open branch has been merged.")
@@ -164,6 +167,8 @@ async def list_bindings(
         rows = await find_run_bindings(ledger, parse_run_id(query.run))
     elif query.only == "in_use":
         rows = await select_bindings_in_use(ledger, url, query.branch)
+    elif query.only is not None:
+        rows = await select_active_bindings(ledger, url, query.branch)
     else:
         rows = await select_bindings(ledger, url, query.branch)
     if query.only == "with_conflicts":

@@ -3,8 +3,9 @@
 -- name: open_lives
 -- The lives that are not closed, of the server with URL $1 or of all if that is null, oldest first.
 select binding_id, b.url, b.branch, branch_id, base, branched_from, opened_position, b.head_position, b.head_hash
-from ledger.branch_life join ledger.binding b on b.id = binding_id
-where merged is null and ($1::text is null or b.url = $1)
+from ledger.binding b
+cross join lateral (select * from ledger.branch_life where binding_id = b.id offset 0) life
+where not b.is_dormant and merged is null and ($1::text is null or b.url = $1)
 order by opened_at;
 
 -- name: sole_writes
@@ -48,8 +49,8 @@ limit $3;
 -- name: unserved_branches
 -- The branches of the server with URL $1 that have open commands or checks, and for which no live worker has an entry.
 select b.branch from ledger.binding b
-where b.url = $1
-  and b.id in (select binding_id from ledger.inbox where state = 'open'
-               union all select binding_id from ledger.unchecked_write)
+where b.url = $1 and not b.is_dormant
+  and (exists (select from ledger.inbox where binding_id = b.id and state = 'open' offset 0)
+       or exists (select from ledger.unchecked_write where binding_id = b.id offset 0))
   and not exists (select from ledger.worker w
                   where w.expires_at >= clock_timestamp() and b.url || ' [' || b.branch || ']' = any(w.serves));

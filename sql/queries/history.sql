@@ -32,8 +32,7 @@ with name as not materialized (
     select *, case when search_name = $6 then 0 when right(search_name, length($6) + 3) = ' / ' || $6 then 1 else 2 end
            as rank
     from name
-    where (binding_id = any ($1::bigint[])
-           or $1 is null and binding_id not in (select binding_id from ledger.present_life where is_closed))
+    where binding_id = any (coalesce($1::bigint[], array(select binding_id from ledger.open_binding)))
       and ($2::text is null or kind = $2)
       and ($3::bytea is null or object_key = $3)
       and ($4::text[] is null or search_name like all ($4))
@@ -166,9 +165,8 @@ left join lateral (
 where o.binding_id = $1 and o.position = any ($2::bigint[])
 order by o.position desc;
 
--- name: closed_bindings
--- The branches that were merged or deleted, unless their name is in use again.
-select binding_id from ledger.present_life where is_closed;
+-- name: open_bindings
+select binding_id from ledger.open_binding;
 
 -- name: branch_of_run
 -- The end of the branch on which run $2 of binding $1 started. `merged` is null while it is open.

@@ -4,13 +4,14 @@
 select ledger.register_binding($1, $2);
 
 -- name: bindings
--- All bindings, optionally filtered by URL ($1) and branch ($2), or by ID ($3).
+-- All bindings, optionally filtered by URL ($1) and branch ($2), or by ID ($3). $4 leaves out the dormant ones.
 select id, url, branch, head_position, head_hash, writer_epoch, lease_owner, lease_host, lease_taken_at,
        extract(epoch from lease_expires_at - clock_timestamp())::float8 as lease_expires_in,
        in_flight_run, in_flight_ordinal, in_flight_attempt,
        greatest(coalesce(extract(epoch from settle_until - clock_timestamp()), 0), 0)::float8 as settle_for
 from ledger.binding
 where ($1::text is null or (url = $1 and branch = $2)) and ($3::bigint is null or id = $3)
+  and not ($4 and is_dormant)
 order by id;
 
 -- name: events
@@ -76,7 +77,9 @@ where w.binding_id = $1
 order by w.position;
 
 -- name: unchecked_bindings
-select id from ledger.binding where url = $1 and id in (select binding_id from ledger.unchecked_write) order by id;
+select id from ledger.binding b
+where url = $1 and not is_dormant and exists (select from ledger.unchecked_write where binding_id = b.id offset 0)
+order by id;
 
 -- name: checkpoint_events
 -- The newest $3 checkpoints of a binding, up to position $2 if it is given.

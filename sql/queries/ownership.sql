@@ -29,8 +29,8 @@ where binding_id = $1 and to_position is null and has_conflict
 -- name: bindings_with_conflicts
 -- Every proposal leaves a finished branch behind, so a scrape of the metrics must not visit those one by one.
 select b.id, b.url, b.branch from ledger.binding b
-where b.id in (select binding_id from ledger.ownership where to_position is null and has_conflict)
-  and b.id not in (select binding_id from ledger.finished_branch);
+where exists (select from ledger.ownership where binding_id = b.id and to_position is null and has_conflict offset 0)
+  and not b.is_dormant and not exists (select from ledger.finished_branch where binding_id = b.id offset 0);
 
 -- name: ownership_of_nodes
 -- The ownership of the nodes $2 after the event at position $3, or at present if that is null.
@@ -121,7 +121,7 @@ where (a.binding_id = $1 or a.binding_id in (select branch_binding_id from ledge
 -- The bindings in which a source claims something, without finished branches.
 select b.id from ledger.binding b
 where exists (select from ledger.ownership where binding_id = b.id and to_position is null and not is_empty)
-  and b.id not in (select binding_id from ledger.finished_branch);
+  and not b.is_dormant and not exists (select from ledger.finished_branch where binding_id = b.id offset 0);
 
 -- name: count_claimed_values
 -- The number of values that each source claims in binding $1, by kind, field and owner, and by whether they differ from

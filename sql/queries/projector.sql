@@ -1,10 +1,10 @@
 -- name: projection_progress
--- The head and the cursor of binding $1, or of all bindings, with the hash that the log has at the cursor.
-select b.id as binding_id, b.head_position, c.position, c.hash, e.hash as logged_hash
+-- The head and the cursor of binding $1, or of all active bindings, with the hash that the log has at the cursor.
+select b.id as binding_id, b.head_position, c.position, c.hash,
+       (select hash from ledger.event where binding_id = b.id and position = c.position) as logged_hash
 from ledger.binding b
-left join ledger.projection_cursor c on c.binding_id = b.id
-left join ledger.event e on e.binding_id = b.id and e.position = c.position
-where $1::bigint is null or b.id = $1
+left join lateral (select * from ledger.projection_cursor where binding_id = b.id limit 1) c on true
+where b.id = $1 or $1::bigint is null and not b.is_dormant
 order by b.id;
 
 -- name: create_cursor

@@ -70,7 +70,7 @@ left join lateral (
     order by e.position desc
     limit 1
 ) checkpoint on true
-where b.id not in (select binding_id from ledger.finished_branch)
+where not b.is_dormant and not exists (select from ledger.finished_branch where binding_id = b.id offset 0)
 order by b.id;
 
 -- name: event_counts

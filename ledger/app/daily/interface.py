@@ -51,7 +51,7 @@ class DailyBackend(Protocol):
     # Runs
 
     async def list_bindings(self) -> Sequence[BindingView]:
-        """Return the status of all destinations, oldest first."""
+        """Return the status of all destinations but the dormant ones, oldest first."""
 
     async def list_runs(self, limit: int | None) -> Sequence[Run]:
         """Return the runs of all destinations, newest first, without the IDs of their operations."""

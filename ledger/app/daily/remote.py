@@ -78,7 +78,7 @@ class RemoteDailyBackend:
     # Runs
 
     async def list_bindings(self) -> Sequence[BindingView]:
-        return await self._client.get("bindings", list[BindingView])
+        return await self._client.get("bindings", list[BindingView], only="active")
 
     async def list_runs(self, limit: int | None) -> Sequence[Run]:
         runs: list[Run] = []

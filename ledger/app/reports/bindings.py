@@ -46,8 +46,8 @@ class BindingView(View):
 
 
 async def list_bindings(ledger: Ledger) -> list[BindingView]:
-    """Return the status of all bindings, oldest first."""
-    return [await describe_binding(ledger, row) for row in await ledger.list_bindings()]
+    """Return the status of all bindings but the dormant ones, oldest first."""
+    return [await describe_binding(ledger, row) for row in await ledger.list_active_bindings()]
 
 
 async def describe_binding(ledger: Ledger, row: BindingRow) -> BindingView:

@@ -12,7 +12,7 @@ from typing import Any
 from pydantic import Field
 
 from ledger.app.context import Context
-from ledger.app.lookup import select_bindings
+from ledger.app.lookup import select_active_bindings
 from ledger.app.runs.branches import try_noticing_endings
 from ledger.audit.claims import describe_claims, read_claimed_nodes
 from ledger.core.models import View
@@ -83,7 +83,7 @@ async def find_conflicts(
     ledger = await context.get_existing_ledger()
     await try_noticing_endings(context, url)
     conflicts = []
-    for row in await select_bindings(ledger, url, branch):
+    for row in await select_active_bindings(ledger, url, branch):
         conflicts += await list_conflicts(ledger, row, resolved=resolved)
     return conflicts
 

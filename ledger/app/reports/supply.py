@@ -157,7 +157,7 @@ async def list_supplies(ledger: Ledger) -> list[Supply]:
     """
     in_use = await ledger.list_binding_ids_with_claims()
     supplies = []
-    for row in await ledger.list_bindings():
+    for row in await ledger.list_active_bindings():
         if row.id not in in_use:
             continue
         supply = await read_supply(ledger, row)

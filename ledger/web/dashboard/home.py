@@ -112,8 +112,8 @@ async def verify_binding(
 
 async def _render_status(request: Request, service: WebService, reports: dict[int, VerifyReport]) -> Response:
     ledger = service.ledger
-    closed = await ledger.list_closed_binding_ids()
-    bindings = [binding for binding in await list_bindings(ledger) if binding.open_commands or binding.id not in closed]
+    open_ids = await ledger.list_open_binding_ids()
+    bindings = [binding for binding in await list_bindings(ledger) if binding.open_commands or binding.id in open_ids]
     refused_messages = None
     if get_caller(request).can_read_events:
         refused_messages = await ledger.list_refused_messages(before=None, limit=LATEST_REFUSED_MESSAGES)

@@ -1,0 +1,65 @@
+-- Finished runs and ended branches cost everyday work nothing (ADR 0063).
+
+-- A binding is dormant while its branch has ended, no command is open and the projections include its whole log. An
+-- index cannot span those tables, so triggers keep this column, in the transactions that change them.
+alter table ledger.binding add column is_dormant boolean not null default false;
+create index binding_active on ledger.binding (id) where not is_dormant;
+
+create function ledger.can_be_dormant(p_binding_id bigint) returns boolean
+language plpgsql as $$
+begin
+    if not exists (select from ledger.event where binding_id = p_binding_id and kind = 'branch.opened') then
+        return false;
+    end if;
+    return exists (select from ledger.finished_branch where binding_id = p_binding_id)
+       and exists (select from ledger.binding b join ledger.projection_cursor c on c.binding_id = b.id
+                   where b.id = p_binding_id and (c.position, c.hash) = (b.head_position, b.head_hash));
+end
+$$;
+
+update ledger.binding set is_dormant = true where ledger.can_be_dormant(id);
+
+-- This has the owner's rights, because a projector may move a cursor but not change a binding.
+create function ledger.update_dormancy() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+declare
+    v_id bigint;
+begin
+    if tg_op = 'TRUNCATE' then
+        update ledger.binding set is_dormant = false where is_dormant;
+        return null;
+    elsif tg_table_name = 'binding' then
+        v_id := new.id;
+    elsif tg_table_name = 'event' then
+        select id into v_id from ledger.binding
+        where url = (select url from ledger.binding where id = new.binding_id) and branch = new.body::json ->> 'branch';
+    else
+        v_id := coalesce(old.binding_id, new.binding_id);
+    end if;
+    -- Only a change takes the lock, so a projector never waits for a writer at work. Two concurrent transactions can
+    -- leave a binding active that could be dormant, which is harmless.
+    if (select is_dormant from ledger.binding where id = v_id) <> ledger.can_be_dormant(v_id) then
+        perform from ledger.binding where id = v_id for no key update;
+        update ledger.binding set is_dormant = ledger.can_be_dormant(v_id) where id = v_id;
+    end if;
+    return null;
+end
+$$;
+
+revoke all on function ledger.can_be_dormant, ledger.update_dormancy from public;
+
+create trigger update_dormancy after insert on ledger.event
+    for each row when (new.kind = 'branch.closed') execute function ledger.update_dormancy();
+create trigger update_dormancy after update of head_position on ledger.binding
+    for each row when (new.is_dormant) execute function ledger.update_dormancy();
+create trigger update_dormancy after insert or update on ledger.inbox
+    for each row execute function ledger.update_dormancy();
+create trigger update_dormancy after update or delete on ledger.projection_cursor
+    for each row execute function ledger.update_dormancy();
+create trigger end_dormancy after truncate on ledger.projection_cursor
+    for each statement execute function ledger.update_dormancy();
+
+-- The bindings whose branch has not ended. `verify` compares this view, and so notices one that was made dormant by hand.
+create view ledger.open_binding as
+select b.id as binding_id from ledger.binding b
+where not b.is_dormant and not (select is_closed from ledger.present_life where binding_id = b.id);
