@@ -178,7 +178,7 @@ async def find_run_bindings(ledger: Ledger, run_id: str) -> list[BindingRow]:
     There are several if a plan was committed again with ``allow_destination_change``. A delivered run belongs to the
     default branch, so its own branch is left out.
     """
-    rows = await ledger.list_bindings()
+    rows = await ledger.list_bindings(await ledger.list_run_binding_ids(run_id))
     times = {}
     for row in rows:
         commit = await ledger.get_run_commit(row.id, run_id)

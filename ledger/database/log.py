@@ -115,12 +115,12 @@ class BindingQueries:
 
     async def get_binding_by_id(self, binding_id: int) -> BindingRow | None:
         """Return the binding with this ID, or None."""
-        rows = await self._session.fetch_all("bindings", None, None, binding_id, False)
-        return _parse_binding(rows[0]) if rows else None
+        rows = await self.list_bindings([binding_id])
+        return rows[0] if rows else None
 
-    async def list_bindings(self) -> list[BindingRow]:
-        """Return all bindings, oldest first."""
-        return [_parse_binding(row) for row in await self._session.fetch_all("bindings", None, None, None, False)]
+    async def list_bindings(self, ids: Sequence[int] | None = None) -> list[BindingRow]:
+        """Return all bindings or those with these IDs, oldest first."""
+        return [_parse_binding(row) for row in await self._session.fetch_all("bindings", None, None, ids, False)]
 
     async def list_active_bindings(self) -> list[BindingRow]:
         """Return the bindings without the dormant ones: ended branches that have nothing left to do or to project."""

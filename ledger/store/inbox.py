@@ -213,6 +213,10 @@ class InboxQueries(BindingQueries):
         row = await self._session.fetch_optional("command_by_id", binding_id, command_id)
         return None if row is None else parse_command(row)
 
+    async def list_run_binding_ids(self, run_id: str) -> list[int]:
+        """Return the bindings to which a run was committed."""
+        return [row["binding_id"] for row in await self._session.fetch_all("bindings_of_run", run_id)]
+
     async def get_run_commit(self, binding_id: int, run_id: str) -> PlanCommit | None:
         """Return the commit of a run, or None. Raise ``UnreadableValueError`` if it is malformed."""
         body = await self._session.fetch_value("run_commit", binding_id, run_id)

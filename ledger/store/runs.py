@@ -7,13 +7,14 @@ counts are as of the cursor, which a login that may update the tables moves firs
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import astuple, dataclass
 from datetime import datetime, timedelta
 from typing import Any, NamedTuple
 
 from pydantic import Field
 
+from ledger.core.binding import DestinationBinding
 from ledger.core.principal import read_principal
 from ledger.database.connections import Record
 from ledger.database.log import BindingRow
@@ -136,9 +137,9 @@ class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries):
         keys = [run.binding_id for run in runs], [run.run_id for run in runs]
         rows = await self._session.fetch_all("run_activity", *keys)
         activity = {(row["binding_id"], row["run_id"]): row for row in rows}
-        bindings = {binding.id: binding for binding in await self.list_bindings()}
-        binding_ids = {(binding.url, binding.branch): binding.id for binding in bindings.values()}
-        runs = [await self._add_branch_writes(run, binding_ids) for run in runs]
+        binding_ids = list({run.binding_id for run in runs})
+        bindings = {binding.id: binding for binding in await self.list_bindings(binding_ids)}
+        runs = [await self._add_branch_writes(run) for run in runs]
         workers = await self.list_live_workers()
         return [
             _add_activity(run, activity.get((run.binding_id, run.run_id)), bindings[run.binding_id], workers)
@@ -205,21 +206,21 @@ class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries):
         rows = await self._session.fetch_all("find_runs", encode_runs(recent), limit, *key, *astuple(filters))
         return [decode_run(row["run"]) for row in rows]
 
-    async def _add_branch_writes(self, run: Run, binding_ids: Mapping[tuple[str, str], int]) -> Run:
+    async def _add_branch_writes(self, run: Run) -> Run:
         """Complete a delivered run with the link to its proposal, and what it has written on its own branch."""
         if run.proposal is None:
             return run
-        binding_id = binding_ids.get((run.url, run.proposal.branch))
+        branch = await self.get_binding(DestinationBinding(url=run.url, branch=run.proposal.branch))
         run = run.model_copy(update={"proposal": await self.locate_proposal(run.proposal)})
-        if binding_id is None:
+        if branch is None:
             return run
-        copies = await self._find_runs(RunFilter(binding_id, run_ids=[run.run_id]), before=None, limit=1)
+        copies = await self._find_runs(RunFilter(branch.id, run_ids=[run.run_id]), before=None, limit=1)
         if not copies:
             return run
         writes = {name: getattr(copies[0], name) for name in _WRITE_FIELDS}
         if run.failure is not None and copies[0].failure is not None:  # A check may have followed delivery.failed.
             writes["failure"] = run.failure.model_copy(update={"message": copies[0].failure.message})
-        return run.model_copy(update={"branch_binding_id": binding_id, **writes})
+        return run.model_copy(update={"branch_binding_id": branch.id, **writes})
 
     async def _fold_recent_events(self, binding_id: int | None) -> list[Run]:
         """Return the runs that have events after the cursor. There are none if the tables are current."""

@@ -63,3 +63,6 @@ create trigger end_dormancy after truncate on ledger.projection_cursor
 create view ledger.open_binding as
 select b.id as binding_id from ledger.binding b
 where not b.is_dormant and not (select is_closed from ledger.present_life where binding_id = b.id);
+
+-- The bindings of a run.
+create index inbox_commit_by_run on ledger.inbox (run_id) where kind = 'commit';

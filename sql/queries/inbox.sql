@@ -42,6 +42,9 @@ from ledger.inbox where binding_id = $1 and command_id = $2;
 -- The body of a run's commit.
 select body from ledger.inbox where binding_id = $1 and run_id = $2 and kind = 'commit';
 
+-- name: bindings_of_run
+select binding_id from ledger.inbox where run_id = $1 and kind = 'commit' order by binding_id;
+
 -- name: interrupted_runs
 -- The fields of InterruptedRun for the server $1 and its branch $2, or all branches, from $4 ago until $3 ago. A delivered
 -- run is listed under the default branch, where it has failed. $5 is the writer as a principal.

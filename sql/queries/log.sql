@@ -4,13 +4,13 @@
 select ledger.register_binding($1, $2);
 
 -- name: bindings
--- All bindings, optionally filtered by URL ($1) and branch ($2), or by ID ($3). $4 leaves out the dormant ones.
+-- All bindings, optionally filtered by URL ($1) and branch ($2), or by IDs ($3). $4 leaves out the dormant ones.
 select id, url, branch, head_position, head_hash, writer_epoch, lease_owner, lease_host, lease_taken_at,
        extract(epoch from lease_expires_at - clock_timestamp())::float8 as lease_expires_in,
        in_flight_run, in_flight_ordinal, in_flight_attempt,
        greatest(coalesce(extract(epoch from settle_until - clock_timestamp()), 0), 0)::float8 as settle_for
 from ledger.binding
-where ($1::text is null or (url = $1 and branch = $2)) and ($3::bigint is null or id = $3)
+where ($1::text is null or (url = $1 and branch = $2)) and ($3::bigint[] is null or id = any($3))
   and not ($4 and is_dormant)
 order by id;
 

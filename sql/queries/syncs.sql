@@ -215,7 +215,7 @@ join ledger.binding b on b.id = $1;
 select i.run_id, bool_and((r.state in ('applied', 'proposed', 'rejected', 'superseded')
                            or (r.actor, r.actor_proof) = ('scheduler', 'database_login')
                               and r.state in ('refused', 'failed', 'interrupted') and not r.running) is true) as is_final
-from ledger.binding b
-join ledger.inbox i on i.binding_id = b.id and i.kind = 'commit' and i.run_id = any($1::text[])
-left join ledger.run r on r.binding_id = b.id and r.run_id = i.run_id
+from ledger.inbox i
+left join lateral (select * from ledger.run where (binding_id, run_id) = (i.binding_id, i.run_id) limit 1) r on true
+where i.kind = 'commit' and i.run_id = any($1::text[])
 group by 1;
