@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass
 
 from ledger.database.log import parse_event
@@ -25,10 +26,30 @@ class RecordedDelivery:
 class ProposalQueries(PlanQueries, ServerQueries):
     """The proposal methods of ``Ledger``. ``binding_id`` is always that of a default branch."""
 
-    async def list_proposals(self, binding_id: int, source: str | None = None) -> list[Proposal]:
-        """Return the proposals whose branches have not been removed, oldest first."""
+    async def list_latest_proposals(self, binding_id: int, source: str | None = None) -> list[Proposal]:
+        """Return the latest proposal of one source or of each, oldest first.
+
+        Every open proposal is among them, because admission refuses a delivery while its source has one.
+        """
+        run_ids = await self._session.fetch_value("latest_deliveries", binding_id)
+        return [item for item in await self.read_proposals(binding_id, run_ids) if source in (None, item.source)]
+
+    async def list_expiring_proposals(self, binding_id: int, retention_days: float) -> list[Proposal]:
+        """Return the proposals whose branches may be due for removal, and the latest ones, oldest first.
+
+        The projections say where to look. If they are behind or wrong, a branch only stays longer.
+        """
+        expiring = await self._session.fetch_value("expiring_deliveries", binding_id, retention_days)
+        latest = await self._session.fetch_value("latest_deliveries", binding_id)
+        proposals = await self.read_proposals(binding_id, {*expiring, *latest})
+        return [proposal for proposal in proposals if not proposal.is_branch_removed]
+
+    async def read_proposals(self, binding_id: int, run_ids: Collection[str]) -> list[Proposal]:
+        """Return the proposals of some distinct runs, oldest first."""
+        if not run_ids:
+            return []
         proposals: dict[str, Proposal] = {}
-        for row in await self._session.fetch_all("proposal_events", binding_id, source):
+        for row in await self._session.fetch_all("proposal_events", binding_id, list(run_ids)):
             event = parse_event(row)
             proposal = advance_proposal(proposals.get(row["run_id"]), event, parse_body(event))
             if proposal is not None:
@@ -37,12 +58,13 @@ class ProposalQueries(PlanQueries, ServerQueries):
 
     async def get_open_proposal(self, binding_id: int, source: str) -> Proposal | None:
         """Return the open proposal of a source, or None. A source has at most one."""
-        proposals = await self.list_proposals(binding_id, source)
+        proposals = await self.list_latest_proposals(binding_id, source)
         return next((proposal for proposal in proposals if proposal.is_open), None)
 
     async def list_rival_proposals(self, binding_id: int, source: str) -> list[Proposal]:
         """Return the open proposals of all sources but one."""
-        return [item for item in await self.list_proposals(binding_id) if item.is_open and item.source != source]
+        proposals = await self.list_latest_proposals(binding_id)
+        return [item for item in proposals if item.is_open and item.source != source]
 
     async def find_proposed_claims(self, binding_id: int, source: str) -> dict[str, Proposal]:
         """Return the nodes that the other sources will claim after a merge, each with such a proposal."""
@@ -56,7 +78,7 @@ class ProposalQueries(PlanQueries, ServerQueries):
         """Return the open proposals of all sources of a server."""
         proposals = []
         for row in await self._session.fetch_all("proposing_bindings", url):
-            proposals += await self.list_proposals(row["id"])
+            proposals += await self.list_latest_proposals(row["id"])
         return [proposal for proposal in proposals if proposal.is_open]
 
     async def was_branch_merged(self, proposal: Proposal) -> bool | None:

@@ -230,7 +230,7 @@ class SyncQueries(RunQueries, ProposalQueries):
                 getattr(runs, row["role"]).append(decode_run(row["run"]))
             else:
                 setattr(runs, row["role"], decode_run(row["run"]))
-        for proposal in await self.list_proposals(binding_id):
+        for proposal in await self.list_latest_proposals(binding_id):
             if proposal.is_open and proposal.source in sources:
                 by_source[proposal.source].proposal = proposal
         return by_source

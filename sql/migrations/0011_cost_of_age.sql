@@ -66,3 +66,11 @@ where not b.is_dormant and not (select is_closed from ledger.present_life where 
 
 -- The bindings of a run.
 create index inbox_commit_by_run on ledger.inbox (run_id) where kind = 'commit';
+
+-- The latest proposal of each source, and those whose branches still exist.
+create index event_delivery_by_source on ledger.event (binding_id, (body::json ->> 'source'), position)
+    where kind = 'delivery.started';
+create index run_with_branch on ledger.run (binding_id, committed_at)
+    where details #>> '{proposal,is_branch_removed}' = 'false';
+create index run_with_unproposed_branch on ledger.run (binding_id)
+    where details #>> '{proposal,is_branch_removed}' = 'false' and details #>> '{proposal,state}' = 'preparing';

@@ -1,15 +1,38 @@
 -- name: proposal_events
--- The events that determine the proposals of source $2, or of any if it is null, whose branches have not been removed.
+-- The events that determine the proposals of the runs $2.
 select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,
        e.attempt, e.writer_epoch, e.recorded_at, e.body, e.prev_hash, e.hash
-from ledger.event e join ledger.binding b on b.id = e.binding_id
-where binding_id = $1 and kind in ('delivery.started', 'run.proposed', 'proposal.withdrawn', 'proposal.ended')
-  and run_id in (
-      select run_id from ledger.event
-      where binding_id = $1 and kind = 'delivery.started' and ($2::text is null or body::jsonb ->> 'source' = $2)
-      except
-      select run_id from ledger.event where binding_id = $1 and kind = 'branch.removed')
-order by position;
+from unnest($2::text[]) as wanted (run_id)
+cross join lateral (select * from ledger.event where binding_id = $1 and run_id = wanted.run_id offset 0) e
+join ledger.binding b on b.id = $1
+where e.kind in ('delivery.started', 'run.proposed', 'proposal.withdrawn', 'proposal.ended', 'branch.removed')
+order by e.position;
+
+-- name: latest_deliveries
+-- The run that each source has last begun to deliver. Each step reads one entry of an index, that of the next source.
+with recursive latest as (
+    (select body::json ->> 'source' as source, run_id from ledger.event
+     where binding_id = $1 and kind = 'delivery.started'
+     order by 1 desc, position desc limit 1)
+    union all
+    select next.* from latest cross join lateral (
+        select body::json ->> 'source', run_id from ledger.event
+        where binding_id = $1 and kind = 'delivery.started' and body::json ->> 'source' < latest.source
+        order by 1 desc, position desc limit 1
+    ) next
+)
+select array(select run_id from latest);
+
+-- name: expiring_deliveries
+-- The runs that still have a branch, and are $2 days old or were never proposed. The days can be infinite.
+select array(
+    select run_id from ledger.run
+    where binding_id = $1 and details #>> '{proposal,is_branch_removed}' = 'false'
+      and committed_at <= now() - least($2::float8, 36500) * interval '1 day'
+    union
+    select run_id from ledger.run
+    where binding_id = $1 and details #>> '{proposal,is_branch_removed}' = 'false'
+      and details #>> '{proposal,state}' = 'preparing');
 
 -- name: proposing_bindings
 -- The bindings of the server with URL $1 that have had a proposal.

@@ -60,7 +60,7 @@ async def check_delivery(admission: Admission, artifact: PlanArtifact) -> bool:
     if run.proposal is not None and run.proposal.is_branch_removed:
         raise _build_refusal(commit, "its branch has been removed")
 
-    proposals = await admission.ledger.list_proposals(admission.binding_id, commit.source)
+    proposals = await admission.ledger.list_latest_proposals(admission.binding_id, commit.source)
     if run.proposal is not None and run.proposal.is_replaced(proposals):
         raise _build_refusal(commit, "a later run of its source has taken its place")
     blocker = next((proposal for proposal in proposals if proposal.is_open), None)

@@ -36,6 +36,7 @@ from ledger.events.catalog import (
 )
 from ledger.infrahub.branches import Branch, BranchClient, Merge
 from ledger.lifecycle.held_changes import describe_as_request
+from ledger.lifecycle.proposals import BRANCH_PREFIX
 from ledger.store.branches import BranchLife
 from ledger.store.ledger import Ledger
 from ledger.store.runs import RunFilter
@@ -335,8 +336,10 @@ def _build_closed(life: BranchLife, merge: Merge | None) -> BranchClosed:
 
 async def _record_late_merge(session: WriterSession, branch_name: str) -> None:
     """Record a proposal as merged if a person has merged its branch after it was closed."""
-    for proposal in await session.ledger.list_proposals(session.binding_id):
-        if proposal.branch == branch_name and proposal.state in ("rejected", "withdrawn"):
+    run_id = branch_name.removeprefix(BRANCH_PREFIX)
+    for proposal in await session.ledger.read_proposals(session.binding_id, [run_id]):
+        is_its_branch = proposal.branch == branch_name and not proposal.is_branch_removed
+        if is_its_branch and proposal.state in ("rejected", "withdrawn"):
             log = await session.open_log(proposal.run_id)
             approval = log.history.run.approval
             rejected = approval.request if approval and approval.rejection else None

@@ -93,7 +93,7 @@ async def list_expired_proposals(ledger: Ledger, binding_id: int, retention_days
     A delivery that did not complete also expires with the next one of its source. Otherwise a write that keeps failing
     would leave a branch behind for each attempt.
     """
-    proposals = await ledger.list_proposals(binding_id)
+    proposals = await ledger.list_expiring_proposals(binding_id, retention_days)
     queued = {command.run_id for command in await ledger.list_open_commands(binding_id)}
     expired = []
     for proposal in proposals:
