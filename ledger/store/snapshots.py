@@ -46,6 +46,7 @@ RELATIONS = (
     Relation("field_owner", ("node_id", "field")),
     Relation("merge", ("position",)),
     Relation("effective_event", ("position", "branch_position")),
+    Relation("effective_declaration", ("position", "branch_position")),
     Relation("branch_life", ("opened_position",)),
     Relation("present_life", ()),
     Relation("open_binding", ()),

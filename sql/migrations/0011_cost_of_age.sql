@@ -74,3 +74,26 @@ create index run_with_branch on ledger.run (binding_id, committed_at)
     where details #>> '{proposal,is_branch_removed}' = 'false';
 create index run_with_unproposed_branch on ledger.run (binding_id)
     where details #>> '{proposal,is_branch_removed}' = 'false' and details #>> '{proposal,state}' = 'preparing';
+
+-- Few logs have these kinds, so a search starts at the events and not at the bindings.
+create index event_of_rare_kind on ledger.event (kind, binding_id, position)
+    where kind in ('server.identified', 'schema.recorded', 'ownership.transferred');
+create index event_closed_by_name on ledger.event ((body::json ->> 'branch') collate "C") where kind = 'branch.closed';
+create index artifact_source on ledger.artifact (source);
+
+-- The schema records and transfers of effective_event, found without a visit to each merged branch.
+create view ledger.effective_declaration as
+select binding_id, position, 0::bigint as branch_position, kind, body
+from ledger.event where kind in ('schema.recorded', 'ownership.transferred')
+union all
+select closed.binding_id, closed.position, e.position, e.kind, e.body
+from ledger.event e
+cross join lateral (select url, branch from ledger.binding where id = e.binding_id limit 1) b
+cross join lateral (
+    select binding_id, position, body::json from ledger.event c
+    where kind = 'branch.closed' and body::json ->> 'branch' = b.branch
+      and (select url from ledger.binding where id = c.binding_id) = b.url
+    offset 0
+) closed
+where e.kind in ('schema.recorded', 'ownership.transferred') and closed.body ->> 'merged' = 'true'
+  and e.position between (closed.body ->> 'opened_position')::bigint and (closed.body ->> 'head_position')::bigint;

@@ -87,7 +87,7 @@ cross join lateral (
 ) last;
 
 -- name: transfers
-select body::json ->> 'source' as source, body::json ->> 'to' as recipient from ledger.effective_event
+select body::json ->> 'source' as source, body::json ->> 'to' as recipient from ledger.effective_declaration
 where binding_id = $1 and kind = 'ownership.transferred' and body::json ->> 'to' is not null
 order by position, branch_position;
 

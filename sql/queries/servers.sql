@@ -41,24 +41,27 @@ select b.url from ledger.binding b
 cross join lateral (
     select body from ledger.event where binding_id = b.id and kind = 'server.identified' order by position desc limit 1
 ) e
-where e.body::json ->> $1::text = $2
+where b.id = any(array(select binding_id from ledger.event where kind = 'server.identified'))
+  and e.body::json ->> $1::text = $2
 order by b.id limit 1;
 
 -- name: identifying_bindings
 -- The logs named $1 that have identified a server.
 select id from ledger.binding b
-where url = $1 and exists (select from ledger.event where binding_id = b.id and kind = 'server.identified')
+where url = $1 and id = any(array(select binding_id from ledger.event where kind = 'server.identified'))
 order by id;
 
 -- name: server_address
 -- The address that a writer of any log named $1 has recorded last, or else that name.
 select coalesce((
-    select e.body::json ->> 'url' from ledger.binding b join ledger.event e on e.binding_id = b.id
-    where b.url = $1 and e.kind = 'server.identified' order by e.recorded_at desc limit 1), $1);
+    select e.body::json ->> 'url' from ledger.event e
+    where e.kind = 'server.identified' and (select url from ledger.binding where id = e.binding_id) = $1
+    order by e.recorded_at desc limit 1), $1);
 
 -- name: first_log_url
 -- Which of the URLs $1 names the oldest log. A log of branch $2 comes before those of other branches.
-select url from ledger.binding where url = any($1::text[]) order by branch <> $2, id limit 1;
+select coalesce((select url from ledger.binding where url = any($1::text[]) and branch = $2 order by id limit 1),
+                (select url from ledger.binding where url = any($1::text[]) order by id limit 1)) as url;
 
 -- name: deleted_nodes
 select node_id, deleted_position,

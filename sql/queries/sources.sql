@@ -2,12 +2,16 @@
 
 -- name: has_other_sources
 -- Whether a source other than $2 has had a plan admitted, or may have received claims, on any branch of the server.
--- Comparing the first and the last source reads two index entries, whereas `source <> $2` would read every run.
+-- Two ranges of an index leave out the runs of that source, whereas `source <> $2` would read them all.
 select exists (
-    select from ledger.binding b
-    where b.url = (select url from ledger.binding where id = $1)
-      and ((select min(source) <> $2 or max(source) <> $2 from ledger.artifact where binding_id = b.id)
-           or exists (select from ledger.event where binding_id = b.id and kind = 'ownership.transferred')));
+    select from (
+        (select binding_id from ledger.artifact where source < $2 order by source)
+        union all
+        (select binding_id from ledger.artifact where source > $2 order by source)
+        union all
+        select binding_id from ledger.event where kind = 'ownership.transferred'
+    ) other
+    where (select url from ledger.binding where id = other.binding_id) = (select url from ledger.binding where id = $1));
 
 -- name: knows_name
 -- Whether any schedule has the name $2, or a source has had it on any branch of the server $1. The cheap tests come
@@ -56,7 +60,7 @@ with opened as (
     where binding_id = $1 and kind = 'branch.opened' and position <= coalesce($2::bigint, 9223372036854775807)
 )
 select e.position, e.body, e.branch_position > 0 or opened.position is not null as is_from_branch
-from ledger.effective_event e, opened
+from ledger.effective_declaration e, opened
 where e.binding_id = $1 and e.kind = 'schema.recorded'
   and e.position between coalesce(opened.position, 0) and coalesce($2::bigint, 9223372036854775807)
 order by e.position, e.branch_position;
