@@ -97,3 +97,20 @@ cross join lateral (
 ) closed
 where e.kind in ('schema.recorded', 'ownership.transferred') and closed.body ->> 'merged' = 'true'
   and e.position between (closed.body ->> 'opened_position')::bigint and (closed.body ->> 'head_position')::bigint;
+
+-- The last run that a source has started.
+create index event_start_by_source on ledger.event (binding_id, (body::json ->> 'source'), position)
+    where kind = 'run.started';
+
+-- The same rows as before. Looking up each branch by key lets a query read the latest merges and then stop.
+create or replace view ledger.merge as
+select e.binding_id, e.position, branch.id as branch_binding_id, closed.branch, closed.opened_position,
+       closed.head_position, coalesce(closed.merged_at, e.recorded_at) as merged_at, closed.merged_by,
+       closed.proposal_id
+from ledger.event e
+cross join json_to_record(e.body::json) as closed (
+    branch text, opened_position bigint, head_position bigint, merged boolean, merged_at timestamptz, merged_by text,
+    proposal_id text)
+join ledger.binding b on b.id = e.binding_id
+cross join lateral (select id from ledger.binding where (url, branch) = (b.url, closed.branch) limit 1) branch
+where e.kind = 'branch.closed' and closed.merged;

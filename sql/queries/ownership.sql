@@ -70,21 +70,42 @@ order by position;
 
 -- name: drift_policies
 -- The on_drift settings in the last plan that each source has started, or null. Merged runs count, and reverts do not.
-select s.source, last.on_drift
-from (select distinct source from ledger.artifact) s
-cross join lateral (
-    select body::json ->> 'on_drift' as on_drift
-    from (
-        select a.plan_checksum
-        from ledger.effective_event e
-        join ledger.artifact a on (a.binding_id, a.run_id) = (e.log_binding_id, e.run_id)
-        where e.binding_id = $1 and e.position > (select start_position from ledger.present_life where binding_id = $1)
-          and e.kind = 'run.started' and a.source = s.source
-          and (select body::json ->> 'reverts' from ledger.plan where checksum = a.plan_checksum) is null
-        order by e.position desc, e.branch_position desc limit 1
-    ) started
-    join ledger.plan on checksum = started.plan_checksum
-) last;
+with recursive sources (source) as (  -- Each step reads one entry of an index.
+    select min(source) from ledger.artifact
+    union all
+    select (select min(source) from ledger.artifact where source > s.source) from sources s where s.source is not null
+), started as not materialized (
+    select e.binding_id, e.position, e.body::json ->> 'source' as source, p.body ->> 'on_drift' as on_drift
+    from ledger.event e
+    cross join lateral (
+        select body::json from ledger.plan
+        where checksum = (select plan_checksum from ledger.artifact where (binding_id, run_id) = (e.binding_id, e.run_id))
+        limit 1
+    ) p
+    where e.kind = 'run.started' and p.body ->> 'reverts' is null
+), life as (
+    select start_position from ledger.present_life where binding_id = $1
+)
+select s.source, case when merged.position is null then direct.on_drift else merged.on_drift end as on_drift
+from (select source from sources where source is not null) s
+left join lateral (
+    select position, on_drift from started
+    where binding_id = $1 and source = s.source and position > (select start_position from life)
+    order by position desc limit 1
+) direct on true
+left join lateral (
+    select m.position, e.on_drift
+    from ledger.merge m
+    cross join lateral (
+        select on_drift from started
+        where binding_id = m.branch_binding_id and source = s.source
+          and position between m.opened_position and m.head_position
+        order by position desc limit 1
+    ) e
+    where m.binding_id = $1 and m.position > coalesce(direct.position, (select start_position from life))
+    order by m.position desc limit 1
+) merged on true
+where coalesce(merged.position, direct.position) is not null;
 
 -- name: transfers
 select body::json ->> 'source' as source, body::json ->> 'to' as recipient from ledger.effective_declaration
