@@ -114,3 +114,11 @@ cross join json_to_record(e.body::json) as closed (
 join ledger.binding b on b.id = e.binding_id
 cross join lateral (select id from ledger.binding where (url, branch) = (b.url, closed.branch) limit 1) branch
 where e.kind = 'branch.closed' and closed.merged;
+
+-- The status of a sync, and the writes that keep failing or repeating.
+drop index ledger.inbox_commit_by_source;
+create index inbox_commit_by_source on ledger.inbox (binding_id, source, received_at) where kind = 'commit';
+create index run_of_sync on ledger.run (binding_id, source, committed_at, run_id);
+create index run_needing_attention on ledger.run (binding_id, source, state, committed_at, run_id)
+    where state in ('waiting', 'rejected', 'failed', 'interrupted');
+create index run_with_creates on ledger.run (binding_id, source, committed_at) where created > 0;

@@ -51,7 +51,9 @@ select binding_id from ledger.inbox where run_id = $1 and kind = 'commit' order 
 select r.binding_id, coalesce(own.id, r.binding_id) as outcome_binding_id, r.run_id, r.ended_position,
        commands.policy::text, commands.continuations
 from ledger.run r
-left join ledger.binding own on (own.url, own.branch) = (r.url, r.details #>> '{proposal,branch}')
+left join lateral (
+    select id from ledger.binding where (url, branch) = (r.url, r.details #>> '{proposal,branch}') limit 1
+) own on true
 cross join lateral (
     select (array_agg(body::jsonb -> 'policy' order by inbox_id desc))[1] as policy,
            count(*) filter (where kind = 'resume' and body::jsonb @> $5::jsonb) as continuations,

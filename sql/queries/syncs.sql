@@ -40,11 +40,22 @@ select ledger.record_pass($1, $2, $3, $4, $5, $6, $7, $8);
 -- name: sync_states
 -- Every source that has a schedule, a pass or a commit, unless it was forgotten since or its branch is finished.
 -- $1 selects a name.
-with committed as (
-    select i.source, b.url, b.branch, max(i.received_at) as committed_at
-    from ledger.inbox i join ledger.binding b on b.id = i.binding_id
-    where i.kind = 'commit' and b.branch <> 'apply-ledger-' || i.run_id collate "default"  -- Not a proposal's branch.
-    group by i.source, b.url, b.branch
+with recursive commits as not materialized (
+    select binding_id, source, received_at, 'apply-ledger-' || run_id collate "default" as own_branch
+    from ledger.inbox where kind = 'commit'
+), latest as (  -- Each step reads one entry of an index: the last commit of the next source.
+    select b.id, b.url, b.branch, first.* from ledger.binding b cross join lateral (
+        select source, received_at from commits where binding_id = b.id and own_branch <> b.branch
+        order by source desc, received_at desc limit 1
+    ) first
+    where not b.is_dormant
+    union all
+    select b.id, b.url, b.branch, next.* from latest b cross join lateral (
+        select source, received_at from commits where binding_id = b.id and own_branch <> b.branch and source < b.source
+        order by source desc, received_at desc limit 1
+    ) next
+), committed as (
+    select source, url, branch, received_at as committed_at from latest
 ), unfinished as (  -- The sources of which a run is queued or in progress.
     select distinct binding_id, c.source as run_source
     from ledger.inbox queued join ledger.inbox c using (binding_id, run_id)
@@ -66,10 +77,13 @@ select coalesce(s.name, source) as name, source, url, branch, b.id as binding_id
 from ledger.schedule s
 full join ledger.last_pass p using (source, url, branch)
 full join committed c using (source, url, branch)
-left join ledger.binding b using (url, branch)
+left join lateral (
+    select id from ledger.binding
+    where url = coalesce(s.url, p.url, c.url) and branch = coalesce(s.branch, p.branch, c.branch) limit 1
+) b on true
 left join unfinished u on (u.binding_id, u.run_source) = (b.id, source)
 where (s.name is not null or url <> '' and (p.forgotten is not true or c.committed_at > p.checked_at))
-  and (s.name is not null or not exists (select from ledger.finished_branch f where f.binding_id = b.id))
+  and (s.name is not null or not exists (select from ledger.finished_branch f where f.binding_id = b.id offset 0))
   and ($1::text is null or $1 = coalesce(s.name, source))
 order by 1, s.name nulls last, url, branch;
 
@@ -79,9 +93,18 @@ select name from ledger.schedule where source = $1 and url = $2 and branch = $3 
 -- name: notable_runs
 -- The runs that determine the status of the sources $3 of binding $2, newest first. The roles are the fields of
 -- _NotableRuns, and $4 limits those that are lists. $1 has the runs that replace stored ones, as in find_runs.
-with recent as (select * from jsonb_populate_recordset(null::ledger.run, $1))
-select s.source, wanted.role, to_jsonb(r) - 'details' - 'is_stored' || r.details as run,
-       wanted.role = 'latest_whole' and r.committed_at > coalesce(p.checked_at, '-infinity') and exists (
+with recent as (select * from jsonb_populate_recordset(null::ledger.run, $1)),
+runs as not materialized (
+    (select * from recent where binding_id = $2 order by committed_at desc, run_id desc)
+    union all
+    (select * from ledger.run where binding_id = $2 and run_id not in (select run_id from recent)
+     order by committed_at desc, run_id desc)
+), whole_runs as not materialized (
+    select * from runs r
+    where (select is_partial from ledger.artifact where (binding_id, run_id) = ($2, r.run_id)) is not true
+)
+select s.source, r.role, to_jsonb(r) - 'details' - 'role' || r.details as run,
+       r.role = 'latest_whole' and r.committed_at > coalesce(p.checked_at, '-infinity') and exists (
            select from ledger.artifact a join ledger.plan on plan.checksum = a.plan_checksum
            where (a.binding_id, a.run_id) = (r.binding_id, r.run_id)
              and (plan.body::json ->> 'is_split' = 'true' or exists (
@@ -93,26 +116,29 @@ select s.source, wanted.role, to_jsonb(r) - 'details' - 'is_stored' || r.details
 from unnest($3::text[]) as s (source)
 join ledger.binding b on b.id = $2
 left join ledger.last_pass p on (p.source, p.url, p.branch) = (s.source, b.url, b.branch) and not p.forgotten
-cross join (values ('latest', 1), ('latest_whole', 1), ('change', 1), ('success', 1), ('held', 1),
-                   ('waiting', $4::integer), ('rejected', $4::integer)) as wanted (role, max_runs)
 cross join lateral (
-    select * from (select *, true as is_stored from ledger.run union all select *, false from recent) r
-    where r.binding_id = $2 and r.source = s.source
-      and (not is_stored or run_id not in (select run_id from recent))
-      and case wanted.role
-              when 'change' then applied > 0 or details #>> '{proposal,state}' = 'merged'
-              when 'success' then (state in ('applied', 'proposed') or details -> 'approval' <> 'null')
-                                  and committed_at < coalesce(p.failed_since, 'infinity')
-              when 'held' then run_id = p.summary ->> 'held_run'
-              when 'waiting' then state = 'waiting'
-              when 'rejected' then state = 'rejected'
-              else state <> 'superseded'
-          end
-      and (wanted.role not in ('latest_whole', 'success')
-           or not exists (select from ledger.artifact a
-                          where (a.binding_id, a.run_id) = (r.binding_id, r.run_id) and a.is_partial))
-    order by committed_at desc, run_id desc
-    limit wanted.max_runs
+    -- Each role has a query of its own, so that it can use an index.
+    (select 'latest' as role, * from runs where source = s.source and state <> 'superseded'
+     order by committed_at desc, run_id desc limit 1)
+    union all
+    (select 'latest_whole', * from whole_runs where source = s.source and state <> 'superseded'
+     order by committed_at desc, run_id desc limit 1)
+    union all
+    (select 'change', * from runs where source = s.source and (applied > 0 or details #>> '{proposal,state}' = 'merged')
+     order by committed_at desc, run_id desc limit 1)
+    union all
+    (select 'success', * from whole_runs
+     where source = s.source and (state in ('applied', 'proposed') or details -> 'approval' <> 'null')
+       and committed_at < coalesce(p.failed_since, 'infinity')
+     order by committed_at desc, run_id desc limit 1)
+    union all
+    (select 'held', * from runs where source = s.source and run_id = p.summary ->> 'held_run' limit 1)
+    union all
+    (select 'waiting', * from runs where source = s.source and state = 'waiting'
+     order by committed_at desc, run_id desc limit $4)
+    union all
+    (select 'rejected', * from runs where source = s.source and state = 'rejected'
+     order by committed_at desc, run_id desc limit $4)
 ) r
 order by r.committed_at desc, r.run_id desc;
 
@@ -129,11 +155,13 @@ select problems::text from ledger.last_pass where (source, url, branch) = ($1, $
 -- The operations that have ended a run of source $2 in the last week and were not applied since, oldest first. A
 -- failure that concerns every write, such as a refused token, says nothing about the operation that met it.
 -- A delivered run has its operations in the binding of its branch. Here they count at the position at which it ended.
-with runs as (
+with runs as not materialized (
     select r.*, coalesce(own.id, r.binding_id) as written_binding_id,
            case when own.id is not null then r.ended_position end as delivered_position
     from ledger.run r
-    left join ledger.binding own on (own.url, own.branch) = (r.url, r.details #>> '{proposal,branch}')
+    left join lateral (
+        select id from ledger.binding where (url, branch) = (r.url, r.details #>> '{proposal,branch}') limit 1
+    ) own on true
     where (r.binding_id, r.source) = ($1, $2) and r.committed_at > now() - interval '7 days'
       and r.ended_position > (select start_position from ledger.present_life where binding_id = $1)
 ), failures as (
@@ -153,7 +181,7 @@ with runs as (
           select o.operation_id, o.outcome, r.delivered_position
           from runs r join ledger.operation o on (o.binding_id, o.run_id) = (r.written_binding_id, r.run_id)
           where r.delivered_position is not null) attempts
-    where position > (select min(position) from failures) and outcome = 'applied'
+    where exists (select from failures) and position > (select min(position) from failures) and outcome = 'applied'
       and operation_id in (select operation_id from failures)
     group by operation_id
 ), latest as (
