@@ -122,3 +122,9 @@ create index run_of_sync on ledger.run (binding_id, source, committed_at, run_id
 create index run_needing_attention on ledger.run (binding_id, source, state, committed_at, run_id)
     where state in ('waiting', 'rejected', 'failed', 'interrupted');
 create index run_with_creates on ledger.run (binding_id, source, committed_at) where created > 0;
+
+-- The number of runs.
+create index binding_of_destination on ledger.binding (id) where branch not like 'apply-ledger-%';
+create index inbox_other_command on ledger.inbox (binding_id) where kind <> 'commit';
+create index run_on_foreign_branch on ledger.run (binding_id)
+    where branch like 'apply-ledger-%' and branch <> 'apply-ledger-' || run_id collate "default";

@@ -53,9 +53,13 @@ from (
 order by committed_at desc, binding_id desc, run_id desc;
 
 -- name: count_runs
--- A delivered run counts once, although it is also committed to its own branch.
-select count(*) from ledger.inbox i join ledger.binding b on b.id = i.binding_id
-where i.kind = 'commit' and b.branch <> 'apply-ledger-' || i.run_id collate "default";
+-- The commands of a binding are numbered without gaps, so only those that are no commit need counting. The branch of a
+-- proposal counts only if somebody has committed another run to it.
+select (select coalesce(sum((select max(inbox_id) from ledger.inbox where binding_id = b.id)
+                            - (select count(*) from ledger.inbox where binding_id = b.id and kind <> 'commit')), 0)
+        from ledger.binding b where branch not like 'apply-ledger-%')
+     + (select count(*) from ledger.run
+        where branch like 'apply-ledger-%' and branch <> 'apply-ledger-' || run_id collate "default");
 
 -- name: run_activity
 -- What the log does not say about each pair of binding ($1) and run ($2): its commands, whether its plan is stored,
