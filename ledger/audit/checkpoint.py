@@ -279,7 +279,10 @@ class CheckpointScheduler:
 
     async def publish_due(self, ledger: Ledger) -> None:
         """Publish the checkpoints that are due now."""
-        for row in await ledger.list_bindings():
+        min_events = self.every_events if self.every_seconds is None else None
+        rows = await ledger.list_bindings_to_sign(min_events or 1)
+        self._problems = {row.id: self._problems[row.id] for row in rows if row.id in self._problems}
+        for row in rows:
             try:
                 if await self._is_due(ledger, row):
                     published = await publish_checkpoint(ledger, row, self.keys, self.folder, self.witness)

@@ -89,6 +89,13 @@ from ledger.event e join ledger.binding b on b.id = e.binding_id
 where e.binding_id = $1 and e.kind = 'checkpoint.published' and ($2::bigint is null or e.position <= $2)
 order by e.position desc limit $3;
 
+-- name: bindings_to_sign
+-- The active bindings, and the dormant ones that have at least $1 events and do not end with a checkpoint.
+select array(
+    select id from ledger.binding b
+    where not is_dormant or head_position >= $1
+      and (select kind from ledger.event where (binding_id, position) = (b.id, b.head_position)) <> 'checkpoint.published');
+
 -- name: count_surplus_events
 -- The number of events beyond what the head position allows. One statement sees both in the same snapshot.
 select (select count(*) from ledger.event where binding_id = $1) - head_position from ledger.binding where id = $1;

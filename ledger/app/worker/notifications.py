@@ -111,7 +111,7 @@ class Outbox(BaseModel):
         if not any(message.subject == "approval_needed" for message in self.pending):
             return
         waiting = set()  # A message names its run only in its path.
-        for row in await ledger.list_bindings():
+        for row in await ledger.list_active_bindings():
             for approval in await ledger.list_pending_approvals(row.id):
                 if approval.state == "waiting":
                     waiting.add(_build_review_path(row.id, approval.run_id))
