@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
 from dataclasses import asdict
 from datetime import UTC, datetime
 from functools import partial
@@ -17,6 +18,7 @@ from ledger.audit.verify import Check, VerifyReport
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import MAX_LIMIT, BranchOption, OutputOption, UrlOption, allow_only, require_with
 from ledger.cli.output import OutputFormat, print_line, print_next, print_warning, shorten_timestamp, stderr, write_rows
+from ledger.core.binding import DEFAULT_BRANCH
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count
 from ledger.events.catalog import Checkpoint
@@ -55,8 +57,8 @@ def verify(
     result = call_app(context, lambda app: check(app, checkpoints=checkpoint or [], keys=key or [], log_only=log_only))
 
     if output is OutputFormat.TABLE:
-        for report in result.reports:
-            _print_report(report)
+        for server in dict.fromkeys(report.url for report in result.reports):
+            _print_server([report for report in result.reports if report.url == server])
         print_line(f"Checked {result.subject} at {datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC.", "dim")
     else:
         documents = [report.model_dump(mode="json") for report in result.reports]
@@ -73,29 +75,58 @@ def verify(
     return ExitCode.TAMPERED
 
 
-def _print_report(report: VerifyReport) -> None:
-    events, runs = format_count(report.head_position, "event"), format_count(report.runs, "run")
-    summary = f"{report.url} [{report.branch}], {events}, {runs}"
-    if not report.is_intact:
+def _print_server(reports: Sequence[VerifyReport]) -> None:
+    """Print one result for the logs of a server. Each proposal leaves a log, so those that pass are only counted."""
+    main, *branches = sorted(reports, key=lambda report: report.branch != DEFAULT_BRANCH)
+    summary = _format_log(main)
+    if branches:
+        summary += f", and {format_count(len(branches), 'branch log')}"
+
+    if not all(report.is_intact for report in reports):
         print_line(f"Verification FAILED: {summary}", "bold red")
-        for problem in report.problems:
-            print_line(f"  {problem}", "red")
-        if omitted := report.problem_count - len(report.problems):
-            print_line(f"  and {omitted:,} more", "red")
-        for sentence in report.describe_losses():  # It may explain a checkpoint that does not match.
-            print_line(f"  {sentence}", "yellow")
+        for report in reports:
+            _print_problems(report, prefix=f"[{report.branch}] " if branches else "")
         return
-    if report.tables_lag:
+    if any(report.tables_lag for report in reports):
         print_line(f"Verification passed for the log, but the tables are behind: {summary}", "bold yellow")
     else:
         print_line(f"Verification passed: {summary}", "bold green")
-    for sentence in report.describe_proof():
+    for sentence in main.describe_proof():
         print_line(f"  {sentence}")
-    for sentence in report.describe_limits():
+    for sentence in main.describe_limits():
         print_line(f"  {sentence}", "yellow")
-    if report.signed_position is None:
+    if main.signed_position is None:
         print_line("  Pass a checkpoint that you keep elsewhere with --checkpoint FILE.", "yellow")
-    print_line(f"  The head hash is {report.head_hash}.", "dim")
+    print_line(f"  The head hash is {main.head_hash}.", "dim")
+    if branches:
+        _print_intact_branches(branches)
+
+
+def _format_log(report: VerifyReport) -> str:
+    events, runs = format_count(report.head_position, "event"), format_count(report.runs, "run")
+    return f"{report.url} [{report.branch}], {events}, {runs}"
+
+
+def _print_problems(report: VerifyReport, prefix: str) -> None:
+    for problem in report.problems:
+        print_line(f"  {prefix}{problem}", "red")
+    if omitted := report.problem_count - len(report.problems):
+        print_line(f"  {prefix}and {omitted:,} more", "red")
+    for sentence in report.describe_losses():  # It may explain a checkpoint that does not match.
+        print_line(f"  {prefix}{sentence}", "yellow")
+
+
+def _print_intact_branches(reports: Sequence[VerifyReport]) -> None:
+    signed = [report for report in reports if report.signed_position is not None and not report.unsigned_events]
+    print_line(
+        f"  Branch logs: {len(reports):,} consistent, {len(signed):,} covered by a checkpoint of their own."
+        " --branch NAME shows one."
+    )
+    if lag := sum(report.tables_lag for report in reports):
+        print_line(f"  Their tables lack {format_count(lag, 'event')}.", "yellow")
+    for report in reports:
+        for sentence in report.describe_losses():
+            print_line(f"  [{report.branch}] {sentence}", "yellow")
 
 
 def export(
