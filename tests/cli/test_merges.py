@@ -341,3 +341,16 @@ def test_mistyped_branch_is_named_and_leaves_no_status(
 
     assert "Branch weke1 (did you mean week1?) does not exist" in cli.expect(1, *command, "--branch", "weke1")
     assert "weke1" not in cli.expect(0, "syncs")
+
+
+def test_verify_prints_one_result_for_a_server_and_its_branches(cli: CommandLine, store: SandboxStore) -> None:
+    for branch in ("week1", "week2"):
+        store.create_branch(branch)
+        sync(cli, branch, make_tags("a", branch))
+        store.merge_branch(branch)
+
+    output = cli.expect(0, "verify", "--log-only", "--url", cli.sandbox.url)
+
+    assert output.count("Verification passed") == 1
+    assert "and 2 branch logs" in output
+    assert "week1" not in output

@@ -1,0 +1,128 @@
+"""Finished runs and ended branches cost everyday queries nothing. ``benchmarks/age.py`` measures whole commands."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+from typing import cast
+
+import pytest
+
+from ledger.app.lookup import select_bindings_in_use
+from ledger.app.reports.bindings import list_bindings
+from ledger.audit.projections import verify_projections
+from ledger.audit.verify import verify_binding
+from ledger.audit.witness import Witness
+from ledger.database.connections import PinnedSession, PooledSession
+from ledger.store.ledger import Ledger
+from tests.support.harness.delivery import DeliveryLab, hosts
+from tests.support.harness.lab import SCHEMA
+from tests.support.harness.pipeline import Pipeline
+from tests.support.ledgers.store import connection_to
+from tests.support.ledgers.tampering import edit
+from tests.support.servers.sandbox import RunningSandbox
+
+pytestmark = pytest.mark.slow
+
+ROWS_READ = """select sum(pg_stat_get_xact_tuples_returned(oid))::bigint from pg_class
+               where relnamespace = 'ledger'::regnamespace"""
+# On tables this small, reading or sorting everything would otherwise be the best plan.
+PREFER_INDEXES = "set enable_seqscan = off; set enable_bitmapscan = off; set enable_sort = off; set jit = off"
+
+
+@pytest.fixture
+async def lab(
+    tmp_path: Path, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[DeliveryLab]:
+    """Yield a lab whose ledger has nothing from other tests."""
+    monkeypatch.setattr("tests.support.harness.pipeline.get_shared_dsns", lambda: private_dsns)
+    with RunningSandbox(SCHEMA, token="delivery-token") as sandbox:
+        yield DeliveryLab(Pipeline(tmp_path, sandbox, "main"))
+
+
+async def merge_proposals(lab: DeliveryLab, count: int) -> None:
+    """Merge some proposals. A direct run follows each, and records the merge."""
+    for _ in range(count):
+        outcome = await lab.propose(hosts(a=str(len(lab.changes))))
+        assert outcome.ending == "run.proposed"
+        lab.merge()
+        await lab.admit_anything()
+
+
+async def count_rows_read(lab: DeliveryLab, dsn: str) -> dict[str, int]:
+    binding_id, url = lab.pipeline.binding_id, lab.pipeline.binding.url
+    async with connection_to(dsn) as connection:
+        await connection.execute("vacuum analyze")
+        await connection.execute(PREFER_INDEXES)
+        ledger = Ledger(cast("PooledSession", PinnedSession(connection)), is_committer=False, is_projector=True)
+        reads: dict[str, Callable[[], Awaitable[object]]] = {
+            "status": ledger.list_syncs,
+            "runs": lambda: ledger.list_runs(limit=2),
+            "number of runs": ledger.count_runs,
+            "destinations": lambda: list_bindings(ledger),
+            "destinations in use": lambda: select_bindings_in_use(ledger, None, None),
+            "conflicts": ledger.count_open_conflicts,
+            "open branches": lambda: ledger.list_open_lives(url),
+            "unserved branches": lambda: ledger.list_unserved_branches(url),
+            "open proposals": lambda: ledger.list_open_proposals(url),
+            "ownership": lambda: ledger.read_ownership(binding_id),
+            "last manifest": lambda: ledger.get_last_applied_manifest(binding_id, "netbox"),
+            "witness": lambda: Witness().check_changed_logs(ledger),
+        }
+        counts = {}
+        for name, read in reads.items():
+            async with connection.transaction():
+                before = await connection.fetchval(ROWS_READ)
+                await read()
+                counts[name] = await connection.fetchval(ROWS_READ) - before
+    return counts
+
+
+async def list_active_branches(lab: DeliveryLab) -> list[str]:
+    async with lab.pipeline.open_ledger() as ledger:
+        return [row.branch for row in await ledger.list_active_bindings()]
+
+
+async def test_rows_read_do_not_grow_with_merged_proposals(lab: DeliveryLab, private_dsns: dict[str, str]) -> None:
+    added = 8
+    await merge_proposals(lab, 4)
+    young = await count_rows_read(lab, private_dsns["admin"])
+    await merge_proposals(lab, added)
+    old = await count_rows_read(lab, private_dsns["admin"])
+
+    assert all(young.values())
+    assert {name: (young[name], old[name]) for name in young if old[name] - young[name] >= added} == {}
+
+
+async def test_ended_branch_is_active_whenever_its_tables_are_behind(
+    lab: DeliveryLab, private_dsns: dict[str, str]
+) -> None:
+    await merge_proposals(lab, 1)
+    assert await list_active_branches(lab) == ["main"]
+
+    append = """select ledger.insert_event(b, null, gen_random_uuid(), e.kind, null, e.body)
+                from ledger.binding b join ledger.event e on e.binding_id = b.id and e.kind = 'writer.opened'
+                where b.branch <> 'main' limit 1"""
+    empty = """truncate ledger.run, ledger.operation, ledger.node, ledger.node_name, ledger.field_write,
+               ledger.ownership, ledger.projection_cursor"""
+    for statement in (append, empty):
+        async with connection_to(private_dsns["admin"]) as admin:
+            await admin.execute(statement)
+        assert await list_active_branches(lab) == ["main", *lab.branches]
+        async with lab.pipeline.open_ledger("projector") as ledger:
+            await ledger.catch_up()
+        assert await list_active_branches(lab) == ["main"]
+
+
+async def test_verify_notices_an_open_branch_that_was_made_dormant(
+    lab: DeliveryLab, private_dsns: dict[str, str]
+) -> None:
+    await lab.propose(hosts(a="1"))
+    await edit(private_dsns, "update ledger.binding set is_dormant = true where branch <> 'main'")
+
+    async with lab.pipeline.open_ledger() as ledger:
+        report = await verify_binding(ledger, lab.pipeline.binding)
+        await verify_projections(ledger, [report])
+
+    [problem] = report.problems
+    assert "ledger.open_binding" in problem.message
