@@ -77,7 +77,7 @@ create index run_with_unproposed_branch on ledger.run (binding_id)
 
 -- Few logs have these kinds, so a search starts at the events and not at the bindings.
 create index event_of_rare_kind on ledger.event (kind, binding_id, position)
-    where kind in ('server.identified', 'schema.recorded', 'ownership.transferred');
+    where kind in ('schema.recorded', 'ownership.transferred');
 create index event_closed_by_name on ledger.event ((body::json ->> 'branch') collate "C") where kind = 'branch.closed';
 create index artifact_source on ledger.artifact (source);
 
@@ -128,3 +128,6 @@ create index binding_of_destination on ledger.binding (id) where branch not like
 create index inbox_other_command on ledger.inbox (binding_id) where kind <> 'commit';
 create index run_on_foreign_branch on ledger.run (binding_id)
     where branch like 'apply-ledger-%' and branch <> 'apply-ledger-' || run_id collate "default";
+
+-- The present address of a server.
+create index event_server_by_time on ledger.event (recorded_at) where kind = 'server.identified';

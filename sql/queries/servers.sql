@@ -41,14 +41,13 @@ select b.url from ledger.binding b
 cross join lateral (
     select body from ledger.event where binding_id = b.id and kind = 'server.identified' order by position desc limit 1
 ) e
-where b.id = any(array(select binding_id from ledger.event where kind = 'server.identified'))
-  and e.body::json ->> $1::text = $2
+where e.body::json ->> $1::text = $2
 order by b.id limit 1;
 
 -- name: identifying_bindings
 -- The logs named $1 that have identified a server.
 select id from ledger.binding b
-where url = $1 and id = any(array(select binding_id from ledger.event where kind = 'server.identified'))
+where url = $1 and exists (select from ledger.event where binding_id = b.id and kind = 'server.identified')
 order by id;
 
 -- name: server_address
