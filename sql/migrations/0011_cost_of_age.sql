@@ -71,7 +71,7 @@ create index inbox_commit_by_run on ledger.inbox (run_id) where kind = 'commit';
 create index event_delivery_by_source on ledger.event (binding_id, (body::json ->> 'source'), position)
     where kind = 'delivery.started';
 create index run_with_branch on ledger.run (binding_id, committed_at)
-    where details #>> '{proposal,is_branch_removed}' = 'false';
+    where details #>> '{proposal,is_branch_removed}' = 'false' and details #>> '{proposal,state}' <> 'preparing';
 create index run_with_unproposed_branch on ledger.run (binding_id)
     where details #>> '{proposal,is_branch_removed}' = 'false' and details #>> '{proposal,state}' = 'preparing';
 
@@ -131,3 +131,6 @@ create index run_on_foreign_branch on ledger.run (binding_id)
 
 -- The present address of a server.
 create index event_server_by_time on ledger.event (recorded_at) where kind = 'server.identified';
+
+-- The runs that can have written to their own binding.
+create index run_direct_by_activity on ledger.run (binding_id, source, position) where details #>> '{proposal,id}' is null;

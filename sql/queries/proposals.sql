@@ -28,6 +28,7 @@ select array(select run_id from latest);
 select array(
     select run_id from ledger.run
     where binding_id = $1 and details #>> '{proposal,is_branch_removed}' = 'false'
+      and details #>> '{proposal,state}' <> 'preparing'
       and committed_at <= now() - least($2::float8, 36500) * interval '1 day'
     union
     select run_id from ledger.run

@@ -89,12 +89,12 @@ with projected as (
     select last.position
     from ledger.run r
     cross join lateral (select position from effect where effect.run_id = r.run_id order by position desc limit 1) last
-    where r.binding_id = $1 and r.source = $2
+    where r.binding_id = $1 and r.source = $2 and r.details #>> '{proposal,id}' is null  -- A proposal has no effect here.
     order by r.position desc limit 1
 ), candidate as (
     -- The runs that have an event since that effect, or one that ledger.run does not include yet.
     select run_id from ledger.run
-    where binding_id = $1 and source = $2
+    where binding_id = $1 and source = $2 and details #>> '{proposal,id}' is null
       and position between (select position from recent_effect) and (select position from projected)
     union
     select run_id from ledger.event
@@ -112,9 +112,12 @@ select (select encode(plan_checksum, 'hex') from last_plan) as last_plan,
         where binding_id = $1 and kind = 'ownership.transferred'
           and position > (select start_position from ledger.present_life where binding_id = $1)
           and $2 in (body::jsonb ->> 'source', body::jsonb ->> 'to')) as transfers,
-       (select count(distinct e.position) from ledger.effective_event e
-        where e.binding_id = $1 and e.kind = 'run.started' and e.branch_position > 0
-          and e.body::json ->> 'source' = $2) as merges;
+       (select count(*) from ledger.merge m
+        where m.binding_id = $1 and exists (
+            select from ledger.event
+            where binding_id = m.branch_binding_id and kind = 'run.started' and body::json ->> 'source' = $2
+              and position between m.opened_position and m.head_position
+            offset 0)) as merges;
 
 -- name: later_run
 -- A run of source $2 that started after run $3, if that one has started.
