@@ -240,9 +240,10 @@ select n.node_id, written.identity,
        d.position, d.branch_position, d.run_id, d.recorded_at, d.confirmed
 from ledger.node n
 left join lateral (
-    select position, branch_position from ledger.field_write
-    where (binding_id, node_id) = (n.binding_id, n.node_id) and confirmed and action in ('create', 'update')
-      and position <= $3
+    select position, branch_position
+    -- The offset keeps this a lookup by node. Otherwise it can read all writes backwards until it meets the node.
+    from (select * from ledger.field_write where (binding_id, node_id) = (n.binding_id, n.node_id) offset 0) own
+    where confirmed and action in ('create', 'update') and position <= $3
     order by position desc, branch_position desc limit 1
 ) w on true
 left join lateral (
