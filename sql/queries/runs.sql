@@ -65,7 +65,7 @@ select (select coalesce(sum((select max(inbox_id) from ledger.inbox where bindin
 -- What the log does not say about each pair of binding ($1) and run ($2): its commands, whether its plan is stored,
 -- and, if it has ended early, the first later run that has applied a whole plan of its source.
 select n.binding_id, n.run_id, c.state as command_state,
-       exists (select from ledger.plan where checksum = c.plan_checksum) as plan_stored,
+       exists (select from ledger.plan where checksum = c.plan_checksum offset 0) as plan_stored,
        array(
            select jsonb_build_object('kind', kind, 'body', body::jsonb, 'received_at', received_at)
            from ledger.inbox where binding_id = n.binding_id and run_id = n.run_id and state = 'open' order by inbox_id
@@ -82,7 +82,9 @@ select n.binding_id, n.run_id, c.state as command_state,
            order by later.position limit 1
        ) as replaced_by
 from unnest($1::bigint[], $2::text[]) as n (binding_id, run_id)
-join ledger.inbox c on c.binding_id = n.binding_id and c.run_id = n.run_id and c.kind = 'commit';
+cross join lateral (
+    select * from ledger.inbox where (binding_id, run_id, kind) = (n.binding_id, n.run_id, 'commit') limit 1
+) c;
 
 -- name: succeeded_operation_ids
 -- The applied and skipped operations of run $2 up to position $3, in log order.

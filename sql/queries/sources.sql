@@ -82,7 +82,7 @@ with projected as (
       and (e.kind = 'operation.applied'
            or e.kind = 'write.observed' and e.body::json ->> 'effect' = 'seen'
            or e.kind = 'run.applied'
-              and exists (select from ledger.plan p where p.checksum = a.plan_checksum and p.claims <> ''))
+              and (select claims <> '' from ledger.plan where checksum = a.plan_checksum))
 ), recent_effect as (
     -- The last effect of the source's most recently active run that has any. An older run can have a later effect only
     -- if this one was resumed or refused afterwards, without a write.

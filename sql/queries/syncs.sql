@@ -95,15 +95,13 @@ select name from ledger.schedule where source = $1 and url = $2 and branch = $3 
 -- _NotableRuns, and $4 limits those that are lists. $1 has the runs that replace stored ones, as in find_runs.
 with recent as (select * from jsonb_populate_recordset(null::ledger.run, $1)),
 runs as not materialized (
-    (select * from recent where binding_id = $2 order by committed_at desc, run_id desc)
-    union all
-    (select * from ledger.run where binding_id = $2 and run_id not in (select run_id from recent)
-     order by committed_at desc, run_id desc)
+    select * from (select *, true as is_stored from ledger.run union all select *, false from recent) r
+    where binding_id = $2 and (not is_stored or run_id not in (select run_id from recent))
 ), whole_runs as not materialized (
     select * from runs r
     where (select is_partial from ledger.artifact where (binding_id, run_id) = ($2, r.run_id)) is not true
 )
-select s.source, r.role, to_jsonb(r) - 'details' - 'role' || r.details as run,
+select s.source, r.role, to_jsonb(r) - 'details' - 'role' - 'is_stored' || r.details as run,
        r.role = 'latest_whole' and r.committed_at > coalesce(p.checked_at, '-infinity') and exists (
            select from ledger.artifact a join ledger.plan on plan.checksum = a.plan_checksum
            where (a.binding_id, a.run_id) = (r.binding_id, r.run_id)

@@ -51,10 +51,12 @@ where c.token_id = $1 and u.artifact_digest <> $2
 -- can fail every minute, so only its latest five runs keep theirs, as with run directories.
 select u.id, u.uploaded_at, u.artifact, u.paths = '{}' as is_in_object_store
 from ledger.upload u
-left join ledger.binding b on (b.url, b.branch) = (u.url, u.branch)
-left join ledger.inbox i
-    on i.binding_id = b.id and i.kind = 'commit' and i.run_id = u.run_id and i.artifact_digest = u.artifact_digest
-left join ledger.run r on r.binding_id = i.binding_id and r.run_id = i.run_id
+left join lateral (select id from ledger.binding where (url, branch) = (u.url, u.branch) limit 1) b on true
+left join lateral (
+    select * from ledger.inbox
+    where (binding_id, run_id, kind, artifact_digest) = (b.id, u.run_id, 'commit', u.artifact_digest) limit 1
+) i on true
+left join lateral (select * from ledger.run where (binding_id, run_id) = (i.binding_id, i.run_id) limit 1) r on true
 cross join lateral (
     select extract(epoch from clock_timestamp() - u.uploaded_at) > greatest($1::float8 * 86400, 3600) as is_old) age
 where case
