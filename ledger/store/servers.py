@@ -52,12 +52,13 @@ class ServerQueries:
 
     async def is_server_unaccepted(self, url: str, deployment_id: str | None) -> bool:
         """Return whether the logs of this name know a server, and none of them has accepted the one that answers."""
-        rows = await self._session.fetch_all("identifying_bindings", url)
-        for row in rows:
-            history = await self.read_server_history(row["id"])
+        last_id = 0
+        while binding_id := await self._session.fetch_value("next_identifying_binding", url, last_id):
+            history = await self.read_server_history(binding_id)
             if not history.with_server(deployment_id).is_unaccepted:
                 return False
-        return bool(rows)
+            last_id = binding_id
+        return last_id != 0
 
     async def find_unrepaired_change(self, binding_id: int, source: str, history: ServerHistory) -> ServerChange | None:
         """Return the last change of the server, unless a source has applied its repair."""

@@ -44,11 +44,12 @@ cross join lateral (
 where e.body::json ->> $1::text = $2
 order by b.id limit 1;
 
--- name: identifying_bindings
--- The logs named $1 that have identified a server.
+-- name: next_identifying_binding
+-- The first log named $1 after binding $2 that has identified a server.
 select id from ledger.binding b
-where url = $1 and exists (select from ledger.event where binding_id = b.id and kind = 'server.identified')
-order by id;
+where url = $1 and id > $2
+  and exists (select from ledger.event where binding_id = b.id and kind = 'server.identified' offset 0)
+order by id limit 1;
 
 -- name: server_address
 -- The address that a writer of any log named $1 has recorded last, or else that name.
