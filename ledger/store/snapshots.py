@@ -47,6 +47,7 @@ RELATIONS = (
     Relation("merge", ("position",)),
     Relation("effective_event", ("position", "branch_position")),
     Relation("effective_declaration", ("position", "branch_position")),
+    Relation("applied_run", ("position", "branch_position")),
     Relation("branch_life", ("opened_position",)),
     Relation("present_life", ()),
     Relation("open_binding", ()),

@@ -134,3 +134,25 @@ create index event_server_by_time on ledger.event (recorded_at) where kind = 'se
 
 -- The runs that can have written to their own binding.
 create index run_direct_by_activity on ledger.run (binding_id, source, position) where details #>> '{proposal,id}' is null;
+
+-- The run.applied events of effective_event, in a form that can be read from the end of the log.
+create index event_applied_or_closed on ledger.event (binding_id, position) where kind in ('run.applied', 'branch.closed');
+
+create view ledger.applied_run as
+select e.binding_id, e.position, applied.branch_position, a.run_id, a.source, a.is_partial, a.binding_id as log_binding_id
+from ledger.event e
+cross join lateral (
+    select e.binding_id, e.run_id, 0::bigint as branch_position where e.kind = 'run.applied'
+    union all
+    select merged.* from ledger.merge m cross join lateral (
+        select binding_id, run_id, position from ledger.event
+        where binding_id = m.branch_binding_id and kind = 'run.applied'
+          and position between m.opened_position and m.head_position
+        offset 0
+    ) merged
+    where e.kind = 'branch.closed' and (m.binding_id, m.position) = (e.binding_id, e.position)
+) applied
+cross join lateral (
+    select * from ledger.artifact where (binding_id, run_id) = (applied.binding_id, applied.run_id) limit 1
+) a
+where e.kind in ('run.applied', 'branch.closed');

@@ -129,23 +129,11 @@ delete from ledger.field_write where (binding_id, position, branch_position) = (
 
 -- name: last_applied_start
 -- The position at which the last run of source $2 started, or was merged, that was fully applied before position $3.
-with applied as not materialized (
-    select binding_id, position, run_id from ledger.event e
-    where kind = 'run.applied'
-      and (select source from ledger.artifact where (binding_id, run_id) = (e.binding_id, e.run_id)) = $2
-), direct as (
-    select position, run_id from applied where binding_id = $1 and position < $3 order by position desc limit 1
-), merged as (
-    select m.position from ledger.merge m
-    where m.binding_id = $1 and m.position < $3 and m.position > coalesce((select position from direct), 0)
-      and exists (
-          select from applied
-          where binding_id = m.branch_binding_id and position between m.opened_position and m.head_position offset 0)
-    order by m.position desc limit 1
-)
-select coalesce((select position from merged), (
-    select min(e.position) from direct join ledger.event e using (run_id)
-    where e.binding_id = $1 and e.kind = 'run.started'));
+select case when r.branch_position > 0 then r.position else (
+    select min(position) from ledger.event where binding_id = $1 and run_id = r.run_id and kind = 'run.started') end
+from ledger.applied_run r
+where r.binding_id = $1 and r.position < $3 and r.source = $2
+order by r.position desc limit 1;
 
 -- name: fold_read_successes
 -- The operations of run $2 that were applied or seen up to position $3. This reads the log, which may be a branch's.

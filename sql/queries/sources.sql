@@ -130,28 +130,13 @@ limit 1;
 -- name: last_applied_manifest
 -- The manifest of the last fully applied run of source $2, after passing over $3 of them. Merged runs count,
 -- and partial ones if $4.
--- Both kinds of run are read backwards, because the view effective_event would sort all of them.
-with applied as not materialized (
-    select e.binding_id, e.position, a.manifest
-    from ledger.event e
-    cross join lateral (select * from ledger.artifact where (binding_id, run_id) = (e.binding_id, e.run_id) limit 1) a
-    where e.kind = 'run.applied' and a.source = $2 and ($4 or not a.is_partial)
-), life as (
-    select start_position from ledger.present_life where binding_id = $1
-), direct as (
-    select position, 0 as branch_position, manifest from applied
-    where binding_id = $1 and position > (select start_position from life)
-    order by position desc limit $3::bigint + 1
-), merged as (
-    select m.position, e.position as branch_position, e.manifest
-    from ledger.merge m
-    cross join lateral (
-        select * from applied
-        where binding_id = m.branch_binding_id and position between m.opened_position and m.head_position offset 0
-    ) e
-    where m.binding_id = $1
-      and m.position > coalesce((select position from direct order by 1 desc offset $3), (select start_position from life))
-    order by m.position desc fetch first ($3 + 1) rows with ties
+with last_position as (  -- Ordering by both positions at once would read on until the source's next run.
+    select position from ledger.applied_run
+    where binding_id = $1 and position > (select start_position from ledger.present_life where binding_id = $1)
+      and source = $2 and ($4 or not is_partial)
+    order by position desc offset $3 limit 1
 )
-select manifest from (select * from direct union all select * from merged) runs
+select (select manifest from ledger.artifact where (binding_id, run_id) = (r.log_binding_id, r.run_id))
+from ledger.applied_run r
+where binding_id = $1 and position >= (select position from last_position) and source = $2 and ($4 or not is_partial)
 order by position desc, branch_position desc offset $3 limit 1;

@@ -27,7 +27,8 @@ pytestmark = pytest.mark.slow
 ROWS_READ = """select sum(pg_stat_get_xact_tuples_returned(oid))::bigint from pg_class
                where relnamespace = 'ledger'::regnamespace"""
 # On tables this small, reading or sorting everything would otherwise be the best plan.
-PREFER_INDEXES = "set enable_seqscan = off; set enable_bitmapscan = off; set enable_sort = off; set jit = off"
+PREFER_INDEXES = """set enable_seqscan = off; set enable_bitmapscan = off; set jit = off;
+                    set random_page_cost = 0; set seq_page_cost = 0; set plan_cache_mode = force_custom_plan"""
 
 
 @pytest.fixture
