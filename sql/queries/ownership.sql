@@ -76,13 +76,14 @@ with recursive sources (source) as (  -- Each step reads one entry of an index.
     select (select min(source) from ledger.artifact where source > s.source) from sources s where s.source is not null
 ), started as not materialized (
     select e.binding_id, e.position, e.body::json ->> 'source' as source, p.body ->> 'on_drift' as on_drift
-    from ledger.event e
+    -- Ordering before the join makes the planner follow an index, however few runs it expects.
+    from (select * from ledger.event where kind = 'run.started' order by position desc) e
     cross join lateral (
         select body::json from ledger.plan
         where checksum = (select plan_checksum from ledger.artifact where (binding_id, run_id) = (e.binding_id, e.run_id))
         limit 1
     ) p
-    where e.kind = 'run.started' and p.body ->> 'reverts' is null
+    where p.body ->> 'reverts' is null
 ), life as (
     select start_position from ledger.present_life where binding_id = $1
 )
