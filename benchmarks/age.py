@@ -186,10 +186,11 @@ def main() -> None:
     parser.add_argument("delivery", choices=("proposals", "direct"))
     parser.add_argument("young", type=int, help="the number of runs before the first measurement")
     parser.add_argument("old", type=int, help="the number of runs before the second")
-    parser.add_argument("--objects", type=int, default=50, help="the size of the inventory (default 50)")
+    parser.add_argument("--objects", type=int, default=50, help="the inventory's size, from 26 (default 50)")
     parser.add_argument("--worker-seconds", type=float, default=30, help="how long the worker idles (default 30)")
     options = parser.parse_args()
     with open_installation(options.objects) as installation:
+        installation.edited = "ports in turn"
         asyncio.run(_compare_ages(installation, options))
 
 

@@ -29,7 +29,7 @@ THIS_EXECUTABLE = Path(sys.executable).with_name("apply-ledger")
 
 _MAKER, _TYPE, _PORT = "OrganizationManufacturer", "DcimDeviceType", "DcimInterfaceTemplate"
 _TYPES_PER_MAKER, _PORTS_PER_TYPE = 40, 24
-_EDITED_FIELDS = {"device type": (2, "comments"), "port": (3, "description")}
+_EDITED_FIELDS = {"device type": (2, "comments"), "port": (3, "description"), "ports in turn": (3, "description")}
 """The row id and the field that an edit changes."""
 _PEER_KINDS = {"manufacturer": _MAKER, "device_type": _TYPE}
 _IDENTIFIERS = {_MAKER: ["name"], _TYPE: ["manufacturer", "name"], _PORT: ["device_type", "name"]}
@@ -52,7 +52,7 @@ class Installation:
     folder: Path
     url: str
     size: int
-    edited: Literal["device type", "port"] = "port"
+    edited: Literal["device type", "port", "ports in turn"] = "port"
     edits: int = 0
 
     @property
@@ -77,14 +77,17 @@ class Installation:
         return self.sync()
 
     def write_rows(self) -> None:
-        """Write the source. One field of its first device type or port depends on ``edits``."""
+        """Write the source. One field of its first device type, or of that type's ports, depends on ``edits``."""
         edited_id, edited_field = _EDITED_FIELDS[self.edited]
+        turns = _PORTS_PER_TYPE if self.edited == "ports in turn" else 1
+        latest_edits = range(1, self.edits + 1)[-turns:]
+        edit_of_row = {edited_id + edit % turns: edit for edit in latest_edits}
         with ExitStack() as stack:
             files = {kind: stack.enter_context((self.folder / f"{kind}.jsonl").open("w")) for kind in _IDENTIFIERS}
             for kind, row_id, fields in islice(_iter_objects(), self.size):
                 row = {"id": row_id, **fields}
-                if self.edits and row_id == edited_id:
-                    row[edited_field] = f"edit {self.edits}"
+                if row_id in edit_of_row:
+                    row[edited_field] = f"edit {edit_of_row[row_id]}"
                 files[kind].write(json.dumps(row) + "\n")
 
     def run(self, *arguments: str) -> Cost:
