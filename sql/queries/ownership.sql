@@ -76,14 +76,13 @@ with recursive sources (source) as (  -- Each step reads one entry of an index.
     select (select min(source) from ledger.artifact where source > s.source) from sources s where s.source is not null
 ), started as not materialized (
     select e.binding_id, e.position, e.body::json ->> 'source' as source, p.body ->> 'on_drift' as on_drift
-    -- Ordering before the join makes the planner follow an index, however few runs it expects.
-    from (select * from ledger.event where kind = 'run.started' order by position desc) e
+    from ledger.event e
     cross join lateral (
         select body::json from ledger.plan
         where checksum = (select plan_checksum from ledger.artifact where (binding_id, run_id) = (e.binding_id, e.run_id))
         limit 1
     ) p
-    where p.body ->> 'reverts' is null
+    where e.kind = 'run.started' and p.body ->> 'reverts' is null
 ), life as (
     select start_position from ledger.present_life where binding_id = $1
 )
@@ -91,8 +90,9 @@ select s.source, case when merged.position is null then direct.on_drift else mer
 from (select source from sources where source is not null) s
 left join lateral (
     select position, on_drift from started
-    where binding_id = $1 and source = s.source and position > (select start_position from life)
-    order by position desc limit 1
+    -- This is a range of event_start_by_source. With `=`, the planner would expect one run, and so sort all of them.
+    where binding_id = $1 and source <= s.source and (source, position) > (s.source, (select start_position from life))
+    order by source desc, position desc limit 1
 ) direct on true
 left join lateral (
     select m.position, e.on_drift

@@ -25,15 +25,11 @@ where (binding_id, run_id, ordinal) = ($1, $2, $3) and position > (
 -- Up to $2 runs before the key ($3, $4, $5), newest first. $1 has the rows of the runs that have changed since the
 -- cursor, which replace the stored ones. The other parameters are the fields of RunFilter.
 with recent as (select * from jsonb_populate_recordset(null::ledger.run, $1))
-select to_jsonb(r) - 'details' || details as run
+select to_jsonb(r) - 'details' - 'is_stored' || details as run
 from (
-    select * from (
-        (select * from recent order by committed_at desc, binding_id desc, run_id desc)
-        union all
-        (select * from ledger.run where (binding_id, run_id) not in (select binding_id, run_id from recent)
-         order by committed_at desc, binding_id desc, run_id desc)
-    ) r
-    where ($3::timestamptz is null or (committed_at, binding_id, run_id) < ($3, $4, $5))
+    select * from (select *, true as is_stored from ledger.run union all select *, false from recent) r
+    where (not is_stored or (binding_id, run_id) not in (select binding_id, run_id from recent))
+      and ($3::timestamptz is null or (committed_at, binding_id, run_id) < ($3, $4, $5))
       and ($6::bigint is null or binding_id = $6)
       -- A delivered run is listed under the default branch, unless the filter asks for the times of its writes.
       and ($6 is not null or $13::timestamptz is not null or branch <> 'apply-ledger-' || run_id collate "default")
