@@ -87,7 +87,7 @@ with recursive sources (source) as (  -- Each step reads one entry of an index.
     select start_position from ledger.present_life where binding_id = $1
 )
 select s.source, case when merged.position is null then direct.on_drift else merged.on_drift end as on_drift
-from (select source from sources where source is not null) s
+from (select source collate "default" from sources where source is not null) s  -- The collation of the index.
 left join lateral (
     select position, on_drift from started
     -- This is a range of event_start_by_source. With `=`, the planner would expect one run, and so sort all of them.

@@ -55,7 +55,7 @@ order by id limit 1;
 -- The address that a writer of any log named $1 has recorded last, or else that name.
 select coalesce((
     select e.body::json ->> 'url' from ledger.event e
-    where e.kind = 'server.identified' and (select url from ledger.binding where id = e.binding_id) = $1
+    where e.kind = 'server.identified' and (select url = $1 from ledger.binding where id = e.binding_id)
     order by e.recorded_at desc limit 1), $1);
 
 -- name: first_log_url
