@@ -19,6 +19,7 @@ CREATE TABLE ledger.binding (
     in_flight_ordinal bigint,
     in_flight_attempt integer,
     settle_until timestamp with time zone,
+    is_dormant boolean DEFAULT false NOT NULL,
     CONSTRAINT binding_branch_check CHECK (((octet_length(branch) >= 1) AND (octet_length(branch) <= 255))),
     CONSTRAINT binding_head_hash_check CHECK ((length(head_hash) = 32)),
     CONSTRAINT binding_head_position_check CHECK ((head_position >= 0)),
@@ -43,10 +44,13 @@ ALTER TABLE ONLY ledger.binding
     ADD CONSTRAINT binding_pkey PRIMARY KEY (id);
 ALTER TABLE ONLY ledger.binding
     ADD CONSTRAINT binding_url_branch_key UNIQUE (url, branch);
+CREATE INDEX binding_active ON ledger.binding USING btree (id) WHERE (NOT is_dormant);
+CREATE INDEX binding_of_destination ON ledger.binding USING btree (id) WHERE (branch !~~ 'apply-ledger-%'::text);
 CREATE TRIGGER refuse_row_change BEFORE DELETE OR UPDATE ON ledger.binding FOR EACH ROW EXECUTE FUNCTION ledger.refuse_binding_change();
 ALTER TABLE ledger.binding ENABLE ALWAYS TRIGGER refuse_row_change;
 CREATE TRIGGER refuse_truncate BEFORE TRUNCATE ON ledger.binding FOR EACH STATEMENT EXECUTE FUNCTION ledger.refuse_change();
 ALTER TABLE ledger.binding ENABLE ALWAYS TRIGGER refuse_truncate;
+CREATE TRIGGER update_dormancy AFTER UPDATE OF head_position ON ledger.binding FOR EACH ROW WHEN (new.is_dormant) EXECUTE FUNCTION ledger.update_dormancy();
 
 CREATE TABLE ledger.api_token (
     token_id text NOT NULL COLLATE pg_catalog."C",
@@ -123,14 +127,17 @@ ALTER TABLE ONLY ledger.inbox
     ADD CONSTRAINT inbox_pkey PRIMARY KEY (binding_id, inbox_id);
 CREATE INDEX inbox_by_run ON ledger.inbox USING btree (binding_id, run_id, inbox_id);
 CREATE INDEX inbox_commit_by_plan ON ledger.inbox USING btree (plan_checksum) WHERE (kind = 'commit'::text);
-CREATE INDEX inbox_commit_by_source ON ledger.inbox USING btree (binding_id, source) WHERE (kind = 'commit'::text);
+CREATE INDEX inbox_commit_by_run ON ledger.inbox USING btree (run_id) WHERE (kind = 'commit'::text);
+CREATE INDEX inbox_commit_by_source ON ledger.inbox USING btree (binding_id, source, received_at) WHERE (kind = 'commit'::text);
 CREATE INDEX inbox_commit_by_time ON ledger.inbox USING btree (received_at, binding_id, inbox_id) WHERE (kind = 'commit'::text);
 CREATE UNIQUE INDEX inbox_one_commit_of_a_run ON ledger.inbox USING btree (binding_id, run_id) WHERE (kind = 'commit'::text);
 CREATE UNIQUE INDEX inbox_one_open_command_per_kind ON ledger.inbox USING btree (binding_id, run_id, kind) WHERE (state = 'open'::text);
+CREATE INDEX inbox_other_command ON ledger.inbox USING btree (binding_id) WHERE (kind <> 'commit'::text);
 CREATE TRIGGER refuse_row_change BEFORE DELETE OR UPDATE ON ledger.inbox FOR EACH ROW EXECUTE FUNCTION ledger.refuse_command_change();
 ALTER TABLE ledger.inbox ENABLE ALWAYS TRIGGER refuse_row_change;
 CREATE TRIGGER refuse_truncate BEFORE TRUNCATE ON ledger.inbox FOR EACH STATEMENT EXECUTE FUNCTION ledger.refuse_change();
 ALTER TABLE ledger.inbox ENABLE ALWAYS TRIGGER refuse_truncate;
+CREATE TRIGGER update_dormancy AFTER INSERT OR UPDATE ON ledger.inbox FOR EACH ROW EXECUTE FUNCTION ledger.update_dormancy();
 ALTER TABLE ONLY ledger.inbox
     ADD CONSTRAINT inbox_binding_id_fkey FOREIGN KEY (binding_id) REFERENCES ledger.binding(id);
 
@@ -167,9 +174,13 @@ ALTER TABLE ONLY ledger.event
     ADD CONSTRAINT event_event_id_key UNIQUE (event_id);
 ALTER TABLE ONLY ledger.event
     ADD CONSTRAINT event_pkey PRIMARY KEY (binding_id, "position");
+CREATE INDEX event_applied_or_closed ON ledger.event USING btree (binding_id, "position") WHERE (kind = ANY (ARRAY['run.applied'::text, 'branch.closed'::text]));
 CREATE INDEX event_by_kind ON ledger.event USING btree (binding_id, kind, "position");
 CREATE INDEX event_by_run ON ledger.event USING btree (binding_id, run_id, "position");
 CREATE INDEX event_closed_branch ON ledger.event USING btree ((((body)::json ->> 'branch_id'::text))) WHERE (kind = 'branch.closed'::text);
+CREATE INDEX event_closed_by_name ON ledger.event USING btree ((((body)::json ->> 'branch'::text)) COLLATE "C") WHERE (kind = 'branch.closed'::text);
+CREATE INDEX event_delivery_by_source ON ledger.event USING btree (binding_id, (((body)::json ->> 'source'::text)), "position") WHERE (kind = 'delivery.started'::text);
+CREATE INDEX event_of_rare_kind ON ledger.event USING btree (kind, binding_id, "position") WHERE (kind = ANY (ARRAY['schema.recorded'::text, 'ownership.transferred'::text]));
 CREATE UNIQUE INDEX event_one_commit ON ledger.event USING btree (binding_id, run_id) WHERE (kind = 'plan.committed'::text);
 CREATE UNIQUE INDEX event_one_observation ON ledger.event USING btree (binding_id, run_id, operation_id, attempt) WHERE (kind = 'write.observed'::text);
 CREATE UNIQUE INDEX event_one_opening ON ledger.event USING btree (binding_id, writer_epoch) WHERE (kind = 'writer.opened'::text);
@@ -177,10 +188,13 @@ CREATE UNIQUE INDEX event_one_outcome ON ledger.event USING btree (binding_id, r
 CREATE UNIQUE INDEX event_one_success ON ledger.event USING btree (binding_id, run_id, operation_id) WHERE (kind = ANY (ARRAY['operation.applied'::text, 'operation.skipped'::text]));
 CREATE INDEX event_refusal_by_time ON ledger.event USING btree (recorded_at, binding_id, "position") WHERE (kind = 'plan.refused'::text);
 CREATE INDEX event_run_lifecycle ON ledger.event USING btree (binding_id, run_id, "position") WHERE (kind <> ALL (ARRAY['operation.applied'::text, 'operation.skipped'::text, 'operation.failed'::text, 'operation.unknown'::text]));
+CREATE INDEX event_server_by_time ON ledger.event USING btree (recorded_at) WHERE (kind = 'server.identified'::text);
+CREATE INDEX event_start_by_source ON ledger.event USING btree (binding_id, (((body)::json ->> 'source'::text)), "position") WHERE (kind = 'run.started'::text);
 CREATE TRIGGER refuse_row_change BEFORE DELETE OR UPDATE ON ledger.event FOR EACH ROW EXECUTE FUNCTION ledger.refuse_change();
 ALTER TABLE ledger.event ENABLE ALWAYS TRIGGER refuse_row_change;
 CREATE TRIGGER refuse_truncate BEFORE TRUNCATE ON ledger.event FOR EACH STATEMENT EXECUTE FUNCTION ledger.refuse_change();
 ALTER TABLE ledger.event ENABLE ALWAYS TRIGGER refuse_truncate;
+CREATE TRIGGER update_dormancy AFTER INSERT ON ledger.event FOR EACH ROW WHEN ((new.kind = 'branch.closed'::text)) EXECUTE FUNCTION ledger.update_dormancy();
 
 CREATE TABLE ledger.relay (
     binding_id bigint NOT NULL,
@@ -223,6 +237,7 @@ CREATE TABLE ledger.artifact (
 ALTER TABLE ONLY ledger.artifact
     ADD CONSTRAINT artifact_pkey PRIMARY KEY (binding_id, run_id);
 CREATE INDEX artifact_by_source ON ledger.artifact USING btree (binding_id, source, plan_checksum);
+CREATE INDEX artifact_source ON ledger.artifact USING btree (source);
 CREATE TRIGGER refuse_row_change BEFORE DELETE OR UPDATE ON ledger.artifact FOR EACH ROW EXECUTE FUNCTION ledger.refuse_change();
 ALTER TABLE ledger.artifact ENABLE ALWAYS TRIGGER refuse_row_change;
 CREATE TRIGGER refuse_truncate BEFORE TRUNCATE ON ledger.artifact FOR EACH STATEMENT EXECUTE FUNCTION ledger.refuse_change();
@@ -498,6 +513,8 @@ CREATE TABLE ledger.projection_cursor (
 WITH (fillfactor='10');
 ALTER TABLE ONLY ledger.projection_cursor
     ADD CONSTRAINT projection_cursor_pkey PRIMARY KEY (binding_id);
+CREATE TRIGGER end_dormancy AFTER TRUNCATE ON ledger.projection_cursor FOR EACH STATEMENT EXECUTE FUNCTION ledger.update_dormancy();
+CREATE TRIGGER update_dormancy AFTER DELETE OR UPDATE ON ledger.projection_cursor FOR EACH ROW EXECUTE FUNCTION ledger.update_dormancy();
 ALTER TABLE ONLY ledger.projection_cursor
     ADD CONSTRAINT projection_cursor_binding_id_fkey FOREIGN KEY (binding_id) REFERENCES ledger.binding(id);
 
@@ -562,6 +579,13 @@ CREATE INDEX run_by_id ON ledger.run USING btree (run_id);
 CREATE INDEX run_by_outcome_time ON ledger.run USING btree (last_outcome_at);
 CREATE INDEX run_by_source ON ledger.run USING btree (source, committed_at);
 CREATE INDEX run_by_time ON ledger.run USING btree (committed_at, binding_id, run_id);
+CREATE INDEX run_direct_by_activity ON ledger.run USING btree (binding_id, source, "position") WHERE ((details #>> '{proposal,id}'::text[]) IS NULL);
+CREATE INDEX run_needing_attention ON ledger.run USING btree (binding_id, source, state, committed_at, run_id) WHERE (state = ANY (ARRAY['waiting'::text, 'rejected'::text, 'failed'::text, 'interrupted'::text]));
+CREATE INDEX run_of_sync ON ledger.run USING btree (binding_id, source, committed_at, run_id);
+CREATE INDEX run_on_foreign_branch ON ledger.run USING btree (binding_id) WHERE ((branch ~~ 'apply-ledger-%'::text) AND (branch <> ('apply-ledger-'::text || (run_id COLLATE "default"))));
+CREATE INDEX run_with_branch ON ledger.run USING btree (binding_id, committed_at) WHERE (((details #>> '{proposal,is_branch_removed}'::text[]) = 'false'::text) AND ((details #>> '{proposal,state}'::text[]) <> 'preparing'::text));
+CREATE INDEX run_with_creates ON ledger.run USING btree (binding_id, source, committed_at) WHERE (created > 0);
+CREATE INDEX run_with_unproposed_branch ON ledger.run USING btree (binding_id) WHERE (((details #>> '{proposal,is_branch_removed}'::text[]) = 'false'::text) AND ((details #>> '{proposal,state}'::text[]) = 'preparing'::text));
 
 CREATE TABLE ledger.schedule (
     name text NOT NULL COLLATE pg_catalog."C",
@@ -869,6 +893,19 @@ begin
     delete from ledger.api_token where token_id in (
         select token_id from ledger.api_token where parent_id = v_parent.token_id order by created_at desc offset 20);
     return true;
+end
+$$;
+
+CREATE FUNCTION ledger.can_be_dormant(p_binding_id bigint) RETURNS boolean
+    LANGUAGE plpgsql
+    AS $$
+begin
+    if not exists (select from ledger.event where binding_id = p_binding_id and kind = 'branch.opened') then
+        return false;
+    end if;
+    return exists (select from ledger.finished_branch where binding_id = p_binding_id)
+       and exists (select from ledger.binding b join ledger.projection_cursor c on c.binding_id = b.id
+                   where b.id = p_binding_id and (c.position, c.hash) = (b.head_position, b.head_hash));
 end
 $$;
 
@@ -2052,6 +2089,34 @@ begin
 end
 $$;
 
+CREATE FUNCTION ledger.update_dormancy() RETURNS trigger
+    LANGUAGE plpgsql SECURITY DEFINER
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+declare
+    v_id bigint;
+begin
+    if tg_op = 'TRUNCATE' then
+        update ledger.binding set is_dormant = false where is_dormant;
+        return null;
+    elsif tg_table_name = 'binding' then
+        v_id := new.id;
+    elsif tg_table_name = 'event' then
+        select id into v_id from ledger.binding
+        where url = (select url from ledger.binding where id = new.binding_id) and branch = new.body::json ->> 'branch';
+    else
+        v_id := coalesce(old.binding_id, new.binding_id);
+    end if;
+    -- Only a change takes the lock, so a projector never waits for a writer at work. Two concurrent transactions can
+    -- leave a binding active that could be dormant, which is harmless.
+    if (select is_dormant from ledger.binding where id = v_id) <> ledger.can_be_dormant(v_id) then
+        perform from ledger.binding where id = v_id for no key update;
+        update ledger.binding set is_dormant = ledger.can_be_dormant(v_id) where id = v_id;
+    end if;
+    return null;
+end
+$$;
+
 CREATE FUNCTION ledger.use_api_token(p_token_id text) RETURNS void
     LANGUAGE plpgsql SECURITY DEFINER
     SET search_path TO 'pg_catalog', 'pg_temp'
@@ -2100,6 +2165,63 @@ CREATE VIEW ledger.accepted_loss AS
      CROSS JOIN LATERAL json_to_record((e.body)::json) accepted(head_position bigint, head_hash text))
   WHERE (e.kind = 'loss.accepted'::text);
 
+CREATE VIEW ledger.merge AS
+ SELECT e.binding_id,
+    e."position",
+    branch.id AS branch_binding_id,
+    closed.branch,
+    closed.opened_position,
+    closed.head_position,
+    COALESCE(closed.merged_at, e.recorded_at) AS merged_at,
+    closed.merged_by,
+    closed.proposal_id
+   FROM (((ledger.event e
+     CROSS JOIN LATERAL json_to_record((e.body)::json) closed(branch text, opened_position bigint, head_position bigint, merged boolean, merged_at timestamp with time zone, merged_by text, proposal_id text))
+     JOIN ledger.binding b ON ((b.id = e.binding_id)))
+     CROSS JOIN LATERAL ( SELECT binding.id
+           FROM ledger.binding
+          WHERE ((binding.url = b.url) AND (binding.branch = closed.branch))
+         LIMIT 1) branch)
+  WHERE ((e.kind = 'branch.closed'::text) AND closed.merged);
+
+CREATE VIEW ledger.applied_run AS
+ SELECT e.binding_id,
+    e."position",
+    applied.branch_position,
+    a.run_id,
+    a.source,
+    a.is_partial,
+    a.binding_id AS log_binding_id
+   FROM ((ledger.event e
+     CROSS JOIN LATERAL ( SELECT e.binding_id,
+            e.run_id,
+            (0)::bigint AS branch_position
+          WHERE (e.kind = 'run.applied'::text)
+        UNION ALL
+         SELECT merged.binding_id,
+            merged.run_id,
+            merged."position"
+           FROM (ledger.merge m
+             CROSS JOIN LATERAL ( SELECT event.binding_id,
+                    event.run_id,
+                    event."position"
+                   FROM ledger.event
+                  WHERE ((event.binding_id = m.branch_binding_id) AND (event.kind = 'run.applied'::text) AND ((event."position" >= m.opened_position) AND (event."position" <= m.head_position)))
+                 OFFSET 0) merged)
+          WHERE ((e.kind = 'branch.closed'::text) AND ((m.binding_id = e.binding_id) AND (m."position" = e."position")))) applied)
+     CROSS JOIN LATERAL ( SELECT artifact.binding_id,
+            artifact.run_id,
+            artifact.plan_checksum,
+            artifact.source,
+            artifact.manifest,
+            artifact.artifact_digest,
+            artifact.stored_at,
+            artifact.is_partial
+           FROM ledger.artifact
+          WHERE ((artifact.binding_id = applied.binding_id) AND (artifact.run_id = applied.run_id))
+         LIMIT 1) a)
+  WHERE (e.kind = ANY (ARRAY['run.applied'::text, 'branch.closed'::text]));
+
 CREATE VIEW ledger.branch_life AS
  SELECT b.id AS binding_id,
     b.url,
@@ -2140,21 +2262,35 @@ CREATE VIEW ledger.claim AS
      CROSS JOIN LATERAL json_each(o.claims) c(key, value))
   WHERE (o.to_position IS NULL);
 
-CREATE VIEW ledger.merge AS
- SELECT e.binding_id,
-    e."position",
-    branch.id AS branch_binding_id,
-    closed.branch,
-    closed.opened_position,
-    closed.head_position,
-    COALESCE(closed.merged_at, e.recorded_at) AS merged_at,
-    closed.merged_by,
-    closed.proposal_id
-   FROM (((ledger.event e
-     CROSS JOIN LATERAL json_to_record((e.body)::json) closed(branch text, opened_position bigint, head_position bigint, merged boolean, merged_at timestamp with time zone, merged_by text, proposal_id text))
-     JOIN ledger.binding b ON ((b.id = e.binding_id)))
-     JOIN ledger.binding branch ON (((branch.url = b.url) AND (branch.branch = closed.branch))))
-  WHERE ((e.kind = 'branch.closed'::text) AND closed.merged);
+CREATE VIEW ledger.effective_declaration AS
+ SELECT event.binding_id,
+    event."position",
+    (0)::bigint AS branch_position,
+    event.kind,
+    event.body
+   FROM ledger.event
+  WHERE (event.kind = ANY (ARRAY['schema.recorded'::text, 'ownership.transferred'::text]))
+UNION ALL
+ SELECT closed.binding_id,
+    closed."position",
+    e."position" AS branch_position,
+    e.kind,
+    e.body
+   FROM ((ledger.event e
+     CROSS JOIN LATERAL ( SELECT binding.url,
+            binding.branch
+           FROM ledger.binding
+          WHERE (binding.id = e.binding_id)
+         LIMIT 1) b)
+     CROSS JOIN LATERAL ( SELECT c.binding_id,
+            c."position",
+            (c.body)::json AS body
+           FROM ledger.event c
+          WHERE ((c.kind = 'branch.closed'::text) AND (((c.body)::json ->> 'branch'::text) = b.branch) AND (( SELECT binding.url
+                   FROM ledger.binding
+                  WHERE (binding.id = c.binding_id)) = b.url))
+         OFFSET 0) closed)
+  WHERE ((e.kind = ANY (ARRAY['schema.recorded'::text, 'ownership.transferred'::text])) AND ((closed.body ->> 'merged'::text) = 'true'::text) AND ((e."position" >= ((closed.body ->> 'opened_position'::text))::bigint) AND (e."position" <= ((closed.body ->> 'head_position'::text))::bigint)));
 
 CREATE VIEW ledger.effective_event AS
  SELECT event.binding_id,
@@ -2208,6 +2344,13 @@ CREATE VIEW ledger.finished_branch AS
   WHERE (is_closed AND (NOT (EXISTS ( SELECT
            FROM ledger.inbox
           WHERE ((inbox.binding_id = life.binding_id) AND (inbox.state = 'open'::text))))));
+
+CREATE VIEW ledger.open_binding AS
+ SELECT id AS binding_id
+   FROM ledger.binding b
+  WHERE ((NOT is_dormant) AND (NOT ( SELECT present_life.is_closed
+           FROM ledger.present_life
+          WHERE (present_life.binding_id = b.id))));
 
 CREATE VIEW ledger.open_loss AS
  SELECT binding_id,
