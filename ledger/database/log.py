@@ -110,17 +110,25 @@ class BindingQueries:
     async def get_binding(self, binding: DestinationBinding) -> BindingRow | None:
         """Return the current state of a binding, or None if it is not registered."""
         normalised = binding.normalised()
-        rows = await self._session.fetch_all("bindings", normalised.url, normalised.branch, None)
+        rows = await self._session.fetch_all("bindings", normalised.url, normalised.branch, None, False)
         return _parse_binding(rows[0]) if rows else None
 
     async def get_binding_by_id(self, binding_id: int) -> BindingRow | None:
         """Return the binding with this ID, or None."""
-        rows = await self._session.fetch_all("bindings", None, None, binding_id)
-        return _parse_binding(rows[0]) if rows else None
+        rows = await self.list_bindings([binding_id])
+        return rows[0] if rows else None
 
-    async def list_bindings(self) -> list[BindingRow]:
-        """Return all bindings, oldest first."""
-        return [_parse_binding(row) for row in await self._session.fetch_all("bindings", None, None, None)]
+    async def list_bindings(self, ids: Sequence[int] | None = None) -> list[BindingRow]:
+        """Return all bindings or those with these IDs, oldest first."""
+        return [_parse_binding(row) for row in await self._session.fetch_all("bindings", None, None, ids, False)]
+
+    async def list_active_bindings(self) -> list[BindingRow]:
+        """Return the bindings without the dormant ones: ended branches that have nothing left to do or to project."""
+        return [_parse_binding(row) for row in await self._session.fetch_all("bindings", None, None, None, True)]
+
+    async def list_bindings_to_sign(self, min_events: int) -> list[BindingRow]:
+        """Return all bindings but the dormant ones that end with a checkpoint or have fewer than ``min_events``."""
+        return await self.list_bindings(await self._session.fetch_value("bindings_to_sign", min_events))
 
     async def append_control(
         self, binding_id: int, events: Sequence[NewEvent], *, expected_head: bytes | None = None

@@ -129,12 +129,11 @@ delete from ledger.field_write where (binding_id, position, branch_position) = (
 
 -- name: last_applied_start
 -- The position at which the last run of source $2 started, or was merged, that was fully applied before position $3.
-select case when e.branch_position > 0 then e.position else (
-    select min(position) from ledger.event where binding_id = $1 and run_id = e.run_id and kind = 'run.started') end
-from ledger.effective_event e
-where e.binding_id = $1 and e.kind = 'run.applied' and e.position < $3
-  and (select source from ledger.artifact where binding_id = e.log_binding_id and run_id = e.run_id) = $2
-order by e.position desc limit 1;
+select case when r.branch_position > 0 then r.position else (
+    select min(position) from ledger.event where binding_id = $1 and run_id = r.run_id and kind = 'run.started') end
+from ledger.applied_run r
+where r.binding_id = $1 and r.position < $3 and r.source = $2
+order by r.position desc limit 1;
 
 -- name: fold_read_successes
 -- The operations of run $2 that were applied or seen up to position $3. This reads the log, which may be a branch's.

@@ -42,13 +42,18 @@ from ledger.inbox where binding_id = $1 and command_id = $2;
 -- The body of a run's commit.
 select body from ledger.inbox where binding_id = $1 and run_id = $2 and kind = 'commit';
 
+-- name: bindings_of_run
+select binding_id from ledger.inbox where run_id = $1 and kind = 'commit' order by binding_id;
+
 -- name: interrupted_runs
 -- The fields of InterruptedRun for the server $1 and its branch $2, or all branches, from $4 ago until $3 ago. A delivered
 -- run is listed under the default branch, where it has failed. $5 is the writer as a principal.
 select r.binding_id, coalesce(own.id, r.binding_id) as outcome_binding_id, r.run_id, r.ended_position,
        commands.policy::text, commands.continuations
 from ledger.run r
-left join ledger.binding own on (own.url, own.branch) = (r.url, r.details #>> '{proposal,branch}')
+left join lateral (
+    select id from ledger.binding where (url, branch) = (r.url, r.details #>> '{proposal,branch}') limit 1
+) own on true
 cross join lateral (
     select (array_agg(body::jsonb -> 'policy' order by inbox_id desc))[1] as policy,
            count(*) filter (where kind = 'resume' and body::jsonb @> $5::jsonb) as continuations,

@@ -4,13 +4,14 @@
 select ledger.register_binding($1, $2);
 
 -- name: bindings
--- All bindings, optionally filtered by URL ($1) and branch ($2), or by ID ($3).
+-- All bindings, optionally filtered by URL ($1) and branch ($2), or by IDs ($3). $4 leaves out the dormant ones.
 select id, url, branch, head_position, head_hash, writer_epoch, lease_owner, lease_host, lease_taken_at,
        extract(epoch from lease_expires_at - clock_timestamp())::float8 as lease_expires_in,
        in_flight_run, in_flight_ordinal, in_flight_attempt,
        greatest(coalesce(extract(epoch from settle_until - clock_timestamp()), 0), 0)::float8 as settle_for
 from ledger.binding
-where ($1::text is null or (url = $1 and branch = $2)) and ($3::bigint is null or id = $3)
+where ($1::text is null or (url = $1 and branch = $2)) and ($3::bigint[] is null or id = any($3))
+  and not ($4 and is_dormant)
 order by id;
 
 -- name: events
@@ -76,7 +77,9 @@ where w.binding_id = $1
 order by w.position;
 
 -- name: unchecked_bindings
-select id from ledger.binding where url = $1 and id in (select binding_id from ledger.unchecked_write) order by id;
+select id from ledger.binding b
+where url = $1 and not is_dormant and exists (select from ledger.unchecked_write where binding_id = b.id offset 0)
+order by id;
 
 -- name: checkpoint_events
 -- The newest $3 checkpoints of a binding, up to position $2 if it is given.
@@ -85,6 +88,13 @@ select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_
 from ledger.event e join ledger.binding b on b.id = e.binding_id
 where e.binding_id = $1 and e.kind = 'checkpoint.published' and ($2::bigint is null or e.position <= $2)
 order by e.position desc limit $3;
+
+-- name: bindings_to_sign
+-- The active bindings, and the dormant ones that have at least $1 events and do not end with a checkpoint.
+select array(
+    select id from ledger.binding b
+    where not is_dormant or head_position >= $1
+      and (select kind from ledger.event where (binding_id, position) = (b.id, b.head_position)) <> 'checkpoint.published');
 
 -- name: count_surplus_events
 -- The number of events beyond what the head position allows. One statement sees both in the same snapshot.

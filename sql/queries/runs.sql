@@ -25,15 +25,11 @@ where (binding_id, run_id, ordinal) = ($1, $2, $3) and position > (
 -- Up to $2 runs before the key ($3, $4, $5), newest first. $1 has the rows of the runs that have changed since the
 -- cursor, which replace the stored ones. The other parameters are the fields of RunFilter.
 with recent as (select * from jsonb_populate_recordset(null::ledger.run, $1))
-select to_jsonb(r) - 'details' || details as run
+select to_jsonb(r) - 'details' - 'is_stored' || details as run
 from (
-    select * from (
-        (select * from recent order by committed_at desc, binding_id desc, run_id desc)
-        union all
-        (select * from ledger.run where (binding_id, run_id) not in (select binding_id, run_id from recent)
-         order by committed_at desc, binding_id desc, run_id desc)
-    ) r
-    where ($3::timestamptz is null or (committed_at, binding_id, run_id) < ($3, $4, $5))
+    select * from (select *, true as is_stored from ledger.run union all select *, false from recent) r
+    where (not is_stored or (binding_id, run_id) not in (select binding_id, run_id from recent))
+      and ($3::timestamptz is null or (committed_at, binding_id, run_id) < ($3, $4, $5))
       and ($6::bigint is null or binding_id = $6)
       -- A delivered run is listed under the default branch, unless the filter asks for the times of its writes.
       and ($6 is not null or $13::timestamptz is not null or branch <> 'apply-ledger-' || run_id collate "default")
@@ -53,15 +49,19 @@ from (
 order by committed_at desc, binding_id desc, run_id desc;
 
 -- name: count_runs
--- A delivered run counts once, although it is also committed to its own branch.
-select count(*) from ledger.inbox i join ledger.binding b on b.id = i.binding_id
-where i.kind = 'commit' and b.branch <> 'apply-ledger-' || i.run_id collate "default";
+-- The commands of a binding are numbered without gaps, so only those that are no commit need counting. The branch of a
+-- proposal counts only if somebody has committed another run to it.
+select (select coalesce(sum((select max(inbox_id) from ledger.inbox where binding_id = b.id)
+                            - (select count(*) from ledger.inbox where binding_id = b.id and kind <> 'commit')), 0)
+        from ledger.binding b where branch not like 'apply-ledger-%')
+     + (select count(*) from ledger.run
+        where branch like 'apply-ledger-%' and branch <> 'apply-ledger-' || run_id collate "default");
 
 -- name: run_activity
 -- What the log does not say about each pair of binding ($1) and run ($2): its commands, whether its plan is stored,
 -- and, if it has ended early, the first later run that has applied a whole plan of its source.
 select n.binding_id, n.run_id, c.state as command_state,
-       exists (select from ledger.plan where checksum = c.plan_checksum) as plan_stored,
+       exists (select from ledger.plan where checksum = c.plan_checksum offset 0) as plan_stored,
        array(
            select jsonb_build_object('kind', kind, 'body', body::jsonb, 'received_at', received_at)
            from ledger.inbox where binding_id = n.binding_id and run_id = n.run_id and state = 'open' order by inbox_id
@@ -78,7 +78,9 @@ select n.binding_id, n.run_id, c.state as command_state,
            order by later.position limit 1
        ) as replaced_by
 from unnest($1::bigint[], $2::text[]) as n (binding_id, run_id)
-join ledger.inbox c on c.binding_id = n.binding_id and c.run_id = n.run_id and c.kind = 'commit';
+cross join lateral (
+    select * from ledger.inbox where (binding_id, run_id, kind) = (n.binding_id, n.run_id, 'commit') limit 1
+) c;
 
 -- name: succeeded_operation_ids
 -- The applied and skipped operations of run $2 up to position $3, in log order.

@@ -2,12 +2,16 @@
 
 -- name: has_other_sources
 -- Whether a source other than $2 has had a plan admitted, or may have received claims, on any branch of the server.
--- Comparing the first and the last source reads two index entries, whereas `source <> $2` would read every run.
+-- Two ranges of an index leave out the runs of that source, whereas `source <> $2` would read them all.
 select exists (
-    select from ledger.binding b
-    where b.url = (select url from ledger.binding where id = $1)
-      and ((select min(source) <> $2 or max(source) <> $2 from ledger.artifact where binding_id = b.id)
-           or exists (select from ledger.event where binding_id = b.id and kind = 'ownership.transferred')));
+    select from (
+        (select binding_id from ledger.artifact where source < $2 order by source)
+        union all
+        (select binding_id from ledger.artifact where source > $2 order by source)
+        union all
+        select binding_id from ledger.event where kind = 'ownership.transferred'
+    ) other
+    where (select url from ledger.binding where id = other.binding_id) = (select url from ledger.binding where id = $1));
 
 -- name: knows_name
 -- Whether any schedule has the name $2, or a source has had it on any branch of the server $1. The cheap tests come
@@ -56,7 +60,7 @@ with opened as (
     where binding_id = $1 and kind = 'branch.opened' and position <= coalesce($2::bigint, 9223372036854775807)
 )
 select e.position, e.body, e.branch_position > 0 or opened.position is not null as is_from_branch
-from ledger.effective_event e, opened
+from ledger.effective_declaration e, opened
 where e.binding_id = $1 and e.kind = 'schema.recorded'
   and e.position between coalesce(opened.position, 0) and coalesce($2::bigint, 9223372036854775807)
 order by e.position, e.branch_position;
@@ -78,19 +82,19 @@ with projected as (
       and (e.kind = 'operation.applied'
            or e.kind = 'write.observed' and e.body::json ->> 'effect' = 'seen'
            or e.kind = 'run.applied'
-              and exists (select from ledger.plan p where p.checksum = a.plan_checksum and p.claims <> ''))
+              and (select claims <> '' from ledger.plan where checksum = a.plan_checksum))
 ), recent_effect as (
     -- The last effect of the source's most recently active run that has any. An older run can have a later effect only
     -- if this one was resumed or refused afterwards, without a write.
     select last.position
     from ledger.run r
     cross join lateral (select position from effect where effect.run_id = r.run_id order by position desc limit 1) last
-    where r.binding_id = $1 and r.source = $2
+    where r.binding_id = $1 and r.source = $2 and r.details #>> '{proposal,id}' is null  -- A proposal has no effect here.
     order by r.position desc limit 1
 ), candidate as (
     -- The runs that have an event since that effect, or one that ledger.run does not include yet.
     select run_id from ledger.run
-    where binding_id = $1 and source = $2
+    where binding_id = $1 and source = $2 and details #>> '{proposal,id}' is null
       and position between (select position from recent_effect) and (select position from projected)
     union
     select run_id from ledger.event
@@ -108,9 +112,12 @@ select (select encode(plan_checksum, 'hex') from last_plan) as last_plan,
         where binding_id = $1 and kind = 'ownership.transferred'
           and position > (select start_position from ledger.present_life where binding_id = $1)
           and $2 in (body::jsonb ->> 'source', body::jsonb ->> 'to')) as transfers,
-       (select count(distinct e.position) from ledger.effective_event e
-        where e.binding_id = $1 and e.kind = 'run.started' and e.branch_position > 0
-          and e.body::json ->> 'source' = $2) as merges;
+       (select count(*) from ledger.merge m
+        where m.binding_id = $1 and exists (
+            select from ledger.event
+            where binding_id = m.branch_binding_id and kind = 'run.started' and body::json ->> 'source' = $2
+              and position between m.opened_position and m.head_position
+            offset 0)) as merges;
 
 -- name: later_run
 -- A run of source $2 that started after run $3, if that one has started.
@@ -123,8 +130,13 @@ limit 1;
 -- name: last_applied_manifest
 -- The manifest of the last fully applied run of source $2, after passing over $3 of them. Merged runs count,
 -- and partial ones if $4.
-select a.manifest
-from ledger.effective_event e join ledger.artifact a on (a.binding_id, a.run_id) = (e.log_binding_id, e.run_id)
-where e.binding_id = $1 and e.position > (select start_position from ledger.present_life where binding_id = $1)
-  and e.kind = 'run.applied' and a.source = $2 and ($4 or not a.is_partial)
-order by e.position desc, e.branch_position desc offset $3 limit 1;
+with last_position as (  -- Ordering by both positions at once would read on until the source's next run.
+    select position from ledger.applied_run
+    where binding_id = $1 and position > (select start_position from ledger.present_life where binding_id = $1)
+      and source = $2 and ($4 or not is_partial)
+    order by position desc offset $3 limit 1
+)
+select (select manifest from ledger.artifact where (binding_id, run_id) = (r.log_binding_id, r.run_id))
+from ledger.applied_run r
+where binding_id = $1 and position >= (select position from last_position) and source = $2 and ($4 or not is_partial)
+order by position desc, branch_position desc offset $3 limit 1;
