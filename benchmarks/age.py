@@ -38,6 +38,13 @@ _COUNTERS = """
            (select xact_commit from pg_stat_database where datname = current_database())
 """
 _OTHER_SESSIONS = "select count(*) - 1 from pg_stat_activity where backend_type = 'client backend'"
+_QUIET_SOURCE = """
+name: quiet
+source: {name: jsonl, settings: {directory: .}}
+destination: {name: infrahub}
+schema_mapping:
+  - {name: OrganizationManufacturer, mapping: makers, identifiers: [name], fields: [{name: name, mapping: name}]}
+"""
 
 
 class Cost(NamedTuple):
@@ -55,6 +62,14 @@ class AgeingInstallation:
         self._dsns = dsns
         self._proposes = proposes
 
+    def add_quiet_source(self) -> None:
+        """Sync a second source once. Queries for its last run must not pass over all later runs of the first."""
+        folder = self._installation.folder
+        (folder / "makers.jsonl").write_text('{"id": 1, "name": "Quiet"}\n')
+        (folder / "quiet.yml").write_text(_QUIET_SOURCE)
+        self._installation.run(*self._build_sync("quiet.yml"))
+        self._merge_proposals()
+
     async def age_to(self, runs: int) -> None:
         """Run passes until there have been ``runs``, and then update the statistics as autovacuum would."""
         policy = Policy(deliver="proposed_change" if self._proposes else "direct")
@@ -71,18 +86,20 @@ class AgeingInstallation:
 
     async def measure(self, worker_seconds: float) -> dict[str, Cost]:
         """Return the cost of each kind of everyday work. That of the worker includes its start."""
-        sync = ["sync", "--config-file", "config.yml", "--yes"]
-        if self._proposes:
-            sync.append("--propose")
+        sync = self._build_sync("config.yml")
+        quiet_sync = self._build_sync("quiet.yml")
         commands = {
             "pass with one change": sync,
             "next pass": sync,
             "idle pass": sync,
+            "pass of quiet source": quiet_sync,
             "status": ["status"],
             "runs": ["runs"],
             "blame": ["blame", "Maker 1"],
             "conflicts": ["conflicts"],
         }
+        # A pass reads the events since the last one of its source, and a real source has a schedule.
+        self._installation.run(*quiet_sync)
         self._edit_row()
         costs = {}
         for name, arguments in commands.items():
@@ -91,6 +108,12 @@ class AgeingInstallation:
         costs["overview"] = await self._count(self._load_overview)
         costs["idle worker"] = await self._count(partial(self._run_worker, worker_seconds))
         return costs
+
+    def _build_sync(self, config_file: str) -> list[str]:
+        arguments = ["sync", "--config-file", config_file, "--yes"]
+        if self._proposes:
+            arguments.append("--propose")
+        return arguments
 
     async def _count(self, work: Callable[[], Awaitable[object]]) -> Cost:
         before = await self._read_counters()
@@ -174,6 +197,7 @@ def print_comparison(young: Mapping[str, Cost], old: Mapping[str, Cost]) -> None
 async def _compare_ages(installation: Installation, options: argparse.Namespace) -> None:
     dsns = await EmbeddedPostgres(installation.folder / "ledger").ensure_running()
     ageing = AgeingInstallation(installation, dsns, proposes=options.delivery == "proposals")
+    ageing.add_quiet_source()
     await ageing.age_to(options.young)
     young = await ageing.measure(options.worker_seconds)
     await ageing.age_to(options.old)

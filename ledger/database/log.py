@@ -126,6 +126,10 @@ class BindingQueries:
         """Return the bindings without the dormant ones: ended branches that have nothing left to do or to project."""
         return [_parse_binding(row) for row in await self._session.fetch_all("bindings", None, None, None, True)]
 
+    async def list_bindings_without_proposals(self) -> list[BindingRow]:
+        """Return all bindings but the branches of proposals, whose runs also belong to the default branch."""
+        return await self.list_bindings(await self._session.fetch_value("bindings_without_proposals"))
+
     async def list_bindings_to_sign(self, min_events: int) -> list[BindingRow]:
         """Return all bindings but the dormant ones that end with a checkpoint or have fewer than ``min_events``."""
         return await self.list_bindings(await self._session.fetch_value("bindings_to_sign", min_events))

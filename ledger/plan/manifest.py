@@ -92,19 +92,21 @@ class Lineage(StrictModel):
 class SourceRevision(StrictModel):
     """How far a source had got at a destination. A plan is stale once this differs from the one that it records.
 
-    Unlike a position in the log, it changes only when this source has an effect, so equal inputs give equal plans.
+    Unlike the head of the log, it changes only when this source has an effect, so equal inputs give equal plans.
 
     Attributes:
         last_plan: The checksum of the source's last plan that was applied, wholly or in part. None if there is none.
         progress: The operations of that plan that were applied, plus one if it also changed claims and has finished.
             It adds up all runs of the plan, so a revision never recurs, even if the same plan is applied again.
         transfers: The number of times that claims were released or transferred from or to the source.
-        merges: The number of merged branches on which the source had a run.
+        last_merge: The position at which the last branch was merged on which the source had a run, or None.
+        merges: The number of such merges. Plans up to version 0.4.0 have it in place of ``last_merge``. It is 0 since.
     """
 
     last_plan: Sha256Hex | None = None
     progress: int = Field(default=0, ge=0)
     transfers: int = Field(default=0, ge=0)
+    last_merge: int | None = Field(default=None, gt=0, exclude_if=lambda value: value is None)
     merges: int = Field(default=0, ge=0)
 
 

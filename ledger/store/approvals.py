@@ -1,4 +1,4 @@
-"""Queries for approvals. They read events, because other roles can write to projections."""
+"""Queries for approvals. Requests and decisions come from events, because other roles can write to projections."""
 
 from __future__ import annotations
 

@@ -45,6 +45,7 @@ RELATIONS = (
     Relation("claim", ("node_id", "source")),
     Relation("field_owner", ("node_id", "field")),
     Relation("merge", ("position",)),
+    Relation("last_merge", ("source",)),
     Relation("effective_event", ("position", "branch_position")),
     Relation("effective_declaration", ("position", "branch_position")),
     Relation("applied_run", ("position", "branch_position")),

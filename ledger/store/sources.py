@@ -49,6 +49,10 @@ class SourceQueries:
         row = await self._session.fetch_one("source_revision", binding_id, source, without_run)
         return SourceRevision(**row)
 
+    async def count_merges(self, binding_id: int, source: str) -> int:
+        """Return the number of merged branches on which a source had a run. This reads every merge."""
+        return int(await self._session.fetch_value("count_merges", binding_id, source))
+
     async def find_later_run(self, binding_id: int, source: str, run_id: str) -> str | None:
         """Return a run of the source that first started after this one did, or None."""
         later: str | None = await self._session.fetch_value("later_run", binding_id, source, run_id)

@@ -36,8 +36,9 @@ begin
     else
         v_id := coalesce(old.binding_id, new.binding_id);
     end if;
-    -- Only a change takes the lock, so a projector never waits for a writer at work. Two concurrent transactions can
-    -- leave a binding active that could be dormant, which is harmless.
+    -- Whoever adds an event or a command holds the binding's lock, so deciding again under it cannot hide work. Only a
+    -- change takes the lock, so a projector never waits for a writer at work. Two concurrent transactions can leave a
+    -- binding active that could be dormant, which is harmless.
     if (select is_dormant from ledger.binding where id = v_id) <> ledger.can_be_dormant(v_id) then
         perform from ledger.binding where id = v_id for no key update;
         update ledger.binding set is_dormant = ledger.can_be_dormant(v_id) where id = v_id;
@@ -79,7 +80,7 @@ create index run_with_unproposed_branch on ledger.run (binding_id)
 create index event_of_rare_kind on ledger.event (kind, binding_id, position)
     where kind in ('schema.recorded', 'ownership.transferred');
 create index event_closed_by_name on ledger.event ((body::json ->> 'branch') collate "C") where kind = 'branch.closed';
-create index artifact_source on ledger.artifact (source);
+create index artifact_source on ledger.artifact (source, binding_id);
 
 -- The schema records and transfers of effective_event, found without a visit to each merged branch.
 create view ledger.effective_declaration as
@@ -104,9 +105,9 @@ create index event_start_by_source on ledger.event (binding_id, (body::json ->> 
 
 -- The same rows as before. Looking up each branch by key lets a query read the latest merges and then stop.
 create or replace view ledger.merge as
-select e.binding_id, e.position, branch.id as branch_binding_id, closed.branch, closed.opened_position,
-       closed.head_position, coalesce(closed.merged_at, e.recorded_at) as merged_at, closed.merged_by,
-       closed.proposal_id
+select e.binding_id, e.position, branch.id as branch_binding_id, e.body::json ->> 'branch' as branch,
+       closed.opened_position, closed.head_position, coalesce(closed.merged_at, e.recorded_at) as merged_at,
+       closed.merged_by, closed.proposal_id
 from ledger.event e
 cross join json_to_record(e.body::json) as closed (
     branch text, opened_position bigint, head_position bigint, merged boolean, merged_at timestamptz, merged_by text,
@@ -114,6 +115,50 @@ cross join json_to_record(e.body::json) as closed (
 join ledger.binding b on b.id = e.binding_id
 cross join lateral (select id from ledger.binding where (url, branch) = (b.url, closed.branch) limit 1) branch
 where e.kind = 'branch.closed' and closed.merged;
+
+-- The last merge of a branch on which a source had a run. That of a busy source is among the latest merges. That of a
+-- quiet source is found through its own branches, so the merges of other sources cost it nothing.
+create view ledger.last_merge as
+with recursive sources (source) as (  -- Each step reads one entry of an index.
+    select min(source) from ledger.artifact
+    union all
+    select (select min(source) from ledger.artifact where source > s.source) from sources s where s.source is not null
+), started as not materialized (
+    select binding_id, position, body::json ->> 'source' as source from ledger.event where kind = 'run.started'
+)
+select b.id as binding_id, s.source, last.position
+from ledger.binding b
+cross join lateral (  -- There is nothing to find if no branch has ended, or if the source has only written directly.
+    select source from sources s
+    where (select max(position) from ledger.event where binding_id = b.id and kind = 'branch.closed') is not null
+      and (select min(binding_id) <> b.id or max(binding_id) <> b.id from ledger.artifact where source = s.source)
+    offset 0
+) s
+cross join lateral (
+    (select m.position
+     from (select * from ledger.merge where binding_id = b.id order by position desc limit 20) m
+     where exists (select from started where (binding_id, source) = (m.branch_binding_id, s.source)
+                   and position between m.opened_position and m.head_position offset 0)
+     order by m.position desc limit 1)
+    union all
+    (select m.position
+     from (select binding_id from ledger.artifact where source = s.source and binding_id < b.id
+           union
+           select binding_id from ledger.artifact where source = s.source and binding_id > b.id) own
+     cross join lateral (
+         select * from ledger.merge where branch = (select branch from ledger.binding where id = own.binding_id) offset 0
+     ) m
+     where m.binding_id = b.id
+       and exists (select from started where (binding_id, source) = (m.branch_binding_id, s.source)
+                   and position between m.opened_position and m.head_position offset 0)
+     order by m.position desc limit 1)
+    limit 1  -- The second search runs only if the first finds nothing.
+) last;
+
+-- The requests that may yet start.
+create index run_pending on ledger.run (binding_id)
+    where details #>> '{approval,state}' in ('waiting', 'approved')
+      and details #>> '{approval,admission}' is distinct from 'passed';
 
 -- The status of a sync, and the writes that keep failing or repeating.
 drop index ledger.inbox_commit_by_source;

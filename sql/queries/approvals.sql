@@ -1,16 +1,28 @@
 -- name: pending_approvals
 -- The runs of source $2, or of any if it is null, that have neither started nor been closed since their request.
+-- The answer comes from the log. ledger.run only narrows down where to look, so it may be behind.
+with candidate as (
+    select run_id from ledger.run
+    where binding_id = $1 and details #>> '{approval,state}' in ('waiting', 'approved')
+      and details #>> '{approval,admission}' is distinct from 'passed'
+    union
+    select run_id from ledger.event
+    where binding_id = $1 and kind = 'approval.requested'
+      and position > coalesce((select position from ledger.projection_cursor where binding_id = $1), 0)
+)
 select array(
-    select r.run_id from ledger.event r
-    where r.binding_id = $1 and r.kind = 'approval.requested'
-      and r.position > (select start_position from ledger.present_life where binding_id = $1)
-      and ($2::text is null or r.body::jsonb ->> 'source' = $2)
-      and (select e.position from ledger.event e
-           where e.binding_id = $1 and e.run_id = r.run_id
-             and e.kind in ('approval.requested', 'plan.rejected', 'plan.superseded', 'run.started', 'run.resumed',
-                            'delivery.started')
-           order by e.position desc limit 1) = r.position
-    order by r.position);
+    select c.run_id from candidate c
+    cross join lateral (
+        select kind, position, body from ledger.event
+        where binding_id = $1 and run_id = c.run_id
+          and kind in ('approval.requested', 'plan.rejected', 'plan.superseded', 'run.started', 'run.resumed',
+                       'delivery.started')
+        order by position desc limit 1
+    ) last
+    where last.kind = 'approval.requested'
+      and last.position > (select start_position from ledger.present_life where binding_id = $1)
+      and ($2::text is null or last.body::jsonb ->> 'source' = $2)
+    order by last.position);
 
 -- name: rejected_runs
 -- The runs of source $2, or of any if it is null, that have ever been rejected.

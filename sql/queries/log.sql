@@ -14,6 +14,9 @@ where ($1::text is null or (url = $1 and branch = $2)) and ($3::bigint[] is null
   and not ($4 and is_dormant)
 order by id;
 
+-- name: bindings_without_proposals
+select array(select id from ledger.binding where branch not like 'apply-ledger-%');
+
 -- name: events
 -- One page of a binding's events after position $2, up to $3.
 select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,

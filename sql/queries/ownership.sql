@@ -85,6 +85,8 @@ with recursive sources (source) as (  -- Each step reads one entry of an index.
     where e.kind = 'run.started' and p.body ->> 'reverts' is null
 ), life as (
     select start_position from ledger.present_life where binding_id = $1
+), last_merge as materialized (
+    select source, position from ledger.last_merge where binding_id = $1
 )
 select s.source, case when merged.position is null then direct.on_drift else merged.on_drift end as on_drift
 from (select source collate "default" from sources where source is not null) s  -- The collation of the index.
@@ -104,6 +106,7 @@ left join lateral (
         order by position desc limit 1
     ) e
     where m.binding_id = $1 and m.position > coalesce(direct.position, (select start_position from life))
+      and m.position <= (select position from last_merge where source = s.source)
     order by m.position desc limit 1
 ) merged on true
 where coalesce(merged.position, direct.position) is not null;

@@ -112,12 +112,12 @@ select (select encode(plan_checksum, 'hex') from last_plan) as last_plan,
         where binding_id = $1 and kind = 'ownership.transferred'
           and position > (select start_position from ledger.present_life where binding_id = $1)
           and $2 in (body::jsonb ->> 'source', body::jsonb ->> 'to')) as transfers,
-       (select count(*) from ledger.merge m
-        where m.binding_id = $1 and exists (
-            select from ledger.event
-            where binding_id = m.branch_binding_id and kind = 'run.started' and body::json ->> 'source' = $2
-              and position between m.opened_position and m.head_position
-            offset 0)) as merges;
+       (select position from ledger.last_merge where (binding_id, source) = ($1, $2)) as last_merge;
+
+-- name: count_merges
+-- The number of merged branches on which source $2 had a run.
+select count(distinct position) from ledger.effective_event
+where binding_id = $1 and kind = 'run.started' and branch_position > 0 and body::json ->> 'source' = $2;
 
 -- name: later_run
 -- A run of source $2 that started after run $3, if that one has started.
@@ -130,13 +130,23 @@ limit 1;
 -- name: last_applied_manifest
 -- The manifest of the last fully applied run of source $2, after passing over $3 of them. Merged runs count,
 -- and partial ones if $4.
-with last_position as (  -- Ordering by both positions at once would read on until the source's next run.
-    select position from ledger.applied_run
-    where binding_id = $1 and position > (select start_position from ledger.present_life where binding_id = $1)
-      and source = $2 and ($4 or not is_partial)
+with last_activity as (  -- Starting here passes over nothing that other sources have applied since.
+    select greatest(
+        (select position from ledger.last_merge where (binding_id, source) = ($1, $2)),
+        (select max(position) from ledger.run where (binding_id, source) = ($1, $2) and details #>> '{proposal,id}' is null),
+        (select max(position) from ledger.event  -- ledger.run may be behind.
+         where binding_id = $1 and kind = 'run.applied'
+           and position > coalesce((select position from ledger.projection_cursor where binding_id = $1), 0))
+    ) as position
+), applied as not materialized (
+    select * from ledger.applied_run
+    where binding_id = $1 and source = $2 and ($4 or not is_partial) and position <= (select position from last_activity)
+), last_position as (  -- Ordering by both positions at once would read on until the source's next run.
+    select position from applied
+    where position > (select start_position from ledger.present_life where binding_id = $1)
     order by position desc offset $3 limit 1
 )
 select (select manifest from ledger.artifact where (binding_id, run_id) = (r.log_binding_id, r.run_id))
-from ledger.applied_run r
-where binding_id = $1 and position >= (select position from last_position) and source = $2 and ($4 or not is_partial)
+from applied r
+where position >= (select position from last_position)
 order by position desc, branch_position desc offset $3 limit 1;

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import cast
@@ -14,12 +15,14 @@ from ledger.audit.projections import verify_projections
 from ledger.audit.verify import verify_binding
 from ledger.audit.witness import Witness
 from ledger.database.connections import PinnedSession, PooledSession
+from ledger.plan.manifest import SourceRevision
 from ledger.store.ledger import Ledger
 from tests.support.harness.delivery import DeliveryLab, hosts
 from tests.support.harness.lab import SCHEMA
 from tests.support.harness.pipeline import Pipeline
 from tests.support.ledgers.store import connection_to
 from tests.support.ledgers.tampering import edit
+from tests.support.plans.committed import save
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.slow
@@ -68,6 +71,7 @@ async def count_rows_read(lab: DeliveryLab, dsn: str) -> dict[str, int]:
             "open proposals": lambda: ledger.list_open_proposals(url),
             "ownership": lambda: ledger.read_ownership(binding_id),
             "last manifest": lambda: ledger.get_last_applied_manifest(binding_id, "netbox"),
+            "revision": lambda: ledger.get_source_revision(binding_id, "netbox"),
             "witness": lambda: Witness().check_changed_logs(ledger),
         }
         counts = {}
@@ -113,6 +117,43 @@ async def test_ended_branch_is_active_whenever_its_tables_are_behind(
         async with lab.pipeline.open_ledger("projector") as ledger:
             await ledger.catch_up()
         assert await list_active_branches(lab) == ["main"]
+
+
+async def test_command_that_arrives_while_a_branch_becomes_dormant_keeps_it_active(
+    lab: DeliveryLab, private_dsns: dict[str, str]
+) -> None:
+    await merge_proposals(lab, 1)
+    move_cursor = "update ledger.projection_cursor set position = position + $2 where binding_id = $1"
+    add_command = "select ledger.insert_command($1, gen_random_uuid(), 'resume', 'run', '{}', 0)"
+    is_blocking = "select exists (select from pg_locks where pg_backend_pid() = any(pg_blocking_pids(pid)))"
+
+    async with connection_to(private_dsns["admin"]) as committer, connection_to(private_dsns["projector"]) as projector:
+        branch_id = await projector.fetchval("select id from ledger.binding where is_dormant")
+        await projector.execute(move_cursor, branch_id, -1)
+        async with committer.transaction():
+            await committer.execute("select ledger.lock_binding($1)", branch_id)
+            await committer.execute(add_command, branch_id)
+            catching_up = asyncio.create_task(projector.execute(move_cursor, branch_id, 1))
+            while not catching_up.done() and not await committer.fetchval(is_blocking):
+                pass
+        await catching_up
+
+    assert await list_active_branches(lab) == ["main", *lab.branches]
+
+
+async def test_plan_of_an_earlier_release_is_judged_by_its_number_of_merges(lab: DeliveryLab) -> None:
+    await merge_proposals(lab, 2)
+    pipeline = lab.pipeline
+
+    endings = []
+    for merges in (0, 1, 2):
+        revision = SourceRevision(merges=merges)
+        plan = save(
+            pipeline.root, f"old-{merges}", [], source="netbox", binding=pipeline.binding, source_revision=revision
+        )
+        endings.append((await pipeline.apply(plan)).ending)
+
+    assert endings == ["plan.refused", "plan.refused", "run.applied"]
 
 
 async def test_verify_notices_an_open_branch_that_was_made_dormant(

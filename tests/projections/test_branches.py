@@ -138,6 +138,26 @@ async def test_merge_brings_creations_names_and_every_write(server: Server) -> N
     assert b'"tags-103"' in (await server.main.ledger.get_last_applied_manifest(server.main.binding_id, "b") or b"")
 
 
+@pytest.mark.slow
+async def test_last_merge_of_a_quiet_source_is_found_behind_many_others(server: Server) -> None:
+    await server.one.run("b", claims=[claim("red", shape="round")])
+    await server.two.run("b", claims=[claim("blue", shape="round")])
+    await server.close(server.two)
+    position = await server.close(server.one)  # The earlier run is merged later.
+    await server.open(server.two)
+    await server.two.run("b", claims=[claim("blue", shape="flat")])
+    await server.close(server.two, merged=False)
+
+    ledger, binding_id = server.main.ledger, server.main.binding_id
+    for _ in range(22):
+        assert (await ledger.get_source_revision(binding_id, "b")).last_merge == position
+        await server.open(server.one)
+        await server.close(server.one)
+
+    assert b'"tags-101"' in (await ledger.get_last_applied_manifest(binding_id, "b") or b"")
+    assert (await ledger.get_source_revision(binding_id, "a")).last_merge is None
+
+
 async def test_first_merge_owns_a_field_that_two_branches_claim(server: Server) -> None:
     await server.one.run("b", claims=[claim("red", shape="round")])
     await server.two.run("c", claims=[claim("red", shape="square")])

@@ -65,6 +65,9 @@ async def check_staleness(
     is_same_destination = planned_binding is not None and any(planned_binding.same_as(name) for name in bindings)
     if planned is not None and is_same_destination:
         current = await ledger.get_source_revision(binding_id, source, without_run=manifest.run_id)
+        if planned.merges:  # Version 0.4.0 or an earlier one has made the plan.
+            merges = await ledger.count_merges(binding_id, source)
+            current = current.model_copy(update={"merges": merges, "last_merge": None})
         if current == planned:
             return None
         may_move_on = manifest.holds or relies_on_freshness  # One of the checks below then decides.
@@ -94,7 +97,8 @@ def _build_revision_error(source: str, planned: SourceRevision, current: SourceR
     if current.transfers != planned.transfers:
         message = f"Claims of source '{source}' were released or transferred after this plan was created."
     else:
-        verb = "applied" if current.merges == planned.merges else "merged"
+        has_merged = current.last_merge != planned.last_merge or current.merges != planned.merges
+        verb = "merged" if has_merged else "applied"
         message = f"Another plan of source '{source}' was {verb} after this one was created."
     return _stale_error(message, source, expected=_describe_revision(planned), found=_describe_revision(current))
 
@@ -103,6 +107,8 @@ def _describe_revision(revision: SourceRevision) -> str:
     applied = "no applied plan"
     if revision.last_plan is not None:
         applied = f"plan {revision.last_plan} applied last (progress {revision.progress:,})"
+    if revision.last_merge is not None:
+        applied += f", a merge at position {revision.last_merge}"
     if revision.merges:
         applied += f", {format_count(revision.merges, 'merge')}"
     return f"{applied} and {format_count(revision.transfers, 'transfer')} of claims"

@@ -24,7 +24,6 @@ from ledger.database.log import BindingRow
 from ledger.events.catalog import EVENT_KINDS, EventKind, StoredEvent
 from ledger.events.run_state import RUN_STATES, RunState
 from ledger.lifecycle.approvals import Approval
-from ledger.lifecycle.proposals import BRANCH_PREFIX
 from ledger.plan.errors import OwnershipConflictError
 from ledger.projections.claims import OWNERSHIP_KINDS
 from ledger.store.ledger import Ledger
@@ -98,9 +97,7 @@ class Outbox(BaseModel):
 
     async def collect(self, ledger: Ledger) -> AsyncIterator[Notification]:
         """Yield a message for each problem that is new since the last call."""
-        for row in await ledger.list_bindings():
-            if row.branch.startswith(BRANCH_PREFIX):  # The default branch reports on a delivered run.
-                continue
+        for row in await ledger.list_bindings_without_proposals():
             async for message in self._check_binding(ledger, row):
                 yield message
         for message in self._check_syncs(await ledger.list_syncs()):

@@ -74,6 +74,9 @@ class OperationsPageQuery(PageQuery):
 @router.get("/runs")
 async def list_runs(request: Request, service: Service, query: Annotated[RunsPageQuery, Query()]) -> Response:
     """Show runs, newest first."""
+    bindings = await service.ledger.list_bindings_without_proposals()
+    if query.binding is not None and all(row.id != query.binding for row in bindings):
+        bindings += await service.ledger.list_bindings([query.binding])
     return render(
         request,
         "runs.html",
@@ -82,7 +85,7 @@ async def list_runs(request: Request, service: Service, query: Annotated[RunsPag
         page=await paginate_runs(service.ledger, query.to_filter(), query.cursor, RUNS_PER_PAGE),
         query=query,
         filters=query.model_dump(exclude={"cursor", "submitted"}, exclude_none=True),
-        bindings=await service.ledger.list_bindings(),
+        bindings=bindings,
         states=list(RunState),
     )
 
