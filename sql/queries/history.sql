@@ -260,8 +260,9 @@ left join lateral (
     select position, 0 as branch_position, run_id, recorded_at, outcome = 'applied' as confirmed from ledger.operation
     where (binding_id, position) = (n.binding_id, n.deleted_position) and position <= $3
     union all
-    select position, branch_position, run_id, recorded_at, confirmed from ledger.field_write
-    where (binding_id, node_id) = (n.binding_id, n.node_id) and action = 'delete' and position <= $3
+    select position, branch_position, run_id, recorded_at, confirmed
+    from (select * from ledger.field_write where (binding_id, node_id) = (n.binding_id, n.node_id) offset 0) own
+    where action = 'delete' and position <= $3
     order by confirmed desc, position desc limit 1
 ) d on true
 where n.binding_id = $1 and n.node_id = any ($2::text[]);

@@ -19,7 +19,9 @@ select node_id, is_empty, to_json(o) as document from ledger.ownership,
 lateral (
     select kind, claims, owners, created_by, orphan_of, dropped_rows, former_identities, former_ids, baseline_overrides
 ) o
-where binding_id = $1 and to_position is null;
+-- The subquery hides the value from PostgreSQL, which would otherwise expect the default branch to have many of the
+-- rows that ended branches leave behind, and read the whole table.
+where binding_id = (select $1::bigint) and to_position is null;
 
 -- name: conflicting_ownership
 select node_id, is_empty, to_json(o) as document from ledger.ownership o
@@ -243,7 +245,8 @@ cross join lateral (
            order by previous.node_id desc, previous.from_position desc limit 1) is not true
     order by v.node_id desc, v.from_position desc limit 1
 ) released
-where o.binding_id = $1 and o.to_position is null and o.orphan_of is not null;
+where o.binding_id = (select $1::bigint)  -- As in present_ownership.
+  and o.to_position is null and o.orphan_of is not null;
 
 -- name: ledger_time
 select clock_timestamp();
