@@ -50,7 +50,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             continue
         print(f"{case.name} …", file=sys.stderr, flush=True)
         rounds = sizes.rounds if options.rounds is None else options.rounds
-        results.append(run_case(case, state, rounds=rounds, smoke=options.sizes == "tiny"))
+        results.append(run_case(case, state, rounds=rounds, smoke=options.sizes == "tiny", baseline=options.baseline))
     report_results(results, state, smoke=options.sizes == "tiny", output=options.output)
     return 0
 
@@ -64,6 +64,7 @@ def _build_parser() -> argparse.ArgumentParser:
     parser.add_argument("--state", type=Path, default=Path(".state/bench-live"), help="directory for the results")
     parser.add_argument("--sync", type=Path, default=SYNC, help="path of the infrahub-sync executable")
     parser.add_argument("--ours", type=Path, default=OURS, help="path of the apply-ledger executable")
+    parser.add_argument("--baseline", type=Path, help="first-load: compare with this apply-ledger executable instead")
     parser.add_argument("--sources-home", type=Path, default=SOURCES_HOME, help="where NetBox is installed")
     parser.add_argument("--reuse", action="store_true", help="steady-state: keep and reuse NetBox and the branch")
     return parser

@@ -19,7 +19,6 @@ from benchmarks.live.inventory import Inventory
 from benchmarks.live.processes import Usage
 from benchmarks.live.proxy import Traffic, count_traffic
 from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved_async
-from benchmarks.server import ledger_server
 
 
 def build_case(name: str, description: str, config: LiveConfig, inventory: Inventory, runner: str) -> Case:
@@ -28,13 +27,11 @@ def build_case(name: str, description: str, config: LiveConfig, inventory: Inven
 
 
 def _measure(config: LiveConfig, inventory: Inventory, options: RunOptions) -> Sequence[Figure]:
-    async def compare() -> Sequence[Figure]:
-        async with ledger_server(options.scratch):
-            ours = ApplyLedger(options.scratch, options.scratch / "ledger", config.ours)
-            theirs = InfrahubSync(options.scratch, config.sync)
-            return await Comparison(config, inventory, options.scratch, theirs, ours).run(options.rounds)
-
-    return asyncio.run(compare())
+    ours = ApplyLedger(options.scratch, config.ours)
+    theirs: Contender = InfrahubSync(options.scratch, config.sync)
+    if options.baseline is not None:
+        theirs = ApplyLedger(options.scratch / "baseline", options.baseline.absolute(), "the baseline")
+    return asyncio.run(Comparison(config, inventory, options.scratch, theirs, ours).run(options.rounds))
 
 
 @dataclass

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -32,30 +33,33 @@ class Contender(Protocol):
 
 @dataclass
 class ApplyLedger:
-    """Runs ``apply-ledger sync`` with its default settings."""
+    """Runs ``apply-ledger sync`` with its default settings.
+
+    Each run has a new ledger, because a ledger would refuse the counting proxy as a second address of its server.
+    """
 
     folder: Path
-    database: Path
     program: Path
     label: str = "apply-ledger sync"
     _runs: int = 0
 
     async def prepare(self, inventory: Inventory, rows: Path, branch: LiveBranch) -> None:
-        """Do nothing, because the database is already running."""
+        """Do nothing, because the runs share nothing."""
 
     async def sync(self, inventory: Inventory, rows: Path, branch: LiveBranch, *, url: str) -> Usage:
-        """Run the sync."""
+        """Run the sync. Starting and stopping the database is not timed."""
         self._runs += 1
         folder = self.folder / f"ours-{inventory.name}-{self._runs}"
         folder.mkdir(parents=True)
-        # Start with an empty schema cache, because infrahub-sync has none.
-        empty_cache = {"XDG_CACHE_HOME": str(folder / "cache")}
-        environment = LiveProgram(folder, self.database, branch).environment | {"INFRAHUB_ADDRESS": url} | empty_cache
+        environment = LiveProgram(folder, folder / "ledger", branch, {"INFRAHUB_ADDRESS": url}).environment
+        run = partial(run_measured, folder=folder, environment=environment, report=folder / "usage.json")
         configuration = inventory.write_ledger_config(folder / "sync.yml", rows)
-        command = (str(self.program), "sync", "--config-file", str(configuration), "--yes", "--output", "json")
-        output, usage = await run_measured(
-            command, folder=folder, environment=environment, report=folder / "usage.json"
-        )
+        program = str(self.program)
+        try:
+            await run([program, "migrate"])
+            output, usage = await run([program, "sync", "--config-file", str(configuration), "--yes", "--output=json"])
+        finally:
+            await run([program, "down"])
         result = json.loads(output)
         if result["run"]["state"] != "applied" or result["run"]["applied"] != result["plan"]["counts"]["create"]:
             raise RuntimeError(f"The benchmark run was not fully applied: {output}")
