@@ -1,0 +1,51 @@
+# The checks that take too long for every change, or that try something new each time.
+name: Scheduled
+
+on:
+  schedule:
+    - cron: "17 2 * * 0"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash # In a container, the default is sh.
+
+jobs:
+  quick:
+    runs-on: ubuntu-latest
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.13"]
+    container: python:${{ matrix.python }}-bookworm
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - name: Run the quick tests with a random hash seed
+        run: |
+          export PYTHONHASHSEED=$RANDOM
+          echo "To repeat this run, set PYTHONHASHSEED=$PYTHONHASHSEED."
+          make test
+
+  months:
+    runs-on: ubuntu-latest
+    container: python:3.12-bookworm
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - name: Simulate ten new months with each delivery
+        run: |
+          today=$(date +%y%m%d)
+          export MONTH_SEEDS=${today}0-${today}9
+          make test PYTEST_ARGS="tests/schedules/test_month.py -m slow --dist load"
+
+  live:
+    runs-on: ubuntu-latest
+    container: python:3.12-bookworm
+    timeout-minutes: 150
+    steps:
+      - uses: actions/checkout@v4
+      - run: make live
