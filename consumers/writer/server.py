@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from consumers.writer.session import WriterSession
+from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
 from ledger.events.catalog import ServerIdentified
 from ledger.lifecycle.servers import ServerHistory
@@ -12,6 +15,24 @@ from ledger.store.ledger import Ledger
 
 class UnknownAddressError(ConfigurationError):
     """A server that the ledger knows answers at an address that has no log."""
+
+
+async def require_single_binding(
+    ledger: Ledger, binding: DestinationBinding, aliases: Sequence[DestinationBinding]
+) -> None:
+    """Raise ``ConfigurationError`` if an alias has its own binding, whose lease would allow a second writer (G2)."""
+    for alias in aliases:
+        if await ledger.get_binding(alias) is None:
+            continue
+        # A worker may have registered the new address of a server that was down. If the server is identified,
+        # ``require_single_log`` keeps that log without runs.
+        row = await ledger.get_binding(binding)
+        is_identified = row is not None and (await ledger.read_server_history(row.id)).deployment_id is not None
+        if not is_identified or await ledger.is_url_in_use(alias.url):
+            raise ConfigurationError(
+                f"{alias} is declared as an alias, but the ledger already records it as a destination.",
+                next_action="start again without log_url or, if both addresses have a log, declare only one of them",
+            )
 
 
 async def require_single_log(ledger: Ledger, url: str, deployment_id: str | None) -> None:

@@ -21,11 +21,12 @@ from consumers.writer.lease import LeaseGuard, LeaseKeeper, read_clock
 from consumers.writer.log import AttemptKey
 from consumers.writer.policy import describe_leftover_settings, needs_schema, record_policy
 from consumers.writer.run import RunOutcome, execute_command
+from consumers.writer.server import require_single_binding
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint, WriterHooks, WriterSettings
 from ledger.audit.witness import Witness
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ConfigurationError, RefusalError, UnavailableError
+from ledger.core.errors import RefusalError, UnavailableError
 from ledger.core.principal import WRITER, Principal
 from ledger.core.schema import DestinationSchema
 from ledger.database.errors import IntegrityError, LedgerUnavailableError, StoreError
@@ -174,24 +175,6 @@ async def _watch_for_loss(session: WriterSession) -> AsyncIterator[None]:
     finally:
         if session.keeper.head is not None:
             await session.witness.remember(session.keeper.head)
-
-
-async def require_single_binding(
-    ledger: Ledger, binding: DestinationBinding, aliases: Sequence[DestinationBinding]
-) -> None:
-    """Raise ``ConfigurationError`` if an alias has its own binding, whose lease would allow a second writer (G2)."""
-    for alias in aliases:
-        if await ledger.get_binding(alias) is None:
-            continue
-        # A worker may have registered the new address of a server that was down. If the server is identified,
-        # ``require_single_log`` keeps that log without runs.
-        row = await ledger.get_binding(binding)
-        is_identified = row is not None and (await ledger.read_server_history(row.id)).deployment_id is not None
-        if not is_identified or await ledger.is_url_in_use(alias.url):
-            raise ConfigurationError(
-                f"{alias} is declared as an alias, but the ledger already records it as a destination.",
-                next_action="start again without log_url or, if both addresses have a log, declare only one of them",
-            )
 
 
 async def publish_policy(session: WriterSession) -> None:

@@ -10,10 +10,9 @@ from ledger.app.backend import get_backend
 from ledger.app.context import Context
 from ledger.app.destinations import Target
 from ledger.app.lookup import find_run_directory, parse_run_id
-from ledger.app.runs.dry_run import DryRunResult
 from ledger.app.runs.execution import WaitOptions, format_continue_command
 from ledger.app.runs.local_writer import update_run_directory
-from ledger.app.runs.submit import Receipt, prepare_commit, validate_reason
+from ledger.app.runs.submit import DryRunResult, Receipt, prepare_commit, validate_reason
 from ledger.core import telemetry
 from ledger.core.errors import ApplyLedgerError, NotFoundError, UnavailableError
 from ledger.events.commit import Policy

@@ -14,12 +14,10 @@ import typer
 from ledger.app.apply import commit_plan, wait_for_run
 from ledger.app.apply import dry_run as check_plan
 from ledger.app.context import Context, describe_ledger
-from ledger.app.daily import get_daily_backend
 from ledger.app.destinations import Target
 from ledger.app.lookup import find_run_directory, get_replan_command, read_plan_origin
-from ledger.app.runs.dry_run import DryRunResult
 from ledger.app.runs.execution import WaitOptions, describe_missing_worker, format_apply_command
-from ledger.app.runs.submit import Receipt
+from ledger.app.runs.submit import DryRunResult, Receipt
 from ledger.app.settings import Settings
 from ledger.cli.invocation import call_app, call_daily, create_stop_event, get_settings
 from ledger.cli.options import (
@@ -282,6 +280,8 @@ def resume(
         raise build_unused_option_error("--wait-timeout", "with --no-wait")
 
     async def submit(app: Context) -> int:
+        from ledger.app.daily import get_daily_backend  # `sync` imports this module, and needs no reports.
+
         receipt = await get_daily_backend(app).resume(run, reason=reason, policy=policy, target=target)
         if wait:
             return await _wait_and_print(app, receipt, run, target, wait_timeout, output, verbose=verbose)
@@ -330,6 +330,8 @@ def approve(
         raise build_unused_option_error("--wait-timeout", "with --no-wait")
 
     async def submit(app: Context) -> int:
+        from ledger.app.daily import get_daily_backend  # `sync` imports this module, and needs no reports.
+
         backend = get_daily_backend(app)
         approval = await backend.approve(
             run, reason=reason, expected_checksum=expected_checksum, target=target, confirm_lift=_confirm_lift

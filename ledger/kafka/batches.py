@@ -20,11 +20,7 @@ import cramjam
 from aiokafka.record.default_records import DefaultRecordBatchBuilder, _DefaultRecordBatchPy
 from aiokafka.record.util import decode_varint_py
 
-MAX_BATCH_BYTES = 4 * 1024 * 1024
-"""The size of a batch after decompression. By default, Kafka's clients stay below a quarter of this."""
-
-MAX_BATCH_MESSAGES = 10_000
-UNREADABLE_HEADER = "ledger_unreadable_batch"
+from ledger.kafka.messages import MAX_BATCH_BYTES, MAX_BATCH_MESSAGES, UNREADABLE_HEADER
 
 _MAX_BATCHES_PER_FETCH = 20
 """Limits the work for one partition's response. The consumer fetches the other batches again."""

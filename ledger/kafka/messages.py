@@ -20,8 +20,13 @@ from ledger.core.errors import ConfigurationError, RefusalError
 from ledger.core.principal import Principal
 from ledger.events.catalog import MAX_BODY_BYTES, StoredEvent
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, commit_id
-from ledger.kafka.batches import MAX_BATCH_BYTES, MAX_BATCH_MESSAGES, UNREADABLE_HEADER
 from ledger.plan.canonical import canonical_json_bytes
+
+MAX_BATCH_BYTES = 4 * 1024 * 1024
+"""The size of a batch after decompression. By default, Kafka's clients stay below a quarter of this."""
+
+MAX_BATCH_MESSAGES = 10_000
+UNREADABLE_HEADER = "ledger_unreadable_batch"
 
 COMMIT_TYPE = "apply-ledger.plan-commit.v1"
 EVENT_TYPE = "apply-ledger.event.v1"

@@ -1,7 +1,7 @@
 """OAuth 2 client credentials (RFC 6749, section 4.4) for the REST sources.
 
 Authlib builds the token request and judges expiry. Its own httpx client is not used, because it is moving to another
-HTTP library, and would not take our route.
+HTTP library, and would not take our route. Authlib is slow to import, so only a source that uses OAuth imports it.
 """
 
 from __future__ import annotations
@@ -9,14 +9,14 @@ from __future__ import annotations
 import re
 import ssl
 from collections.abc import Generator, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import httpx
-from authlib.oauth2.auth import ClientAuth
-from authlib.oauth2.rfc6749 import OAuth2Token
-from authlib.oauth2.rfc6749.parameters import prepare_token_request
 
 from ledger.core.connection import Diagnosis, Route
+
+if TYPE_CHECKING:
+    from authlib.oauth2.rfc6749 import OAuth2Token
 
 _LEEWAY_SECONDS = 10
 """How long before its expiry a token is replaced."""
@@ -51,6 +51,9 @@ class ClientCredentials(httpx.Auth):
     def __init__(
         self, url: str, route: Route, client: tuple[str, str], params: Mapping[str, Any], *, timeout: float
     ) -> None:
+        from authlib.oauth2.auth import ClientAuth
+        from authlib.oauth2.rfc6749.parameters import prepare_token_request
+
         self._url = url
         self._route = route
         form = prepare_token_request("client_credentials", **params)
@@ -75,6 +78,8 @@ class ClientCredentials(httpx.Auth):
         yield request
 
     def _fetch_token(self) -> OAuth2Token:
+        from authlib.oauth2.rfc6749 import OAuth2Token
+
         try:
             # Redirects are not followed, so the secret goes to no other address (G12).
             response = self._http.post(self._url, headers=self._headers, content=self._form)

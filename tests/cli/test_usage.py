@@ -57,6 +57,15 @@ def test_help_imports_no_heavy_library() -> None:
     assert not {"asyncpg", "opentelemetry.sdk", "pyarrow", "fastapi", "httpx", "pydantic", "rich"} & loaded
 
 
+@pytest.mark.slow
+def test_sync_starts_without_the_modules_that_an_idle_pass_does_not_need() -> None:
+    code = "import sys, ledger.cli.sync, ledger.app.sync.passes; print(*sys.modules)"
+    result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    loaded = set(result.stdout.split())
+    assert not {"aiokafka", "authlib", "diffsync", "fastapi", "infrahub_sdk", "pyarrow"} & loaded
+    assert not {"consumers.writer.admission.checks", "ledger.audit.history"} & loaded
+
+
 @pytest.mark.parametrize("model", [Plan, Receipt, Run, CheckResult])
 def test_fields_of_the_json_output_are_documented(model: type[BaseModel]) -> None:
     page = (ROOT / "docs/reference/output.md").read_text(encoding="utf-8")

@@ -11,7 +11,8 @@ from aiokafka.record.util import calc_crc32c
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.kafka.batches import MAX_BATCH_BYTES, MAX_BATCH_MESSAGES, UNREADABLE_HEADER, screen_batches
+from ledger.kafka.batches import screen_batches
+from ledger.kafka.messages import MAX_BATCH_BYTES, MAX_BATCH_MESSAGES, UNREADABLE_HEADER
 
 pytestmark = pytest.mark.rules("G10")
 

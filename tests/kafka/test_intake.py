@@ -12,8 +12,7 @@ from consumers.intake import Intake
 from ledger.core.errors import ApplyLedgerError, UnavailableError
 from ledger.database.errors import LedgerUnavailableError
 from ledger.events.commit import PlanCommit
-from ledger.kafka.batches import MAX_BATCH_BYTES
-from ledger.kafka.messages import encode_commit
+from ledger.kafka.messages import MAX_BATCH_BYTES, encode_commit
 from ledger.store.ledger import Ledger
 from producers.publish import publish_commit
 from scripts.servers.kafka_broker import KafkaCluster

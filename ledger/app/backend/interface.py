@@ -9,8 +9,7 @@ from typing import Protocol
 from pydantic import BaseModel, Field
 
 from ledger.app.destinations import Target
-from ledger.app.runs.dry_run import DryRunResult
-from ledger.app.runs.submit import Receipt
+from ledger.app.runs.submit import DryRunResult, Receipt
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.models import View

@@ -16,9 +16,8 @@ from ledger.app.context import Context
 from ledger.app.destinations import Target
 from ledger.app.lookup import find_run_binding
 from ledger.app.runs.decisions import approve_plan, describe_outdated_request
-from ledger.app.runs.dry_run import DryRunResult, check_commit
 from ledger.app.runs.execution import get_run, load_run, write_or_follow
-from ledger.app.runs.submit import Receipt, resume_run, select_run_binding, send_commit
+from ledger.app.runs.submit import DryRunResult, Receipt, resume_run, select_run_binding, send_commit
 from ledger.app.runs.uploads import may_upload, remove_expired_uploads, share_plan
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DestinationBinding
@@ -116,6 +115,8 @@ class LocalBackend:
         return row.binding, await ledger.read_plan(row.id, run_id)
 
     async def check(self, commit: PlanCommit, destination: DestinationSettings) -> DryRunResult:
+        from ledger.app.runs.dry_run import check_commit  # The writer's checks are slow to import.
+
         return await check_commit(self.context, commit, destination, self.context.settings.cache_dir)
 
     async def submit(self, commit: PlanCommit, destination: DestinationSettings) -> Receipt:

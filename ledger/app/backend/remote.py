@@ -24,9 +24,8 @@ from ledger.app.context import Context
 from ledger.app.destinations import Target
 from ledger.app.lookup import parse_run_id, parse_url_option
 from ledger.app.reports.bindings import BindingView
-from ledger.app.runs.dry_run import DryRunResult
 from ledger.app.runs.local_writer import POLL_INTERVAL
-from ledger.app.runs.submit import Receipt, publish
+from ledger.app.runs.submit import DryRunResult, Receipt, publish
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pydantic import BaseModel
-
 from consumers.writer.admission.approval import check_approval
 from consumers.writer.admission.checks import Admission, read_committed_plan
 from consumers.writer.admission.freshness.monitor import FreshnessMonitor
@@ -16,39 +14,15 @@ from ledger.app.context import Context
 from ledger.app.destinations import build_infrahub_settings, get_schema_cache
 from ledger.app.policy import predict_policy
 from ledger.app.runs.branches import notice_endings
-from ledger.app.runs.submit import refuse_if_superseded
+from ledger.app.runs.submit import DryRunResult, refuse_if_superseded
 from ledger.app.settings import DestinationSettings
-from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ErrorGroup, Finding, RefusalError
-from ledger.core.exit_codes import ExitCode
+from ledger.core.errors import ErrorGroup, RefusalError
 from ledger.core.principal import Principal
 from ledger.database.log import UNREGISTERED_ID
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
 from ledger.events.commit import PlanCommit
 from ledger.infrahub.destination import InfrahubOpener
-from ledger.plan.errors import get_refusal_exit_code
 from ledger.store.ledger import Ledger
-
-
-class DryRunResult(BaseModel):
-    """What the writer would do with a plan if it were committed now.
-
-    Attributes:
-        findings: Why the plan would be refused. Empty if it would be admitted.
-        approval_reasons: Why it would wait for approval, as clauses such as "it deletes 2 objects".
-    """
-
-    run_id: str
-    plan_checksum: str
-    binding: DestinationBinding
-    operations_count: int
-    findings: list[Finding]
-    approval_reasons: list[str]
-
-    @property
-    def exit_code(self) -> ExitCode:
-        """The exit code of ``apply --dry-run``."""
-        return get_refusal_exit_code(self.findings) if self.findings else ExitCode.DONE
 
 
 class _NoLease:

@@ -12,6 +12,7 @@ from consumers.writer.settings import WriterHooks
 from ledger.app.context import Context
 from ledger.app.destinations import Target, resolve_run_destination
 from ledger.app.lookup import find_run_binding, find_run_directory, parse_run_id, parse_url_option
+from ledger.app.runs.local_writer import RunWaiter, create_writer
 from ledger.app.runs.submit import Receipt, build_receipt, select_run_binding
 from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding
@@ -142,8 +143,6 @@ async def write_or_follow(
     may_write: bool,
 ) -> bool:
     """Drive a run to its end, and return whether it had anything left to do."""
-    from ledger.app.runs.local_writer import RunWaiter, create_writer  # Reading runs does not need the writer.
-
     ledger = await context.get_ledger()
     with context.reporter.progress("operations") as report_progress:
         waiter = RunWaiter(ledger, context.reporter, row.id, run_id, report_progress)

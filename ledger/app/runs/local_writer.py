@@ -10,10 +10,10 @@ import time
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from consumers.writer.lease import LeaseExpiringError, LeaseLostError
 from consumers.writer.settings import WriterHooks, WriterProgress, WriterSettings
-from consumers.writer.writer import BindingWriter
 from ledger.app.context import Context, ProgressCallback, Reporter
 from ledger.app.destinations import build_infrahub_settings, get_schema_cache
 from ledger.app.lookup import read_manifest
@@ -27,6 +27,9 @@ from ledger.infrahub.destination import InfrahubOpener
 from ledger.lifecycle.run import Run, RunSummary
 from ledger.store.ledger import Ledger
 from producers.run_directory import update_run_record, write_rowcounts
+
+if TYPE_CHECKING:
+    from consumers.writer.writer import BindingWriter
 
 POLL_INTERVAL = 0.5
 """Seconds between looks at a run that another process writes. The first looks follow each other sooner."""
@@ -148,6 +151,8 @@ class _PauseAnnouncer:
 
 def create_writer(context: Context, dsn: str, destination: DestinationSettings, hooks: WriterHooks) -> BindingWriter:
     """Return a writer for a declared destination. It announces its pauses through the reporter."""
+    from consumers.writer.writer import BindingWriter  # An idle pass need not import the writer.
+
     settings, binding = context.settings, destination.binding
     announcer = _PauseAnnouncer(context.reporter, binding)
 

@@ -13,10 +13,10 @@ from dataclasses import replace
 from pathlib import Path
 from uuid import UUID
 
-from pydantic import Field
+from pydantic import BaseModel, Field
 from pydantic.json_schema import SkipJsonSchema
 
-from consumers.writer.writer import require_single_binding
+from consumers.writer.server import require_single_binding
 from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import Target, get_default_address, resolve_run_destination
 from ledger.app.lookup import find_run_bindings, find_run_directory, parse_run_id, parse_url_option
@@ -24,12 +24,13 @@ from ledger.app.servers import check_new_address
 from ledger.app.settings import DestinationSettings
 from ledger.app.tokens import TOKEN_PATTERN
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
-from ledger.core.errors import ConfigurationError, ConflictError, NotFoundError, RefusalError, UsageError
+from ledger.core.errors import ConfigurationError, ConflictError, Finding, NotFoundError, RefusalError, UsageError
+from ledger.core.exit_codes import ExitCode
 from ledger.core.models import View
 from ledger.database.errors import CommandRefusedError
 from ledger.database.log import BindingRow
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
-from ledger.plan.errors import DeletesNotAllowedError
+from ledger.plan.errors import DeletesNotAllowedError, get_refusal_exit_code
 from ledger.store import inbox
 from ledger.store.ledger import Ledger
 from producers.commit import build_commit
@@ -37,6 +38,27 @@ from producers.config.settings import BRANCH_VARIABLE
 
 _UNSTORABLE = re.compile("[\0\ud800-\udfff]")
 """NUL, and the surrogates that stand for bytes that are not UTF-8. PostgreSQL stores neither."""
+
+
+class DryRunResult(BaseModel):
+    """What the writer would do with a plan if it were committed now.
+
+    Attributes:
+        findings: Why the plan would be refused. Empty if it would be admitted.
+        approval_reasons: Why it would wait for approval, as clauses such as "it deletes 2 objects".
+    """
+
+    run_id: str
+    plan_checksum: str
+    binding: DestinationBinding
+    operations_count: int
+    findings: list[Finding]
+    approval_reasons: list[str]
+
+    @property
+    def exit_code(self) -> ExitCode:
+        """The exit code of ``apply --dry-run``."""
+        return get_refusal_exit_code(self.findings) if self.findings else ExitCode.DONE
 
 
 class Receipt(View):

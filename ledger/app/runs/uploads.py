@@ -14,8 +14,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from ledger.app.context import Context, ledger_exists
-from ledger.app.runs.dry_run import DryRunResult, check_commit
-from ledger.app.runs.submit import Receipt, send_commit, validate_reason
+from ledger.app.runs.submit import DryRunResult, Receipt, send_commit, validate_reason
 from ledger.app.settings import DestinationSettings
 from ledger.core.errors import ApplyLedgerError, ConflictError, UsageError
 from ledger.events.commit import PlanCommit
@@ -94,6 +93,8 @@ async def accept_upload(
 
 async def check_upload(context: Context, sent: PlanCommit, files: Mapping[str, bytes]) -> DryRunResult:
     """Check a remote producer's plan as the writer would, and keep nothing."""
+    from ledger.app.runs.dry_run import check_commit  # The writer's checks are slow to import.
+
     commit, destination = _adopt_commit(context, sent)
     async with _unpack(commit, files) as root:
         return await check_commit(context, commit, destination, root)

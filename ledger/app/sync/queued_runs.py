@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from consumers.writer.writer import require_files
 from ledger.app.apply import wait_for_run
 from ledger.app.backend import get_backend
 from ledger.app.context import Context
@@ -89,6 +88,8 @@ async def _watch(wait: WaitOptions, give_up: asyncio.Event) -> None:
 
 async def _require_worker_or_files(context: Context, binding: DestinationBinding, run_id: str) -> None:
     """Raise if this process would write a run whose files it lacks, such as one that a committer's login has queued."""
+    from consumers.writer.writer import require_files  # An idle pass need not import the writer.
+
     if context.settings.server is not None:
         return
     ledger = await context.get_ledger()
