@@ -35,12 +35,29 @@ from tests.support.servers.sandbox import RunningSandbox
 
 RELEASES = ROOT / "tests/data/formats"
 
-_ATTRIBUTES = [attribute("name", id="1", optional=False, unique=True), attribute("description", id="2")]
+_ATTRIBUTES = [
+    attribute("name", id="1", optional=False, unique=True),
+    attribute("description", id="2"),
+    attribute("owner", id="3"),
+]
 _PARENT = relationship("parent", "LabTag", "parent", max_count=1, direction="outbound")
 _TAG = kind("Tag", _ATTRIBUTES, [_PARENT], hfid=["name__value"]) | {"id": "tag"}
 _SCHEMA = {"main": "formats", "nodes": [_TAG], "generics": []}
 _PARENT_MAPPING = "      - {name: parent, mapping: parent, reference: LabTag}\n"
 _CONFIGURATION = CONFIGURATION.replace("BuiltinTag", "LabTag") + _PARENT_MAPPING + "track_renames: true\n"
+_SHEET = """
+name: sheet
+source: {name: jsonl, settings: {directory: data}}
+destination: {name: infrahub}
+schema_mapping:
+  - name: LabTag
+    mapping: tags
+    identifiers: [name]
+    update_only: true
+    fields:
+      - {name: name, mapping: name}
+      - {name: owner, mapping: owner}
+"""
 
 _SUMMARY_QUERIES = {
     "runs": """
@@ -161,6 +178,33 @@ def lose_events(cli: CommandLine, admin_dsn: str) -> None:
     cli.expect(ExitCode.DONE, "accept-loss", "--yes", "--reason", "restored from a backup")
 
 
+def enrich_tags(cli: CommandLine) -> None:
+    """Overwrite a manual edit from a source that only updates, and then write without a freshness check."""
+    nodes = cli.sandbox.store.default_branch.nodes
+    tag_id = next(node.id for node in nodes.values() if node.values["name"] == "b")
+
+    def write_sheet(owner: str) -> None:
+        cli.source({"name": "b", "owner": owner})
+        (cli.folder / "config.yml").write_text(_SHEET)
+
+    write_sheet("network")
+    cli.sync()
+    cli.sandbox.store.update(tag_id, {"owner": "by hand"})
+    cli.sync()
+    write_sheet("security")
+    cli.sync("--freshness", "none")
+
+
+def rename_kind(cli: CommandLine) -> None:
+    """Rename the kind in Infrahub, and then drop a row of a source that has a grace period."""
+    schema = json.loads(json.dumps(_SCHEMA).replace("Tag", "Label")) | {"main": "renamed"}
+    cli.sandbox.store.migrate(schema, {"LabTag": "LabLabel"})
+    write_source(cli, "abcdxy", "renamed")
+    (cli.folder / "config.yml").write_text(_CONFIGURATION.replace("LabTag", "LabLabel") + "prune_after: 7d\n")
+    held = cli.sync("--prune", code=ExitCode.APPROVAL_MISSING)  # The mapping has changed.
+    cli.expect(ExitCode.DONE, "approve", held["run"]["run_id"], "--reason", "the kind was renamed")
+
+
 def save_evidence(cli: CommandLine, folder: Path) -> None:
     """Save a checkpoint, its public key and an export. The private key is discarded."""
     [key] = cli.read(ExitCode.DONE, "checkpoint", "key", "new", "audit")
@@ -201,9 +245,11 @@ def record(folder: Path) -> None:
         for name in ("plan", "A"):  # The checksum covers nothing else, and run.json has paths of this machine.
             shutil.copytree(run_dir / name, folder / "runs" / run_dir.name / name)
         interrupt_runs(cli)
+        enrich_tags(cli)
         decide_on_deletes(cli)
         deliver_proposals(cli)
         lose_events(cli, dsns["admin"])
+        rename_kind(cli)
         cli.expect(ExitCode.DONE, "ownership", "transfer", "tags", "labels", "--yes", "--branch", "main")
         save_evidence(cli, folder)
         cli.expect(ExitCode.DONE, "rebuild")
