@@ -1,5 +1,20 @@
 -- Finished runs and ended branches cost everyday work nothing (ADR 0063).
 
+-- The same rows as before. The end of a branch is looked up by its id, and never among all those of the default branch.
+create or replace view ledger.branch_life as
+select b.id as binding_id, b.url, b.branch, opened.branch_id, opened.base, opened.branched_from,
+       o.position as opened_position, o.recorded_at as opened_at, c.binding_id as base_binding_id,
+       c.position as closed_position, closed.head_position, closed.merged
+from ledger.binding b
+join ledger.event o on o.binding_id = b.id and o.kind = 'branch.opened'
+cross join json_to_record(o.body::json) as opened (branch_id text, base text, branched_from text)
+left join lateral (
+    select binding_id, position, body from ledger.event
+    where kind = 'branch.closed' and body::json ->> 'branch_id' = opened.branch_id
+    offset 0
+) c on c.binding_id = (select id from ledger.binding where (url, branch) = (b.url, opened.base))
+left join json_to_record(c.body::json) as closed (head_position bigint, merged boolean) on true;
+
 -- A binding is dormant while its branch has ended, no command is open and the projections include its whole log. An
 -- index cannot span those tables, so triggers keep this column, in the transactions that change them.
 alter table ledger.binding add column is_dormant boolean not null default false;

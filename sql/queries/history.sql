@@ -45,7 +45,7 @@ select m.binding_id, b.url, b.branch, m.node_id, coalesce(n.kind, m.kind) as kin
        m.name as matched_name, m.identity as matched_identity
 from match m
 join ledger.binding b on b.id = m.binding_id
-left join ledger.node n on (n.binding_id, n.node_id) = (m.binding_id, m.node_id)
+left join lateral (select * from ledger.node where (binding_id, node_id) = (m.binding_id, m.node_id) limit 1) n on true
 order by m.rank, n.deleted_position is not null, m.name <> coalesce(n.name, m.name), octet_length(m.name),
          m.name collate "C", m.position desc;
 

@@ -93,7 +93,8 @@ order by position;
 select date_bin($2, last_outcome_at, $1) as start, source,
        sum(applied) as applied, sum(failed) as failed, sum(rejected) as rejected, sum(unknown - rejected) as unknown
 from ledger.run
-where last_outcome_at >= $1 and ($3::timestamptz is null or last_outcome_at < $3)
+-- The subquery keeps this on the index, which leaves out the runs without writes, such as delivered ones.
+where last_outcome_at >= $1 and last_outcome_at < (select coalesce($3::timestamptz, 'infinity'))
   and ($4::bigint is null or binding_id = $4)
 group by 1, 2
 having sum(applied + failed + unknown) > 0
