@@ -76,6 +76,8 @@ class _NodeReader:
         related = self._content.schemas[node.get_kind()].get_relationship_or_none(name)
         stored = getattr(node, name)
         if related is None:
+            if stored.value == "":  # infrahub-sync writes blank text, which is no value for apply-ledger.
+                return None
             return stored.value if isinstance(stored.value, str | int | list | dict | None) else str(stored.value)
         if related.cardinality == "one":
             return None if stored.id is None else self.key(str(stored.id))
