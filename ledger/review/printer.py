@@ -23,7 +23,8 @@ class Printer:
     def add_line(self, text: Text, indent: int = 0) -> None:
         """Add an indented line, wrapping it if necessary."""
         if indent + text.cell_len > self._width:
-            self._add_wrapped(Padding(text, (0, 0, 0, indent), expand=False))
+            own_indent = len(text) - len(text.plain.lstrip(" "))
+            self._add_wrapped(Padding(text[own_indent:], (0, 0, 0, indent + own_indent), expand=False))
             return
         self._pending.append(Text(" " * indent).append_text(text) if indent else text)
         if len(self._pending) >= BUFFER_LINES:

@@ -167,7 +167,8 @@ def _find_untracked_rename(
             if former is not None and uses[name, value] == 2:  # This row and that node, and nothing else.
                 return (
                     f"{row.label} looks like a rename of {former.label}, which has the same {name}, "
-                    "but will be created. If it is, rename the object in Infrahub first, and set track_renames: true."
+                    "but will be created. If it is, rename the object in Infrahub first. "
+                    "To follow later renames, give the rows ids and set track_renames: true."
                 )
     return None
 

@@ -78,6 +78,7 @@ async def test_untracked_rename_warns_if_a_value_identifies_the_old_object(lab: 
     run = await lab.plan("a", {"Host": others | {"unrelated": {"note": "in stock"}, "new": {"note": "SN-1"}}})
     (warning,) = run.warnings
     assert warning.startswith("LabHost 'new' (Host row 3) looks like a rename of LabHost 'old'")
+    assert "give the rows ids" in warning
     assert not (await lab.plan("a", {"Host": others | {"old": {"note": "SN-1"}, "x": {"note": "SN-1"}}})).warnings
 
 

@@ -171,6 +171,13 @@ async def test_manual_edit_that_makes_the_oldest_request_stale_replaces_it(team:
     await team.approve(await team.request("abc", a=NEW, b=NEW, c=NEW))
 
 
+async def test_request_whose_deletes_are_withdrawn_says_why_it_still_waits(team: Team) -> None:
+    await team.start("abcde")
+    await team.request("abc", a=NEW)
+    result = await team.sync("abcde", a=NEW)
+    assert [hold.reason for hold in result.plan.holds] == ["it has changes that were already waiting for an approver"]
+
+
 async def test_guard_adds_up_a_loss_in_slices(team: Team) -> None:
     await team.start("abcdefgh", "{ more_than = 2 }")
     oldest = await team.request("abcde")

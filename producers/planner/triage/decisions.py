@@ -27,6 +27,9 @@ from producers.planner.triage.wanted import WantedPlan
 _Fate = Literal["ended", "replaced", "kept"]
 """An item has *ended* if it is outdated, given up or now safe. It is *replaced* if the held plan has it."""
 
+_STILL_WAITING = Hold(cause="approval_rule", reason="it has changes that were already waiting for an approver")
+"""Replaces the hold of a rule that no longer matches. Its reason, such as "it deletes 98 objects", would be untrue."""
+
 
 class EarlierChanges(NamedTuple):
     """Changes of a source's earlier requests.
@@ -121,7 +124,7 @@ def find_lasting_holds(
         if hold.cause == "mass_delete" and repeat.action == "update" and repeat.target not in wanted.losses:
             continue  # The lost value is back, and the rest of the update was never in doubt.
         if (repeat.target, hold.cause) not in renewed:
-            holds.append((repeat.target, hold))
+            holds.append((repeat.target, _STILL_WAITING if hold.cause == "approval_rule" else hold))
     return holds
 
 
