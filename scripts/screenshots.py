@@ -26,8 +26,6 @@ from tests.support.web.api import listening, served
 from tests.web.browser import WIDE, chromium
 
 IMAGES = ROOT / "docs/images"
-MAX_HEIGHT = 1400
-"""The height in pixels at which a long page is cut off."""
 
 APPROVAL = "require_approval = { deletes = true, more_than = 50 }"
 DISPUTED_SWITCH = "dmi01-akron-sw01"
@@ -125,9 +123,7 @@ async def save_pages(context: Context, paths: dict[str, str]) -> None:
             response = await page.goto(origin + path, wait_until="networkidle")
             assert response is not None
             assert response.ok, f"{path} returned {response.status}."
-            await page.screenshot(
-                path=IMAGES / name, full_page=True, clip={"x": 0, "y": 0, "width": width, "height": MAX_HEIGHT}
-            )
+            await page.screenshot(path=IMAGES / name, full_page=True)
 
 
 async def take_pictures(sandbox: Sandbox, state: Path) -> None:
