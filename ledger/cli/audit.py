@@ -122,7 +122,8 @@ def _print_intact_branches(reports: Sequence[VerifyReport]) -> None:
         f"  Branch logs: {len(reports):,} consistent, {len(signed):,} covered by a checkpoint of their own."
         " --branch NAME shows one."
     )
-    if lag := sum(report.tables_lag for report in reports):
+    lag = sum(report.tables_lag for report in reports)
+    if lag:
         print_line(f"  Their tables lack {format_count(lag, 'event')}.", "yellow")
     for report in reports:
         for sentence in report.describe_losses():
