@@ -237,7 +237,7 @@ CREATE TABLE ledger.artifact (
 ALTER TABLE ONLY ledger.artifact
     ADD CONSTRAINT artifact_pkey PRIMARY KEY (binding_id, run_id);
 CREATE INDEX artifact_by_source ON ledger.artifact USING btree (binding_id, source, plan_checksum);
-CREATE INDEX artifact_source ON ledger.artifact USING btree (source);
+CREATE INDEX artifact_source ON ledger.artifact USING btree (source, binding_id);
 CREATE TRIGGER refuse_row_change BEFORE DELETE OR UPDATE ON ledger.artifact FOR EACH ROW EXECUTE FUNCTION ledger.refuse_change();
 ALTER TABLE ledger.artifact ENABLE ALWAYS TRIGGER refuse_row_change;
 CREATE TRIGGER refuse_truncate BEFORE TRUNCATE ON ledger.artifact FOR EACH STATEMENT EXECUTE FUNCTION ledger.refuse_change();
@@ -583,6 +583,7 @@ CREATE INDEX run_direct_by_activity ON ledger.run USING btree (binding_id, sourc
 CREATE INDEX run_needing_attention ON ledger.run USING btree (binding_id, source, state, committed_at, run_id) WHERE (state = ANY (ARRAY['waiting'::text, 'rejected'::text, 'failed'::text, 'interrupted'::text]));
 CREATE INDEX run_of_sync ON ledger.run USING btree (binding_id, source, committed_at, run_id);
 CREATE INDEX run_on_foreign_branch ON ledger.run USING btree (binding_id) WHERE ((branch ~~ 'apply-ledger-%'::text) AND (branch <> ('apply-ledger-'::text || (run_id COLLATE "default"))));
+CREATE INDEX run_pending ON ledger.run USING btree (binding_id) WHERE (((details #>> '{approval,state}'::text[]) = ANY (ARRAY['waiting'::text, 'approved'::text])) AND ((details #>> '{approval,admission}'::text[]) IS DISTINCT FROM 'passed'::text));
 CREATE INDEX run_with_branch ON ledger.run USING btree (binding_id, committed_at) WHERE (((details #>> '{proposal,is_branch_removed}'::text[]) = 'false'::text) AND ((details #>> '{proposal,state}'::text[]) <> 'preparing'::text));
 CREATE INDEX run_with_creates ON ledger.run USING btree (binding_id, source, committed_at) WHERE (created > 0);
 CREATE INDEX run_with_unproposed_branch ON ledger.run USING btree (binding_id) WHERE (((details #>> '{proposal,is_branch_removed}'::text[]) = 'false'::text) AND ((details #>> '{proposal,state}'::text[]) = 'preparing'::text));
@@ -2107,8 +2108,9 @@ begin
     else
         v_id := coalesce(old.binding_id, new.binding_id);
     end if;
-    -- Only a change takes the lock, so a projector never waits for a writer at work. Two concurrent transactions can
-    -- leave a binding active that could be dormant, which is harmless.
+    -- Whoever adds an event or a command holds the binding's lock, so deciding again under it cannot hide work. Only a
+    -- change takes the lock, so a projector never waits for a writer at work. Two concurrent transactions can leave a
+    -- binding active that could be dormant, which is harmless.
     if (select is_dormant from ledger.binding where id = v_id) <> ledger.can_be_dormant(v_id) then
         perform from ledger.binding where id = v_id for no key update;
         update ledger.binding set is_dormant = ledger.can_be_dormant(v_id) where id = v_id;
@@ -2169,7 +2171,7 @@ CREATE VIEW ledger.merge AS
  SELECT e.binding_id,
     e."position",
     branch.id AS branch_binding_id,
-    closed.branch,
+    ((e.body)::json ->> 'branch'::text) AS branch,
     closed.opened_position,
     closed.head_position,
     COALESCE(closed.merged_at, e.recorded_at) AS merged_at,
@@ -2238,9 +2240,14 @@ CREATE VIEW ledger.branch_life AS
    FROM ((((ledger.binding b
      JOIN ledger.event o ON (((o.binding_id = b.id) AND (o.kind = 'branch.opened'::text))))
      CROSS JOIN LATERAL json_to_record((o.body)::json) opened(branch_id text, base text, branched_from text))
-     LEFT JOIN ledger.event c ON (((c.kind = 'branch.closed'::text) AND (((c.body)::json ->> 'branch_id'::text) = opened.branch_id) AND (c.binding_id = ( SELECT binding.id
+     LEFT JOIN LATERAL ( SELECT event.binding_id,
+            event."position",
+            event.body
+           FROM ledger.event
+          WHERE ((event.kind = 'branch.closed'::text) AND (((event.body)::json ->> 'branch_id'::text) = opened.branch_id))
+         OFFSET 0) c ON ((c.binding_id = ( SELECT binding.id
            FROM ledger.binding
-          WHERE ((binding.url = b.url) AND (binding.branch = opened.base)))))))
+          WHERE ((binding.url = b.url) AND (binding.branch = opened.base))))))
      LEFT JOIN LATERAL json_to_record((c.body)::json) closed(head_position bigint, merged boolean) ON (true));
 
 CREATE VIEW ledger.claim AS
@@ -2344,6 +2351,86 @@ CREATE VIEW ledger.finished_branch AS
   WHERE (is_closed AND (NOT (EXISTS ( SELECT
            FROM ledger.inbox
           WHERE ((inbox.binding_id = life.binding_id) AND (inbox.state = 'open'::text))))));
+
+CREATE VIEW ledger.last_merge AS
+ WITH RECURSIVE sources(source) AS (
+         SELECT min(artifact.source) AS min
+           FROM ledger.artifact
+        UNION ALL
+         SELECT ( SELECT min(artifact.source) AS min
+                   FROM ledger.artifact
+                  WHERE (artifact.source > s_1.source)) AS min
+           FROM sources s_1
+          WHERE (s_1.source IS NOT NULL)
+        ), started AS NOT MATERIALIZED (
+         SELECT event.binding_id,
+            event."position",
+            ((event.body)::json ->> 'source'::text) AS source
+           FROM ledger.event
+          WHERE (event.kind = 'run.started'::text)
+        )
+ SELECT b.id AS binding_id,
+    s.source,
+    last."position"
+   FROM ((ledger.binding b
+     CROSS JOIN LATERAL ( SELECT s_1.source
+           FROM sources s_1
+          WHERE ((( SELECT max(event."position") AS max
+                   FROM ledger.event
+                  WHERE ((event.binding_id = b.id) AND (event.kind = 'branch.closed'::text))) IS NOT NULL) AND ( SELECT ((min(artifact.binding_id) <> b.id) OR (max(artifact.binding_id) <> b.id))
+                   FROM ledger.artifact
+                  WHERE (artifact.source = s_1.source)))
+         OFFSET 0) s)
+     CROSS JOIN LATERAL (( SELECT m."position"
+           FROM ( SELECT merge.binding_id,
+                    merge."position",
+                    merge.branch_binding_id,
+                    merge.branch,
+                    merge.opened_position,
+                    merge.head_position,
+                    merge.merged_at,
+                    merge.merged_by,
+                    merge.proposal_id
+                   FROM ledger.merge
+                  WHERE (merge.binding_id = b.id)
+                  ORDER BY merge."position" DESC
+                 LIMIT 20) m
+          WHERE (EXISTS ( SELECT
+                   FROM started
+                  WHERE (((started.binding_id = m.branch_binding_id) AND (started.source = s.source)) AND ((started."position" >= m.opened_position) AND (started."position" <= m.head_position)))
+                 OFFSET 0))
+          ORDER BY m."position" DESC
+         LIMIT 1)
+        UNION ALL
+        ( SELECT m."position"
+           FROM (( SELECT artifact.binding_id
+                   FROM ledger.artifact
+                  WHERE ((artifact.source = s.source) AND (artifact.binding_id < b.id))
+                UNION
+                 SELECT artifact.binding_id
+                   FROM ledger.artifact
+                  WHERE ((artifact.source = s.source) AND (artifact.binding_id > b.id))) own
+             CROSS JOIN LATERAL ( SELECT merge.binding_id,
+                    merge."position",
+                    merge.branch_binding_id,
+                    merge.branch,
+                    merge.opened_position,
+                    merge.head_position,
+                    merge.merged_at,
+                    merge.merged_by,
+                    merge.proposal_id
+                   FROM ledger.merge
+                  WHERE (merge.branch = ( SELECT binding.branch
+                           FROM ledger.binding
+                          WHERE (binding.id = own.binding_id)))
+                 OFFSET 0) m)
+          WHERE ((m.binding_id = b.id) AND (EXISTS ( SELECT
+                   FROM started
+                  WHERE (((started.binding_id = m.branch_binding_id) AND (started.source = s.source)) AND ((started."position" >= m.opened_position) AND (started."position" <= m.head_position)))
+                 OFFSET 0)))
+          ORDER BY m."position" DESC
+         LIMIT 1)
+ LIMIT 1) last);
 
 CREATE VIEW ledger.open_binding AS
  SELECT id AS binding_id
