@@ -3,6 +3,7 @@
 The change log names the objects that have changed. Their rows are fetched again, with the rows in which they are
 nested, and all other rows come from a file that the previous read left. An endpoint is read in full if
 ``side_effects`` says that this is not enough, or if the result does not have as many rows as the server counts.
+NetBox is asked to count only the endpoints that have a filter, or that one of the changes can affect.
 
 The file holds rows, not differences, and is replaced together with its cursor. So a plan that fails or is never
 applied loses nothing. The cursor is read before the rows, so a change in between is at worst fetched twice.
@@ -87,8 +88,12 @@ class CachingSource:
             self._full_reason = exc.reason
 
     def count(self, endpoint: str) -> int | None:
-        """Return the number of rows that the server counts."""
-        self._counts[endpoint] = self._source.count(endpoint)
+        """Return the number of rows. Ask the server, unless the log shows that the cached number still holds."""
+        cached = self._previous_rows.get(endpoint)
+        if cached is None or self._source.needs_count(endpoint, self._changes):
+            self._counts[endpoint] = self._source.count(endpoint)
+        else:
+            self._counts[endpoint] = len(cached)
         return self._counts[endpoint]
 
     def rows(self, endpoint: str) -> Iterator[Row]:

@@ -202,6 +202,10 @@ class LoggedSource(_DjangoSource, ABC):
             return False  # It may read a value that the server derives, such as a count.
         return side_effects.is_logged(self._get_resource(endpoint), self.find_field_names(endpoint))
 
+    @abstractmethod
+    def needs_count(self, endpoint: str, changed_types: Collection[str]) -> bool:
+        """Return whether an endpoint may have gained or lost rows, given the content types that the log names."""
+
     def has_known_fields(self, endpoint: str) -> bool:
         """Return whether the mapping reads only the fields of :meth:`find_field_names`."""
         return self._context.find_paths(endpoint) is not None
@@ -239,6 +243,13 @@ class NetBoxSource(LoggedSource):
         """Return the current number of rows. Asking for ids alone saves NetBox the queries for related objects."""
         return self._open_endpoint(endpoint, {"ordering": "id", "fields": "id"}).fetch(_ONE_ROW).hints.total
 
+    def needs_count(self, endpoint: str, changed_types: Collection[str]) -> bool:
+        """Return False only for an endpoint without query parameters that none of the changes can affect."""
+        if self._client.get_configured_params(self._build_path(endpoint)) or not self.is_logged(endpoint):
+            return True
+        resource = self._get_resource(endpoint)
+        return any(side_effects.can_change_netbox_count(resource, name) for name in changed_types)
+
     def _read_rows(self, endpoint: str, filters: Mapping[str, Any]) -> Iterator[Row]:
         """Yield rows with only the fields that the mapping or a filter reads."""
         params = {"ordering": "id", **filters}
@@ -263,6 +274,10 @@ class NautobotSource(LoggedSource):
     """``init`` makes up names from the devices at the ends of a cable, and from the site around a rack's room."""
 
     _major_version: int | None = None
+
+    def needs_count(self, endpoint: str, changed_types: Collection[str]) -> bool:  # noqa: ARG002
+        """Return True, because Nautobot creates some rows without an entry, such as a new device's interfaces."""
+        return True
 
     def _read_rows(self, endpoint: str, filters: Mapping[str, Any]) -> Iterator[Row]:
         """Yield rows with their peers nested as deeply as the mapping reads them."""

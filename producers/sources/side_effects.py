@@ -1,7 +1,7 @@
 """What the change logs of NetBox and Nautobot leave out.
 
 An entry names one object. That usually changes the object's own row, and the rows in which it is nested as a peer.
-The tables here list the exceptions, as found in NetBox 4.7 and Nautobot 3.2. A name that is listed needlessly only
+The tables here list the exceptions, as found in NetBox 4.7 and Nautobot 3.2. An effect that is listed needlessly only
 costs time. One that is missing leaves a value out of date until the next full read.
 """
 
@@ -29,7 +29,7 @@ _CABLING = r"dcim\.(cable.*|frontport|rearport|portmapping)|circuits\.circuitter
 
 _DERIVED_FIELDS = {
     # Computed from any number of other objects.
-    r".*_count|count_.*|allocated_.*|available_power|utilization|tagged_items": r".*",
+    r".*_count|count_.*|allocated_(disk|memory|vcpus)|available_power|utilization|tagged_items": r".*",
     r"display|natural_slug|config_context": r".*",
     r"_depth|depth|tree_depth|children": r".*",
     # Found by following cables.
@@ -61,6 +61,27 @@ _DERIVED_FIELDS = {
 _TREES = re.compile(r".*group|dcim\.(devicerole|location|platform|region)")
 """The content types that nest. A filter on one of them also selects the rows of its descendants."""
 
+_ON_PORTS = (
+    r"dcim/(cables|inventory-items|mac-addresses)|ipam/(fhrp-group-assignments|ip-addresses)|wireless/wireless-links"
+    r"|.*/(cable|l2vpn|tunnel|virtual-circuit)-terminations"
+)
+_ON_MACHINES = rf"{_ON_PORTS}|ipam/services|virtualization/(interfaces|virtual-disks|virtual-machines)"
+_ON_DEVICES = rf"{_ON_MACHINES}|dcim/(.*-(bays|intakes|outflows|outlets|ports)|interfaces|modules|virtual-.*)"
+
+_NETBOX_DEPENDENTS = {
+    r"dcim\.device": _ON_DEVICES,
+    r"virtualization\.virtualmachine": _ON_MACHINES,
+    r"dcim\.interface|virtualization\.vminterface": _ON_PORTS,
+    r"ipam\.ipaddress": r".*/(devices|services|tunnel-terminations|virtual-device-contexts|virtual-machines)",
+    r"ipam\.(aggregate|iprange|prefix)|extras\.journalentry": r"",
+}
+"""The content types that are edited most, each with the pattern of the endpoints whose rows belong to such objects.
+
+NetBox logs every row that it creates or deletes, even from a template or in a cascade. But a permission can have a
+constraint, which is a filter that we cannot see. If a token may view only the interfaces at one site, then moving a
+device there adds rows to ``dcim/interfaces``, and the log names only the device.
+"""
+
 
 def is_known_type(name: str) -> bool:
     """Return whether a change of such an object has no effects beyond those listed here.
@@ -87,6 +108,16 @@ def find_derived_field(fields: Collection[str], changed_types: Collection[str]) 
             if re.fullmatch(pattern, field):
                 return field
     return None
+
+
+def can_change_netbox_count(endpoint: str, changed_type: str) -> bool:
+    """Return whether a change of such an object can add rows to an unfiltered endpoint of NetBox, or remove some."""
+    if normalize_type(changed_type) == normalize_type(endpoint):
+        return True
+    for pattern, dependents in _NETBOX_DEPENDENTS.items():
+        if re.fullmatch(pattern, changed_type):
+            return re.fullmatch(dependents, endpoint) is not None
+    return True  # Nearly anything can belong to a site or a tenant, for example.
 
 
 def has_tree(types: Collection[str]) -> bool:

@@ -140,6 +140,53 @@ async def test_requests_for_one_edit_do_not_depend_on_the_inventory(
     assert requests == [8, 8]  # Five for the log, one count for each endpoint, and the row.
 
 
+async def list_requested_endpoints(source: SourceEdits, server: LoggedServer) -> set[str]:
+    """Plan, and return the last part of each path that was requested, except that of the log."""
+    server.requests.clear()
+    await source.plan()
+    return {request.url.path.split("/")[-2] for request in server.requests} - {"object-changes"}
+
+
+async def test_netbox_is_asked_only_about_endpoints_that_a_change_can_affect(
+    source: SourceEdits, server: LoggedServer
+) -> None:
+    source.views |= {"dcim.cables": "label", "dcim.devices": "name", "dcim.power-ports": "allocated_draw"}
+    await source.plan()
+    source.edit_interface()
+
+    assert await list_requested_endpoints(source, server) == {"interfaces", "cables"}
+    assert await list_requested_endpoints(source, server) == set()
+
+
+@pytest.mark.parametrize(
+    ("name", "endpoint", "params"),
+    [
+        ("nautobot", "dcim.devices", {}),
+        ("netbox", "dcim.devices?cf_managed=true", {}),
+        ("netbox", "dcim.devices", {"tenant_id": "1"}),
+    ],
+)
+async def test_nautobot_and_filtered_endpoints_are_counted_without_a_change(
+    source: SourceEdits, server: LoggedServer, endpoint: str, params: dict[str, str]
+) -> None:
+    source.views = {endpoint: "name"}
+    source.settings["params"] = params
+    await source.plan()
+
+    assert await list_requested_endpoints(source, server) == {"devices"}
+
+
+@pytest.mark.parametrize("moved", ["dcim.devices", "dcim.racks"])
+async def test_rows_that_move_into_the_view_of_the_token_are_found(
+    source: SourceEdits, server: LoggedServer, moved: str
+) -> None:
+    server.constraints["dcim.interfaces"] = {"site_id": 2}
+    before = len(operations(await source.plan()))
+    server.update(moved, {"id": 1, "site": 2})
+
+    assert len(operations(await source.plan())) == before + 3
+
+
 async def test_renamed_peer_of_an_unmapped_endpoint_refreshes_only_its_rows(
     source: SourceEdits, server: LoggedServer
 ) -> None:

@@ -39,6 +39,7 @@ class LoggedServer(RestServer):
     Attributes:
         log: The entries, oldest first.
         may_view_log: False makes requests for the log fail with 403.
+        constraints: By endpoint, the filter that the token's permission adds to every request.
     """
 
     def __init__(self, name: str) -> None:
@@ -47,6 +48,7 @@ class LoggedServer(RestServer):
         self.name = name
         self.log: list[Row] = []
         self.may_view_log = True
+        self.constraints: dict[str, Row] = {}
         self.now = datetime(2026, 1, 1, tzinfo=UTC)
         self._tables: dict[str, dict[Any, Row]] = defaultdict(dict)
         self._sequences: dict[str, itertools.count[int]] = defaultdict(lambda: itertools.count(1))
@@ -106,6 +108,7 @@ class LoggedServer(RestServer):
                 return httpx.Response(403, json={"detail": "You do not have permission to perform this action."})
             self.rows[endpoint] = self._select_entries(query)
         else:
+            query = query.merge(self.constraints.get(endpoint))
             self.rows[endpoint] = [self._render(endpoint, row) for row in self._select(endpoint, query)]
         response = super().respond(request)
         if self._is_netbox and self.version == "4.2" and request.headers.get("content-type") != "application/json":
