@@ -45,7 +45,7 @@ select m.binding_id, b.url, b.branch, m.node_id, coalesce(n.kind, m.kind) as kin
        m.name as matched_name, m.identity as matched_identity
 from match m
 join ledger.binding b on b.id = m.binding_id
-left join ledger.node n on (n.binding_id, n.node_id) = (m.binding_id, m.node_id)
+left join lateral (select * from ledger.node where (binding_id, node_id) = (m.binding_id, m.node_id) limit 1) n on true
 order by m.rank, n.deleted_position is not null, m.name <> coalesce(n.name, m.name), octet_length(m.name),
          m.name collate "C", m.position desc;
 
@@ -260,8 +260,9 @@ left join lateral (
     select position, 0 as branch_position, run_id, recorded_at, outcome = 'applied' as confirmed from ledger.operation
     where (binding_id, position) = (n.binding_id, n.deleted_position) and position <= $3
     union all
-    select position, branch_position, run_id, recorded_at, confirmed from ledger.field_write
-    where (binding_id, node_id) = (n.binding_id, n.node_id) and action = 'delete' and position <= $3
+    select position, branch_position, run_id, recorded_at, confirmed
+    from (select * from ledger.field_write where (binding_id, node_id) = (n.binding_id, n.node_id) offset 0) own
+    where action = 'delete' and position <= $3
     order by confirmed desc, position desc limit 1
 ) d on true
 where n.binding_id = $1 and n.node_id = any ($2::text[]);
