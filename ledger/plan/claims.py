@@ -160,21 +160,26 @@ class OwnedValue(StrictModel):
     value: Any
 
 
+class FoundValues(StrictModel):
+    """What some fields of an object have, or had, at the destination, in the shape of a ``Baseline``."""
+
+    values: dict[str, Any] = Field(default_factory=dict)
+    links: dict[str, KeyText | None] = Field(default_factory=dict)
+    peers: dict[str, list[KeyText]] = Field(default_factory=dict)
+
+
 class Restoration(StrictModel):
-    """The parts of an object's ownership that a revert restores besides the claim. See ``ObjectOwnership``."""
+    """The parts of an object's ownership that a revert restores besides the claim. See ``ObjectOwnership``.
+
+    Attributes:
+        baselines: The earlier baseline of each field to which the revert writes a manual edit back.
+    """
 
     owners: dict[str, str] = Field(default_factory=dict)
     created_by: str | None = None
     orphan_of: str | None = None
     former_ids: list[str] = Field(default_factory=list)
-
-
-class FoundValues(StrictModel):
-    """What some fields of an object have at the destination, in the shape of a ``Baseline``."""
-
-    values: dict[str, Any] = Field(default_factory=dict)
-    links: dict[str, KeyText | None] = Field(default_factory=dict)
-    peers: dict[str, list[KeyText]] = Field(default_factory=dict)
+    baselines: FoundValues | None = None
 
 
 class HeldLoss(StrictModel):

@@ -18,7 +18,7 @@ from ledger.ownership.baseline import Baseline
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.canonical import canonical_json_text
-from ledger.plan.claims import Claim
+from ledger.plan.claims import Claim, FoundValues
 from ledger.projections.field_writes import is_same_json
 from ledger.projections.outcomes import FieldWriteRow
 from ledger.projections.page import Transaction
@@ -35,6 +35,7 @@ class NodeWrites:
         old_peers: The peers that the plan found in each relationship that it changes.
         linked_by, unlinked_by: The other nodes whose writes have added or removed a link to this one.
         planned: The plan's claim on the node, in force or not. None if the plan leaves the claim as it is.
+        restored: The baselines of the fields to which a revert has written manual edits back.
     """
 
     rows: list[FieldWriteRow] = field(default_factory=list)
@@ -42,6 +43,7 @@ class NodeWrites:
     linked_by: set[str] = field(default_factory=set)
     unlinked_by: set[str] = field(default_factory=set)
     planned: Claim | None = None
+    restored: FoundValues | None = None
 
 
 async def read_node_writes(tx: Transaction, run_id: str, run: RunProgress) -> dict[str, NodeWrites]:
@@ -58,7 +60,17 @@ async def read_node_writes(tx: Transaction, run_id: str, run: RunProgress) -> di
                 relinked.add(row.node_id)
     if relinked:
         await _add_peers(tx, run, writes, relinked)
+    if run.is_revert:
+        await _add_restored_baselines(tx, run, writes)
     return writes
+
+
+async def _add_restored_baselines(tx: Transaction, run: RunProgress, writes: dict[str, NodeWrites]) -> None:
+    async for changes in iter_claim_changes(tx, run.checksum):
+        for change in changes:
+            node_id = run.get_node_id(change.node)
+            if node_id in writes and change.restore is not None:
+                writes[node_id].restored = change.restore.baselines
 
 
 async def _add_peers(tx: Transaction, run: RunProgress, writes: dict[str, NodeWrites], relinked: set[str]) -> None:
@@ -87,17 +99,23 @@ def _compare_peers(row: FieldWriteRow, old_peers: Sequence[str]) -> tuple[set[st
 
 
 def record_writes(owned: ObjectOwnership, writes: NodeWrites, run: RunProgress, history: FieldHistory) -> None:
-    """Make what a run has written the baseline of an object."""
+    """Make what a run has written the baseline of an object, unless it is a manual edit that a revert restores."""
     baseline = owned.get_baseline()
     in_force = owned.claims.get(run.source, Claim())
     planned = writes.planned or in_force
     _record_other_ends(baseline, owned, writes, planned, run)
 
     former_names = history.get_former_names(owned.kind)
+    restored = writes.restored or FoundValues()
     for row in writes.rows:
         name = former_names.get(row.field) or row.field
         value = json.loads(row.new)
-        if row.peer_ids is None:
+        if row.field in restored.values:
+            baseline.values[name] = restored.values[row.field]
+        elif row.field in restored.links:
+            target = restored.links[row.field]
+            baseline.links[name] = None if target is None else run.get_node_id(target)
+        elif row.peer_ids is None:
             # The table rewrites numbers such as 1e+22, so an equal claim is the better copy.
             claimed = in_force.values.get(name)
             baseline.values[name] = claimed if is_same_json(row.new, canonical_json_text(claimed)) else value

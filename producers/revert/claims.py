@@ -3,6 +3,8 @@
 If the run began to claim the description of sw1, the revert releases it. If the run took the description from another
 source, the revert gives it back. What the source has claimed in later runs stays, and so does the claim on an object
 that the revert cannot write.
+
+If the run overwrote or deleted a manual edit, the revert restores the earlier baseline too, so it is an edit again.
 """
 
 from __future__ import annotations
@@ -13,12 +15,13 @@ from typing import Any
 from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.canonical import same_bytes
-from ledger.plan.claims import Claim, ClaimChange, Restoration, merge_claims
+from ledger.plan.claims import Claim, ClaimChange, FoundValues, Restoration, merge_claims
 from ledger.plan.coverage import FieldConflict
 from ledger.plan.describe import is_reference
 from ledger.plan.ids import TargetId
 from ledger.plan.model import NODE_ID
 from producers.planner.claim_index import ClaimIndex
+from producers.planner.declared import DeclaredObject
 from producers.planner.declared_planner import DeclaredPlan
 from producers.revert.model import RevertConflict, RevertContext
 from producers.revert.ownership import OwnershipHistory
@@ -30,8 +33,10 @@ The plan's claims use the id of that operation in place of a node id.
 """
 
 
-def restore_claims(context: RevertContext, plan: DeclaredPlan) -> list[ClaimChange]:
-    """Return the changes of claims for a revert's plan."""
+def restore_claims(
+    context: RevertContext, plan: DeclaredPlan, writes: Mapping[PeerPointer, DeclaredObject]
+) -> list[ClaimChange]:
+    """Return the changes of claims for a revert's plan, which was made from ``writes``."""
     history = context.history
     skipped = {node_id for node_id in plan.rows if plan.is_skipped(node_id)}
     create_ids: dict[str, str | None] = {}
@@ -43,17 +48,22 @@ def restore_claims(context: RevertContext, plan: DeclaredPlan) -> list[ClaimChan
     written = {PeerPointer(row.kind, node_id) for node_id, row in plan.rows.items()}
     changes = []
     for node in sorted((history.list_changed() | written) - context.changes.created):
+        baselines = _find_edited_baselines(context, writes[node], create_ids) if node in writes else None
         if create_ids.get(node.id):
-            changes.append(_claim_recreated(history, node, create_ids, plan))
+            changes.append(_claim_recreated(history, node, create_ids, plan, baselines))
         elif node.id in context.nodes and node.id not in skipped:
-            change = _claim_existing(history, node, create_ids)
+            change = _claim_existing(history, node, create_ids, baselines)
             if change is not None:
                 changes.append(change)
     return changes
 
 
 def _claim_recreated(
-    history: OwnershipHistory, node: PeerPointer, create_ids: _CreateIds, plan: DeclaredPlan
+    history: OwnershipHistory,
+    node: PeerPointer,
+    create_ids: _CreateIds,
+    plan: DeclaredPlan,
+    baselines: FoundValues | None,
 ) -> ClaimChange:
     """Give an object that is created again its old claim and its origin."""
     before = history.get_versions(node).before
@@ -65,11 +75,14 @@ def _claim_recreated(
         orphan_of=before.orphan_of,
         created_by=before.created_by,
         former_ids=[*before.former_ids, node.id],
+        baselines=baselines,
     )
     return _build_change(history, node, plan.build_create_id(node.id), claim, restoration)
 
 
-def _claim_existing(history: OwnershipHistory, node: PeerPointer, create_ids: _CreateIds) -> ClaimChange | None:
+def _claim_existing(
+    history: OwnershipHistory, node: PeerPointer, create_ids: _CreateIds, baselines: FoundValues | None
+) -> ClaimChange | None:
     """Undo the run's changes to a claim, but not later ones. Return None if nothing would differ."""
     before, after, now = history.get_versions(node)
     claim = merge_claims(
@@ -78,9 +91,38 @@ def _claim_existing(history: OwnershipHistory, node: PeerPointer, create_ids: _C
         other=_translate_claim(history, before, create_ids),
     )
     owners = history.find_owners_to_restore(node)
-    if not owners and same_bytes(dict(claim), dict(now.claims.get(history.source, Claim()))):
+    if not owners and baselines is None and same_bytes(dict(claim), dict(now.claims.get(history.source, Claim()))):
         return None
-    return _build_change(history, node, node.id, claim, Restoration(owners=owners, orphan_of=before.orphan_of))
+    restoration = Restoration(owners=owners, orphan_of=before.orphan_of, baselines=baselines)
+    return _build_change(history, node, node.id, claim, restoration)
+
+
+def _find_edited_baselines(context: RevertContext, write: DeclaredObject, create_ids: _CreateIds) -> FoundValues | None:
+    """Return the baselines from before the run that differ from what the revert writes, or None if none does."""
+    history = context.history
+    before = history.get_versions(PeerPointer(write.kind, write.id)).before
+    baseline = before.get_baseline()
+    # A field without a baseline was expected to be empty, unless the run adopted the object.
+    had_row = before.claims.get(history.source, Claim()).has_row or history.source in before.dropped_rows
+    known_fields = [*write.values, *write.peers] if had_row else baseline.fields
+
+    values = {}
+    for name, value in write.values.items():
+        if name in known_fields and not same_bytes(value, baseline.values.get(name)):
+            values[name] = baseline.values.get(name)
+
+    links: dict[str, str | None] = {}
+    relationships = context.schema.kinds[write.kind].relationships
+    for name, peer_ids in write.peers.items():
+        if name not in known_fields or relationships[name].cardinality == "many":
+            continue  # The baseline of a list follows the claims, and never adopts an edit.
+        if recorded_id := baseline.links.get(name):
+            expected_id = history.get_current_id(recorded_id)
+            if expected_id not in peer_ids:
+                links[name] = create_ids.get(expected_id, expected_id)
+        elif peer_ids:
+            links[name] = None
+    return FoundValues(values=values, links=links) if values or links else None
 
 
 def _translate_claim(history: OwnershipHistory, owned: ObjectOwnership, create_ids: _CreateIds) -> Claim:

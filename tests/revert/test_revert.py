@@ -354,3 +354,21 @@ async def test_id_that_stands_in_for_a_key_is_not_a_former_name(lab: RevertLab) 
         await ledger.catch_up(lab.pipeline.binding_id)
         [node] = await ledger.list_nodes([lab.pipeline.binding_id], [lab.find("cable").id])
         assert (await get_history(ledger, node)).former_names == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_deleted", [True, False])
+async def test_manual_edits_that_a_revert_brings_back_are_still_kept(lab: RevertLab, is_deleted: bool) -> None:
+    inventory = host(note="source", mtu=None, place="north")
+    inventory["Host"]["other"] = {}
+    await lab.load("a", inventory)
+    lab.edit("h", note="manual", mtu=9000, place=lab.find("south").id)
+    before = await lab.dump()
+    without_host: Inventory = {**inventory, "Campus": {"south": {}}, "Host": {"other": {}}}
+    run = await lab.load("a", without_host if is_deleted else inventory, prune=True)
+    assert run.held is None
+
+    await lab.revert(run)
+
+    assert operations(await lab.plan("a", inventory, config={"on_drift": "keep"})) == []
+    assert await lab.dump() == before
