@@ -103,7 +103,11 @@ def record_writes(owned: ObjectOwnership, writes: NodeWrites, run: RunProgress, 
             baseline.values[name] = claimed if is_same_json(row.new, canonical_json_text(claimed)) else value
         elif isinstance(value, list):
             # Only what the write changed counts, because it also repeats the peers that people have added.
-            added, removed = _compare_peers(row, writes.old_peers.get(row.field, ()))
+            old_peers = writes.old_peers.get(row.field, ())
+            added, removed = _compare_peers(row, old_peers)
+            if run.is_revert and None in row.peer_ids:
+                # The row lacks the id of a peer that no run has written, such as a tag. The restored claim has it.
+                added |= set(planned.peers.get(name, ())).difference(old_peers)
             listed = _collect_listed_peers(owned, name, run, planned)
             baseline.change_peers(name, added=added & listed, removed=removed - listed)
         elif value is None:

@@ -328,6 +328,16 @@ async def test_number_from_the_pool_of_a_template_is_not_an_edit(lab: RevertLab)
 
 
 @pytest.mark.slow
+async def test_restored_link_to_a_tag_that_no_run_has_written_is_not_an_edit(lab: RevertLab) -> None:
+    red = lab.pipeline.add("LabTag", name="red")
+    lab.pipeline.add("LabTag", name="blue")
+    await lab.run(upsert("Host", h={"tags": ["red"]}))
+    await lab.revert(await lab.run(upsert("Host", h={"tags": ["blue"]})))
+    state = await lab.get_state("h")
+    assert state.get_baseline().peers["tags"] == [red]
+
+
+@pytest.mark.slow
 async def test_deleted_peer_returns_to_a_list_of_several_kinds(lab: RevertLab) -> None:
     add = lab.pipeline.add
     memo = add("LabNote", name="memo")
