@@ -307,6 +307,29 @@ async def test_releases_of_an_approved_run_are_not_requested_again(site: Install
     assert (resumed.run.run_id, resumed.held_run, list_states(site)) == (run_id, None, ["merged", "open"])
 
 
+async def test_approved_rename_of_a_skipped_row_is_not_requested_again(site: Installation) -> None:
+    async def propose_with_ids(names: str, **fields: dict[str, str]) -> SyncResult:
+        write(site, names, **fields)
+        config = site.cli.folder / "config.yml"
+        config.write_text(config.read_text() + "track_renames: true\n")
+        options = PlanOptions(prune=True, continue_on_error=True)
+        return await site.app.sync("config.yml", options, policy=Policy(deliver="proposed_change"))
+
+    await propose_with_ids("abcd")
+    merge(site)
+    await propose_as_other(site, "z")  # So c cannot take that name.
+    merge(site)
+    changes = {"a": {"name": "b"}, "b": {"name": "y"}, "c": {"name": "z"}, "d": NEW}
+    held = (await propose_with_ids("abcd", **changes)).held_run
+    assert held is not None
+    site.cli.expect(7, "approve", held.run_id, "--reason", "renamed")
+    merge(site)
+
+    resumed = await propose_with_ids("abcd", **changes)
+
+    assert (resumed.held_run, list_states(site)[-1]) == (None, "open")
+
+
 async def test_approved_run_is_not_resumed_if_a_released_row_is_back(site: Installation) -> None:
     await sync(site, "abcde")
     await propose_as_other(site, "c")

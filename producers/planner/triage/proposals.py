@@ -131,10 +131,12 @@ def _list_deferred_runs(wanted: WantedPlan) -> list[_DeferredRun]:
     runs = []
     for run_id, changes in changes_by_run.items():
         claims = [claim for claim in wanted.context.ledger.waiting_claims if claim.approval.run_id == run_id]
-        claims = [claim for claim in claims if wanted.could_plan_claim(claim)]
-        if all(map(wanted.repeats_claim, claims)) and not any(map(wanted.is_outdated, changes)):
+        plannable = [claim for claim in claims if wanted.could_plan_claim(claim)]
+        # A pass asks about a doubted rename even if its row is skipped. Asking again would replace the approved run.
+        renames = [claim for claim in claims if claim.is_doubted_rename and not wanted.could_plan_claim(claim)]
+        if all(map(wanted.repeats_claim, plannable)) and not any(map(wanted.is_outdated, changes)):
             rival = _find_rival(wanted.context, [change.operation for change in changes])
-            runs.append(_DeferredRun(run_id, [*changes, *claims], rival))
+            runs.append(_DeferredRun(run_id, [*changes, *plannable, *renames], rival))
     return runs
 
 
