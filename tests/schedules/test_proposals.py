@@ -587,6 +587,22 @@ async def test_proposal_is_closed_when_its_change_would_now_be_held(site: Instal
     assert list_states(site) == ["closed"]
 
 
+async def test_approved_run_is_requested_again_if_its_change_has_a_new_hold(site: Installation) -> None:
+    approved = await defer_deletes(site)
+    merge(site)
+    config = site.cli.folder / "config.yml"
+    config.write_text(config.read_text() + "    filters: [{field: name, operation: '!=', value: c}]\n")
+
+    result = await site.app.sync("config.yml", PlanOptions(prune=True), policy=PROPOSING)
+    assert (list_states(site), (await site.app.get_run(approved)).state) == (["merged"], "superseded")
+
+    assert result.held_run is not None
+    await site.app.approve(result.held_run.run_id, reason="the filter is right")
+    await site.app.wait(result.held_run.run_id)
+    await site.app.sync("config.yml", PlanOptions(prune=True), policy=PROPOSING)
+    assert list_states(site) == ["merged", "open"]
+
+
 async def test_proposing_pass_replaces_a_request_that_would_write_directly(site: Installation) -> None:
     await sync(site, "abc")
     direct, proposing = (await sync(site, "a")).held_run, (await propose(site, "a")).held_run

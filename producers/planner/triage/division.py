@@ -96,7 +96,7 @@ def triage_changes(
     """Divide ``content``, which has all changes of the ``computed`` plan with their needs."""
     wanted = WantedPlan(context, computed, content)
     earlier = collect_earlier_changes(context.ledger)
-    queue = ProposalQueue(wanted, _find_outdated_proposed(wanted, selection))
+    queue = ProposalQueue(wanted, _find_outdated_proposed(wanted, selection), _find_valid_deferred(wanted))
 
     # Guards and rules judge the full plan first, so that --only and max_deletes get nothing past them. For example, the
     # creates of a wrong export stay held although its deletes are skipped.
@@ -156,23 +156,37 @@ def _summarise_grace(content: PlanContent) -> GraceSummary:
 
 
 def _find_outdated_proposed(wanted: WantedPlan, selection: Selection | None) -> list[HeldChange]:
-    """Return the proposed changes that are outdated, or would now be held for a cause that nobody has approved."""
+    """Return the proposed changes because of which the pass closes the open proposal."""
     proposed = wanted.context.ledger.proposed
     if selection is not None:  # --only closes no proposal over a change that it was not asked about.
         proposed = [item for item in proposed if selection.selects(item.change)]
-    if not proposed:
+    return _find_outdated(wanted, proposed)
+
+
+def _find_valid_deferred(wanted: WantedPlan) -> dict[str, list[HeldChange]]:
+    """Return the changes of the deferred runs by run id, without the runs whose proposal the next pass would close."""
+    changes_by_run = defaultdict(list)
+    for change in wanted.context.ledger.waiting:
+        if change.approval.is_deferred:
+            changes_by_run[change.approval.run_id].append(change)
+    return {run_id: changes for run_id, changes in changes_by_run.items() if not _find_outdated(wanted, changes)}
+
+
+def _find_outdated(wanted: WantedPlan, items: Sequence[HeldChange]) -> list[HeldChange]:
+    """Return the changes of one run that are outdated, or would now be held for a cause that nobody has approved."""
+    if not items:
         return []
     # They are judged without the newer changes, which would count towards a rule such as ``more_than``.
-    targets = {item.target for item in proposed}
+    targets = {item.target for item in items}
     repeats = wanted.content.select([change for change in wanted.content.writes if change.target in targets])
-    approved = {hold.cause for hold in proposed[0].approval.request.holds}
+    approved = {hold.cause for hold in items[0].approval.request.holds}
     held = set()
     holds_by_target, _ = _find_holds(wanted, EarlierChanges(), repeats)
     for target, holds in holds_by_target.items():
         causes = {hold.cause for hold in holds} - approved
         if any(HOLD_CAUSES[cause].waiver is None for cause in causes):  # The proposing pass may have had a waiver.
             held.add(target)
-    return [item for item in proposed if item.target in held or wanted.is_outdated(item)]
+    return [item for item in items if item.target in held or wanted.is_outdated(item)]
 
 
 def _judge_full_plan(

@@ -17,8 +17,7 @@ held plan, so its other held changes are skipped meanwhile.
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Sequence, Set
+from collections.abc import Mapping, Sequence, Set
 from typing import NamedTuple
 
 from ledger.core.text import format_count
@@ -59,14 +58,16 @@ class _DeferredRun(NamedTuple):
 class ProposalQueue:
     """The open proposal and the deferred runs of a source. A pass calls ``find_queued``, and later ``skip_unready``."""
 
-    def __init__(self, wanted: WantedPlan, outdated: Sequence[HeldChange]) -> None:
+    def __init__(
+        self, wanted: WantedPlan, outdated: Sequence[HeldChange], deferred: Mapping[str, Sequence[HeldChange]]
+    ) -> None:
         self._context = wanted.context
         ledger = wanted.context.ledger
         self._is_proposing = ledger.deliver == "proposed_change"
         self._outdated = outdated
         # An outdated proposal is about to be closed, and a pass that writes directly does not wait for one.
         self._proposal_ahead = ledger.proposal if self._is_proposing and not self._outdated else None
-        self._deferred = _list_deferred_runs(wanted)
+        self._deferred = _list_deferred_runs(wanted, deferred)
         # The writer would refuse a run that has a rival, so no pass tries to propose it.
         self._next_run_id = next((run.run_id for run in self._deferred if run.rival is None), None)
 
@@ -122,17 +123,13 @@ class ProposalQueue:
         return reasons | _skip_until_merged(content, in_held_plan)
 
 
-def _list_deferred_runs(wanted: WantedPlan) -> list[_DeferredRun]:
-    """Return the deferred runs that have no outdated change, oldest first."""
-    changes_by_run = defaultdict(list)
-    for change in wanted.context.ledger.waiting:
-        if change.approval.is_deferred:
-            changes_by_run[change.approval.run_id].append(change)
+def _list_deferred_runs(wanted: WantedPlan, changes_by_run: Mapping[str, Sequence[HeldChange]]) -> list[_DeferredRun]:
+    """Return those of some deferred runs that have no outdated claim, oldest first."""
     runs = []
     for run_id, changes in changes_by_run.items():
         claims = [claim for claim in wanted.context.ledger.waiting_claims if claim.approval.run_id == run_id]
         claims = [claim for claim in claims if wanted.could_plan_claim(claim)]
-        if all(map(wanted.repeats_claim, claims)) and not any(map(wanted.is_outdated, changes)):
+        if all(map(wanted.repeats_claim, claims)):
             rival = _find_rival(wanted.context, [change.operation for change in changes])
             runs.append(_DeferredRun(run_id, [*changes, *claims], rival))
     return runs
