@@ -100,11 +100,12 @@ def _claim_existing(
 def _find_edited_baselines(context: RevertContext, write: DeclaredObject, create_ids: _CreateIds) -> FoundValues | None:
     """Return the baselines from before the run that differ from what the revert writes, or None if none does."""
     history = context.history
-    before = history.get_versions(PeerPointer(write.kind, write.id)).before
+    before, after, _ = history.get_versions(PeerPointer(write.kind, write.id))
     baseline = before.get_baseline()
     # A field without a baseline was expected to be empty, unless the run adopted the object.
     had_row = before.claims.get(history.source, Claim()).has_row or history.source in before.dropped_rows
-    known_fields = [*write.values, *write.peers] if had_row else baseline.fields
+    is_adopted = not had_row and after.claims.get(history.source, Claim()).has_row
+    known_fields = baseline.fields if is_adopted else [*write.values, *write.peers]
 
     values = {}
     for name, value in write.values.items():

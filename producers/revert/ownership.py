@@ -6,7 +6,7 @@ that field by now? And if the run took the description from another source, does
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import replace
 from typing import Any, NamedTuple, Self
 
@@ -18,6 +18,9 @@ from ledger.plan.canonical import same_bytes
 from ledger.plan.values import is_blank
 from ledger.store.ledger import Ledger
 from ledger.store.ownership import RunOwnership
+
+RunOwnershipReader = Callable[[Collection[str]], Awaitable[RunOwnership]]
+"""Reads the ownership around the run, with the schema's kinds: of some nodes, and of all whose ownership it changed."""
 
 
 class Versions(NamedTuple):
@@ -37,21 +40,28 @@ class OwnershipHistory:
     """
 
     def __init__(
-        self, ledger: Ledger, binding_id: int, source: str, run: RunOwnership, now: Ownership, schema: DestinationSchema
+        self,
+        ledger: Ledger,
+        binding_id: int,
+        source: str,
+        read_run: RunOwnershipReader,
+        now: Ownership,
+        schema: DestinationSchema,
     ) -> None:
         self.source = source
         self.now = now
         self._schema = schema
         self._ledger = ledger
         self._binding_id = binding_id
-        self._run = run
+        self._read_run = read_run
+        self._run = RunOwnership({}, {}, set())
         self._new_ids = {old_id: node_id for node_id, owned in now.objects.items() for old_id in owned.former_ids}
 
     @classmethod
     async def load(
-        cls, ledger: Ledger, binding_id: int, source: str, run: RunOwnership, schema: DestinationSchema
+        cls, ledger: Ledger, binding_id: int, source: str, read_run: RunOwnershipReader, schema: DestinationSchema
     ) -> Self:
-        """Read the present ownership. ``run`` must include the nodes that the run wrote, with the schema's kinds."""
+        """Read the present ownership. Call :meth:`fetch_versions` for the nodes that the run wrote next."""
         await ledger.wait_for_ownership(binding_id)
         recreated_ids = await ledger.list_restored_node_ids(binding_id)
         recorded = await ledger.read_ownership(binding_id, recreated_ids)
@@ -62,13 +72,19 @@ class OwnershipHistory:
             fields=renames.translate_paths(recorded.precedence.fields),
         )
         now = replace(recorded.follow_renames(schema), precedence=precedence)
-        return cls(ledger, binding_id, source, run, now, schema)
+        return cls(ledger, binding_id, source, read_run, now, schema)
 
     async def fetch(self, node_ids: Collection[str]) -> None:
         """Add the present ownership of some nodes to ``now``."""
         found = await self._ledger.read_ownership(self._binding_id, node_ids)
         # Keep the first position, so that the plan never claims to be newer than a part of what it has read.
         self.now = replace(self.now, objects={**self.now.objects, **found.follow_renames(self._schema).objects})
+
+    async def fetch_versions(self, node_ids: Collection[str]) -> None:
+        """Add the ownership of some nodes before and after the run, also under the ids that they had then."""
+        wanted = {*node_ids, *self._run.before, *self._run.after}
+        former_ids = [old_id for old_id, new_id in self._new_ids.items() if new_id in wanted]
+        self._run = await self._read_run(wanted.union(former_ids))
 
     async def fetch_referrers(self, node_ids: Collection[str]) -> None:
         """Add the present ownership of the nodes whose claims link to some nodes."""

@@ -179,7 +179,7 @@ def lose_events(cli: CommandLine, admin_dsn: str) -> None:
 
 
 def enrich_tags(cli: CommandLine) -> None:
-    """Overwrite a manual edit from a source that only updates, and then write without a freshness check."""
+    """Overwrite a manual edit from a source that only updates, revert that, and write without a freshness check."""
     nodes = cli.sandbox.store.default_branch.nodes
     tag_id = next(node.id for node in nodes.values() if node.values["name"] == "b")
 
@@ -190,7 +190,9 @@ def enrich_tags(cli: CommandLine) -> None:
     write_sheet("network")
     cli.sync()
     cli.sandbox.store.update(tag_id, {"owner": "by hand"})
-    cli.sync()
+    overwriting = cli.sync()
+    [revert] = cli.read(ExitCode.DONE, "revert", overwriting["run"]["run_id"], "--branch", "main")
+    cli.expect(ExitCode.DONE, "apply", *reviewed(revert))
     write_sheet("security")
     cli.sync("--freshness", "none")
 

@@ -198,7 +198,6 @@ async def test_recreated_object_lists_what_is_lost_and_stays_unclaimed(lab: Reve
     assert (await lab.get_state("h")).model_dump(exclude_defaults=True) == {
         "kind": "LabHost",
         "former_ids": [old],
-        "baseline_overrides": {"values": {"name": "h"}},
     }
 
 
@@ -381,4 +380,28 @@ async def test_manual_edits_that_a_revert_brings_back_are_still_kept(lab: Revert
     await lab.revert(run)
 
     assert operations(await lab.plan("a", inventory, config={"on_drift": "keep"})) == []
+    assert await lab.dump() == before
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("campus", ["south", None])
+async def test_manual_links_that_a_run_undid_from_their_other_end_are_kept_after_its_revert(
+    lab: RevertLab, campus: str | None
+) -> None:
+    inventory: Inventory = {
+        "Campus": {"north": {"hosts": ["h"]}, "south": {"hosts": []}},
+        "Tag": {"red": {"hosts": ["h"]}, "blue": {"hosts": []}},
+        "Host": {"h": {}},
+    }
+    await lab.load("a", inventory)
+    lab.edit("h", place=campus and lab.find(campus).id, tags=[lab.find("blue").id])
+    lab.pipeline.add("LabHost", name="unmapped", place=lab.find("north").id)
+    before = await lab.dump()
+    run = await lab.load("a", inventory)
+    assert lab.get_peers("north", "hosts") == {"h"}
+
+    await lab.revert(run)
+
+    next_plan = await lab.plan("a", inventory, config={"on_drift": "keep"})
+    assert [item for item in operations(next_plan) if item.action == "update"] == []
     assert await lab.dump() == before

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -34,6 +35,7 @@ from ledger.plan.kinds import KindRenames
 from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.plan.read import load_plan_artifact
 from ledger.store.ledger import Ledger
+from ledger.store.ownership import RunOwnership
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.result import Plan
 from producers.planner.run import open_run
@@ -149,11 +151,13 @@ async def save_revert_plan(
         renames=renames,
     )
     await ledger.wait_for_ownership(written_to.id)
-    around_run = await ledger.read_run_ownership(written_to.id, run_id, list(applied.values()))
-    around_run = around_run._replace(
-        before=RenamedObjects(around_run.before, renames), after=RenamedObjects(around_run.after, renames)
-    )
-    ownership = await OwnershipHistory.load(ledger, in_effect_on.id, artifact.source, around_run, schema)
+
+    async def read_run(node_ids: Collection[str]) -> RunOwnership:
+        before, after, changed = await ledger.read_run_ownership(written_to.id, run_id, node_ids)
+        return RunOwnership(RenamedObjects(before, renames), RenamedObjects(after, renames), changed)
+
+    ownership = await OwnershipHistory.load(ledger, in_effect_on.id, artifact.source, read_run, schema)
+    await ownership.fetch_versions(applied.values())
     state = LedgerState(ledger_id=await ledger.read_id(), position=ownership.now.position, revision=revision)
     request = replace(request, options=PlanOptions(continue_on_error=True), ledger=state)
     with open_run(artifact.source, request) as run:
