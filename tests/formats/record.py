@@ -191,7 +191,7 @@ def enrich_tags(cli: CommandLine) -> None:
     cli.sync()
     cli.sandbox.store.update(tag_id, {"owner": "by hand"})
     overwriting = cli.sync()
-    [revert] = cli.read(ExitCode.DONE, "revert", overwriting["run"]["run_id"], "--branch", "main")
+    revert = cli.read(ExitCode.DONE, "revert", overwriting["run"]["run_id"], "--branch", "main")
     cli.expect(ExitCode.DONE, "apply", *reviewed(revert))
     write_sheet("security")
     cli.sync("--freshness", "none")
