@@ -405,3 +405,13 @@ async def test_manual_links_that_a_run_undid_from_their_other_end_are_kept_after
     next_plan = await lab.plan("a", inventory, config={"on_drift": "keep"})
     assert [item for item in operations(next_plan) if item.action == "update"] == []
     assert await lab.dump() == before
+
+
+@pytest.mark.slow
+async def test_recreated_manual_object_keeps_the_values_that_an_adopting_source_lacks(lab: RevertLab) -> None:
+    lab.pipeline.add("LabHost", name="h", note="manual")
+    await lab.revert(await lab.run(destroy("Host")))
+
+    await lab.load("a", host(note=None, mtu=1500), config={"on_drift": "keep"})
+
+    assert (lab.find("h").read("note"), lab.find("h").read("mtu")) == ("manual", 1500)
