@@ -122,6 +122,20 @@ async def test_sync_is_idle_and_in_sync_until_the_period_ends(net: Network, cont
     assert (net.read(), (await get_sync(context, "net")).grace.count) == ({}, 0)
 
 
+async def test_object_that_a_restore_brings_back_gets_a_new_period(net: Network) -> None:
+    await net.sync("d1 d2")
+    await net.sync("d2")
+    backup = net.cli.sandbox.store.back_up()
+    await net.sync("d2", after=8)
+    assert net.read().keys() == {"d2"}
+
+    net.cli.sandbox.store.restore(backup)
+    await net.sync("d2")
+    assert (await net.sync("d2", after=6)).plan.omissions.grace.count == 1
+    await net.sync("d2", after=2)
+    assert net.read().keys() == {"d2"}
+
+
 @pytest.mark.rules("A77", "A78")
 async def test_plans_do_not_depend_on_the_present_time(net: Network, context: Context) -> None:
     await net.sync("d1")

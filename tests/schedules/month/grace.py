@@ -31,6 +31,8 @@ class GraceHistory:
         identities = {item.identity for item in items}
         node_counts = Counter(node.identity for node in nodes.values())
         self._described.clear()
+        for node_id in self._latest_release.keys() - nodes.keys():  # If a restore brings it back, it gets a new period.
+            del self._latest_release[node_id]
         for node in nodes.values():
             namesakes = [item.identity for item in items if _has_key(node, item, nodes)]
             if namesakes or node.identity in identities:

@@ -149,11 +149,15 @@ class Outcome:
 
 @dataclass(frozen=True)
 class Request:
-    """A run that waits. ``changes`` has a text for each of its changes, which is the same only for the same change."""
+    """A run that waits. ``changes`` has a text for each of its changes, which is the same only for the same change.
+
+    ``peers`` has the ids of the existing nodes that they referred to when they were planned.
+    """
 
     run_id: str
     changes: Set[str]
     causes: Set[str]
+    peers: Set[str]
 
 
 class History:

@@ -263,11 +263,14 @@ def only_people_make_manual_edits(history: History, outcome: Outcome) -> Violati
 def the_oldest_request_stays(history: History, outcome: Outcome) -> Violations:
     """A pass does not cancel the oldest request only to ask for all of its changes again.
 
-    It may if it doubts which objects they are about: after a restore, or if row ids seem to be reassigned.
+    It may if it doubts which objects they are about: after a restore, or if row ids seem to be reassigned. It
+    also may if they refer to a node that has since been deleted, because the request could no longer be applied.
     """
     if not outcome.earlier_requests:
         return
     oldest = outcome.earlier_requests[0]
+    if not oldest.peers <= outcome.nodes.keys():
+        return
     waiting: set[str] = set()
     for request in outcome.requests:
         if request.run_id == oldest.run_id:

@@ -73,8 +73,17 @@ def list_requests(held: Sequence[Held]) -> list[Request]:
     requests = []
     for run_id, items in group_by_request(undecided).items():
         changes = {item.change.fingerprint if item.change.operation else repr(item.change.claim) for item in items}
-        requests.append(Request(run_id, changes, {hold.cause for hold in items[0].approval.request.holds}))
+        causes = {hold.cause for hold in items[0].approval.request.holds}
+        requests.append(Request(run_id, changes, causes, _collect_peers(items)))
     return requests
+
+
+def _collect_peers(items: Sequence[Held]) -> set[str]:
+    peers: set[str] = set()
+    for item in items:
+        if item.change.claim and item.change.claim.claim:
+            peers.update(item.change.claim.claim.list_peers())
+    return peers - {item.target for item in items if item.change.action == "create"}
 
 
 def find_held_for_edits(held: Sequence[Held]) -> set[str]:
