@@ -386,6 +386,13 @@ MUTANTS = (
         "tests/schedules/test_held_changes.py::test_rejected_rename_to_a_new_name_lasts_until_its_id_is_replaced",
     ),
     Mutant(
+        "a row counts as missed although its delete was skipped",
+        "producers/planner/match/renames.py",
+        "{*context.claims.dropped, *ledger.missed_nodes}",
+        "set(context.claims.dropped)",
+        "tests/schedules/test_requests.py::test_row_id_that_is_reused_while_its_delete_is_postponed_is_held",
+    ),
+    Mutant(
         "a key is handed over only if its holder's row is gone",
         "producers/planner/match/renames.py",
         "if staying is None:",

@@ -131,6 +131,7 @@ class LedgerState:
         position: The position of the destination's last event.
         failed_writes: The operations that have ended a run of the source and were not applied since, oldest first.
         unstable_writes: The values that the source keeps writing, because they do not stay.
+        missed_nodes: Those of the ``Omissions`` of its last pass.
         revision: How far the source has got. The writer refuses the plan as stale if this changes.
         fingerprints: Those of the source's last applied plan, which are the confirmed ones. Empty if it has none.
             None if they are not compared, as in a revert.
@@ -162,6 +163,7 @@ class LedgerState:
     position: int = 0
     failed_writes: Sequence[FailedWrite] = ()
     unstable_writes: Sequence[UnstableWrite] = ()
+    missed_nodes: Sequence[str] = ()
     revision: SourceRevision | None = None
     fingerprints: Mapping[str, str] | None = None
     ownership: Ownership = field(default_factory=Ownership)

@@ -49,12 +49,14 @@ class Team:
     site: Installation
     token: SecretStr
     policy: Policy
+    settings: str = ""
 
     def write(self, names: str, **fields: dict[str, str]) -> None:
         """Give the source a tag for each letter, some with other ``fields``."""
         defaults = {"description": "old", "serial": None, "parent": None}
         self.site.cli.source(*({"name": name, **defaults, **fields.get(name, {})} for name in names))
-        (self.site.cli.folder / "config.yml").write_text(CONFIGURATION.replace("BuiltinTag", "LabTag") + MAPPING)
+        configuration = CONFIGURATION.replace("BuiltinTag", "LabTag") + MAPPING + self.settings
+        (self.site.cli.folder / "config.yml").write_text(configuration)
 
     async def start(self, names: str, rules: str = RULES, **fields: dict[str, str]) -> None:
         """Load some tags, and then record the approval rules."""
@@ -169,6 +171,47 @@ async def test_manual_edit_that_makes_the_oldest_request_stale_replaces_it(team:
     await team.request("abc", a=NEW, b=NEW, c=NEW)
     team.site.edit("a", "by hand")
     await team.approve(await team.request("abc", a=NEW, b=NEW, c=NEW))
+
+
+async def test_request_is_replaced_if_somebody_deletes_an_object_that_it_refers_to(team: Team) -> None:
+    await team.start("ab")
+    first = await team.request("abcde", c={"parent": "a"})
+    team.site.cli.sandbox.store.delete(team.site.find("a"))
+    second = await team.request("abcde", c={"parent": "a"})
+    assert second != first
+    await team.approve(second)
+    assert team.names == "abcde"
+
+
+async def test_row_id_that_is_reused_while_its_delete_is_postponed_is_held(team: Team) -> None:
+    team.settings = "track_renames: true\n"  # The id of a row is its position.
+    await team.start("abcde", e={"parent": "d"})
+    first = await team.request("abcd")
+    await team.sync("abc")
+    assert await team.list_requests() == {first: "e"}
+
+    held = (await team.sync("abcx")).plan.held_part
+    assert team.names == "abcde"
+    assert held is not None
+    assert "reassigned_ids" in {hold.cause for hold in held.holds}
+
+
+async def test_row_id_that_is_reused_while_its_delete_waits_for_the_next_proposal_is_held(team: Team) -> None:
+    team.settings = "track_renames: true\n"
+    await team.sync("abc")
+    team.policy = Policy(deliver="proposed_change")
+    await team.sync("abc", a=NEW)
+    assert (await team.sync("ab", a=NEW)).held_run is None
+    request = await team.request("abx", a=NEW)
+    assert await team.list_requests() == {request: "x"}
+
+
+async def test_rename_is_not_held_once_the_missed_row_has_been_back(team: Team) -> None:
+    team.settings = "track_renames: true\n"
+    await team.start("abcde", e={"parent": "d"})
+    for names in ("abcd", "abc", "abcd", "abcx"):
+        await team.sync(names)
+    assert team.names == "abcex"
 
 
 async def test_request_whose_deletes_are_withdrawn_says_why_it_still_waits(team: Team) -> None:

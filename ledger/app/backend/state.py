@@ -109,6 +109,8 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
     others = await _list_changes_of_others(ledger, row.id, source)
     rejected = await ledger.list_rejected_changes(row.id, source)
     rejected_claims = await ledger.list_rejected_claims(row.id, source)
+    target = SyncTarget(source, row.url, row.branch)
+    last_pass = await ledger.read_last_pass(target)
     return replace(
         state,
         proposal=proposal,
@@ -117,7 +119,8 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
         outgoing_keys=await _find_outgoing_keys(ledger, row.id, source, others),
         requested_claims={change.target: change.approval.request.source for change in others if change.claims_node},
         failed_writes=await ledger.list_failed_writes(row.id, source),
-        unstable_writes=await ledger.list_unstable_writes(row.id, SyncTarget(source, row.url, row.branch)),
+        unstable_writes=await ledger.list_unstable_writes(row.id, target),
+        missed_nodes=last_pass.summary.missed_nodes,
         # A revert waits under the name of the source, whose passes say nothing about it.
         waiting=[change for change in waiting if change.approval.request.reverts is None],
         waiting_claims=[claim for claim in waiting_claims if claim.approval.request.reverts is None],

@@ -208,10 +208,11 @@ def _hold_reassigned_ids(
 def _find_missed_nodes(context: PlanningContext) -> set[str]:
     """Return the nodes whose rows an earlier pass may have missed, even if their delete or release was not applied."""
     ledger = context.ledger
-    node_ids = set(context.claims.dropped)
+    node_ids = {*context.claims.dropped, *ledger.missed_nodes}
     for held in [*ledger.waiting, *ledger.rejected, *ledger.proposed]:
         node_ids.update(item.id for item in held.change.cascade)
-    # The delete of a device is skipped without a record while that of its port is rejected, so it may be missed too.
+    # The delete of a device is skipped while that of its port is rejected, which can last for good. Only ``sync`` notes
+    # that in ``missed_nodes``, so this protects a source that uses ``plan`` and ``apply``.
     pending: list[str] = [held.target for held in ledger.rejected if held.change.action == "delete"]
     while pending:
         if node := context.destination.nodes.get(pending.pop()):

@@ -37,6 +37,7 @@ from producers.planner.triage.decisions import (
 )
 from producers.planner.triage.guards import find_guard_holds
 from producers.planner.triage.losses import hold_mass_losses, record_held_loss
+from producers.planner.triage.missed_rows import list_missed_nodes
 from producers.planner.triage.parts import PlanPart, divide_changes
 from producers.planner.triage.proposals import ProposalQueue
 from producers.planner.triage.relinks import restore_links, restore_links_before_holding
@@ -135,6 +136,7 @@ def triage_changes(
         unclaimed=count_unclaimed(context, computed.matches),
         unmatched_rows=len(computed.matches.unmatched_rows),
         grace=_summarise_grace(report.ready),
+        missed_nodes=list_missed_nodes(wanted, report.ready),
     )
     parts = [_record_waivers(part, waived) for part in divide_changes(wanted, report, earlier, repeated_run)]
     return Triage(parts, problems, [*warnings, *report.warnings], omissions, postpones_deletes, standing)
