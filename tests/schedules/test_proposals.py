@@ -22,6 +22,7 @@ from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from scripts.servers.sandbox.store.proposed_changes import ProposedChange
 from tests.schedules.installation import Installation
 from tests.support.harness.cli import CONFIGURATION, SYNC, TOKEN, CommandLine, make_tags, reviewed, run_main
+from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
 from tests.support.servers.webhook import Webhook
@@ -34,6 +35,8 @@ CHAIN = [
     relationship("next", "LabTag", "chain", max_count=1, direction="outbound"),
     relationship("previous", "LabTag", "chain", max_count=1, direction="inbound"),
 ]
+NOTES = relationship("notes", "LabNote", "note", cardinality="many", on_delete="cascade")
+NOTE = kind("Note", FIELDS, [relationship("tag", "LabTag", "note", optional=False)], hfid=["name__value"])
 PROPOSED_CHANGE = kind("ProposedChange", FIELDS) | {"kind": "CoreProposedChange", "namespace": "Core"}
 """A real server's schema has this kind, which must not hide the sandbox's own Proposed Changes."""
 MAPPING = """      - {name: serial, mapping: serial}
@@ -50,10 +53,9 @@ def serial_branch() -> str:
 @pytest.fixture
 def cli(tmp_path: Path, cli_database: Path, serial_branch: str) -> Iterator[CommandLine]:
     """Yield a command line for the default branch of a sandbox of its own."""
-    tag = kind(
-        "Tag", [*FIELDS, attribute("serial") | {"branch": serial_branch}], [PARENT, *CHAIN], hfid=["name__value"]
-    )
-    schema = {"main": "proposals", "nodes": [tag, PROPOSED_CHANGE], "generics": []}
+    attributes = [*FIELDS, attribute("serial") | {"branch": serial_branch}]
+    tag = kind("Tag", attributes, [PARENT, *CHAIN, NOTES], hfid=["name__value"])
+    schema = {"main": "proposals", "nodes": [tag, NOTE, PROPOSED_CHANGE], "generics": []}
     with RunningSandbox(schema, token=TOKEN) as sandbox:
         yield CommandLine(tmp_path, sandbox, "main", cli_database)
 
@@ -295,6 +297,36 @@ async def test_run_approved_during_an_open_proposal_is_proposed_next(site: Insta
     await propose(site, "ad", a=NEW)
     merge(site)
     assert site.read() == {"a": "new", "d": "old"}
+
+
+async def test_delete_of_a_parent_waits_for_the_approved_delete_of_its_child(site: Installation) -> None:
+    mapping = [
+        entry("LabTag", "tags", ["name"], mapped("name")),
+        entry("LabNote", "notes", ["name"], mapped("name"), mapped("tag", reference="LabTag")),
+    ]
+
+    async def run_pass(tags: str, notes: str) -> None:
+        """Propose tags and notes on tag a, and approve the deletes, which are held as mass deletes."""
+        rows = {
+            "tags": [{"id": name, "name": name} for name in tags],
+            "notes": [{"id": name, "name": name, "tag": "a"} for name in notes],
+        }
+        config = write_config(site.cli.folder, rows, mapping, destination={"name": "infrahub"})
+        result = await site.app.sync(config.path, PlanOptions(prune=True), policy=PROPOSING)
+        if result.held_run is not None:
+            await site.app.approve(result.held_run.run_id, reason="retired")
+            await site.app.wait(result.held_run.run_id)
+
+    await run_pass("a", notes="n")
+    merge(site)
+    await run_pass("ab", notes="")  # The delete of the note is deferred behind the create of b.
+    merge(site)
+    await run_pass("b", notes="")
+    assert list_states(site) == ["merged", "merged", "open"]
+    merge(site)
+    await run_pass("b", notes="")
+    merge(site)
+    assert site.read().keys() == {"b"}
 
 
 async def test_releases_of_an_approved_run_are_not_requested_again(site: Installation) -> None:

@@ -114,6 +114,7 @@ class ProposalQueue:
     def _find_unready(self, content: PlanContent) -> dict[TargetId, str]:
         """Apply each rule to the whole plan. If several skip a change, the last one gives the reason."""
         reasons = _skip_contested_deletes(self._context, content)
+        reasons |= _skip_overtaking_deletes(content, self.find_queued().keys())
         if not self._is_proposing:
             return reasons
         in_held_plan = find_held(content.changes)
@@ -154,6 +155,15 @@ def _skip_contested_deletes(context: PlanningContext, content: PlanContent) -> d
     for delete in content.deletes:
         if rival := _find_rival(context, [delete]):
             reasons[delete.target] = f"{rival.source} claims it in the open proposal of run {rival.run_id}"
+    return reasons
+
+
+def _skip_overtaking_deletes(content: PlanContent, queued: Set[TargetId]) -> dict[TargetId, str]:
+    """Skip the delete of a device while that of its port is on its way, because it would replace that one."""
+    reasons = {}
+    for delete in content.deletes:
+        if not queued.isdisjoint(collect_removed([delete])):
+            reasons[delete.target] = "an object in its cascade has a change that must be merged first"
     return reasons
 
 
