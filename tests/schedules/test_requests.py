@@ -17,6 +17,7 @@ from ledger.app.sync.schedules import get_sync
 from ledger.app.tokens import Role, create_token
 from ledger.core.exit_codes import ExitCode
 from ledger.database.errors import CommandRefusedError
+from producers.errors import PlanningError
 from tests.schedules.installation import Installation
 from tests.support.harness.cli import CONFIGURATION, SYNC, TOKEN, CommandLine
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
@@ -204,6 +205,17 @@ async def test_row_id_that_is_reused_while_its_delete_waits_for_the_next_proposa
     assert (await team.sync("ab", a=NEW)).held_run is None
     request = await team.request("abx", a=NEW)
     assert await team.list_requests() == {request: "x"}
+
+
+async def test_row_id_that_is_reused_after_too_many_deletes_were_refused_gets_a_new_node(team: Team) -> None:
+    team.settings = "track_renames: true\n"
+    await team.start("abcde", rules='"never"\nmax_deletes = 1')
+    retired = team.site.find("e")
+    with pytest.raises(PlanningError):
+        await team.sync("abc")
+    await team.reject(await team.request("abcdx"))
+    await team.sync("abcdx")
+    assert team.site.find("x") != retired
 
 
 async def test_rename_is_not_held_once_the_missed_row_has_been_back(team: Team) -> None:

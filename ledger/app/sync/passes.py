@@ -48,6 +48,7 @@ from ledger.app.sync.schedules import (
     record_declined,
     record_failure,
     record_pass,
+    record_refused,
     record_waiting,
 )
 from ledger.app.sync.shortcut import PendingShortcut, Shortcut
@@ -402,15 +403,17 @@ class Pass:
                 watch=watch,
                 deliver=self.policy.deliver,
             )
-            self._refuse_excess_deletes(plan)
+            await self._refuse_excess_deletes(plan)
         return plan
 
-    def _refuse_excess_deletes(self, plan: Plan) -> None:
+    async def _refuse_excess_deletes(self, plan: Plan) -> None:
         """Commit neither part of a plan if the writer would refuse one of them because of ``max_deletes``."""
         for part in plan.parts:
             excess = part.excess_deletes
             if excess is not None:
                 self._discard_unused_plans(_Round(plan))
+                if plan.omissions.missed_nodes and not self.options.only:
+                    await record_refused(self.context, self.source.sync_target, plan, excess.message)
                 next_action = f"review it with `apply-ledger show {part.run}`. Then {excess.next_action}"
                 raise PlanningError(excess.message, next_action=next_action)
 

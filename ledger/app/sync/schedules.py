@@ -172,6 +172,12 @@ async def record_declined(context: Context, target: SyncTarget, plan: Plan) -> N
     await _record(context, target, PassRecord(warnings=plan.warnings, summary=summary, only_if_in_sync=True))
 
 
+async def record_refused(context: Context, target: SyncTarget, plan: Plan, message: str) -> None:
+    """Record that a plan cannot be committed. The next pass must still know which rows were gone."""
+    summary = PassSummary(**dict(plan.omissions), plan=plan.run, needs_next_pass=True)
+    await _record(context, target, PassRecord(error=message, summary=summary))
+
+
 async def record_pass(context: Context, target: SyncTarget, plan: Plan, summary: PassSummary, *, is_idle: bool) -> None:
     """Record a pass with the problems of its last plan. Unless it ends idle, its run decides whether it succeeded."""
     record = PassRecord(is_idle=is_idle, problems=plan.findings, warnings=plan.warnings, summary=summary)

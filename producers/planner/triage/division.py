@@ -129,6 +129,7 @@ def triage_changes(
         report = report._replace(ready=record_unrepaired_values(wanted, report))
     skipped = wanted.content.written_targets - report.ready.written_targets
     problems = _group_problems(attempted, retries.list_problems(skipped), retries.skipped) + excess_problems
+    parts = [_record_waivers(part, waived) for part in divide_changes(wanted, report, earlier, repeated_run)]
     omissions = Omissions(
         skipped_writes=len(skipped),
         rejections=rejections,
@@ -136,9 +137,8 @@ def triage_changes(
         unclaimed=count_unclaimed(context, computed.matches),
         unmatched_rows=len(computed.matches.unmatched_rows),
         grace=_summarise_grace(report.ready),
-        missed_nodes=list_missed_nodes(wanted, report.ready),
+        missed_nodes=list_missed_nodes(wanted, parts),
     )
-    parts = [_record_waivers(part, waived) for part in divide_changes(wanted, report, earlier, repeated_run)]
     return Triage(parts, problems, [*warnings, *report.warnings], omissions, postpones_deletes, standing)
 
 

@@ -8,8 +8,9 @@ the delete of sw2, and the source now adds sw3:
 2. The approved run, with sw2, is *deferred*. The first pass after the end of the proposal proposes it.
 3. New changes, such as sw3, are skipped until a pass that has nothing ahead of it.
 
-A delete also waits while another source claims its object in an open proposal. A deferred run with such a delete gives
-up its place in the queue until then. A pass that writes directly skips only such deletes.
+A delete also waits while an object in its cascade has a change in the queue, or while another source claims its object
+in an open proposal. In the second case, a deferred run with the delete gives up its place in the queue until then. A
+pass that writes directly skips such deletes too, but does not wait for its source's open proposal.
 
 Branch-agnostic writes cannot be proposed. They are held, and applied directly after the decision. A pass has only one
 held plan, so its other held changes are skipped meanwhile.
@@ -159,7 +160,7 @@ def _skip_contested_deletes(context: PlanningContext, content: PlanContent) -> d
 
 
 def _skip_overtaking_deletes(content: PlanContent, queued: Set[TargetId]) -> dict[TargetId, str]:
-    """Skip the delete of a device while that of its port is on its way, because it would replace that one."""
+    """Skip each delete whose cascade has an object with a queued change, which the delete would otherwise withdraw."""
     reasons = {}
     for delete in content.deletes:
         if not queued.isdisjoint(collect_removed([delete])):

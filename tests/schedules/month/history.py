@@ -142,6 +142,7 @@ class Outcome:
     unmatched_rows: int
     held_for_edits: Set[str]
     postponed: Set[str]  # The nodes whose deletes are said to wait for a grace period.
+    already_deleted: Set[str]  # The nodes that an earlier pass has seen, and that were gone before this one.
     report: Report
     earlier_requests: Sequence[Request]
     requests: Sequence[Request]
@@ -151,7 +152,7 @@ class Outcome:
 class Request:
     """A run that waits. ``changes`` has a text for each of its changes, which is the same only for the same change.
 
-    ``peers`` has the ids of the existing nodes that they referred to when they were planned.
+    ``peers`` has the ids of the nodes and creates that their objects refer to.
     """
 
     run_id: str

@@ -264,12 +264,12 @@ def the_oldest_request_stays(history: History, outcome: Outcome) -> Violations:
     """A pass does not cancel the oldest request only to ask for all of its changes again.
 
     It may if it doubts which objects they are about: after a restore, or if row ids seem to be reassigned. It
-    also may if they refer to a node that has since been deleted, because the request could no longer be applied.
+    also may if they refer to a node that was deleted before the pass, because the request could not be applied.
     """
     if not outcome.earlier_requests:
         return
     oldest = outcome.earlier_requests[0]
-    if not oldest.peers <= outcome.nodes.keys():
+    if not oldest.peers.isdisjoint(outcome.already_deleted):
         return
     waiting: set[str] = set()
     for request in outcome.requests:

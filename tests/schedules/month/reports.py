@@ -83,7 +83,7 @@ def _collect_peers(items: Sequence[Held]) -> set[str]:
     for item in items:
         if item.change.claim and item.change.claim.claim:
             peers.update(item.change.claim.claim.list_peers())
-    return peers - {item.target for item in items if item.change.action == "create"}
+    return peers
 
 
 def find_held_for_edits(held: Sequence[Held]) -> set[str]:

@@ -76,6 +76,7 @@ class Month:
     counts: Counter[str] = field(default_factory=Counter)
     reports: dict[str, PassReport] = field(default_factory=dict)  # The last one of each source.
     _leaving: dict[str, set[str]] = field(default_factory=dict)  # By source, for ``Scene.leaving``.
+    _seen_nodes: set[str] = field(default_factory=set)
     _unrepaired: set[str] = field(default_factory=set)  # The sources whose claims wait with the repair of a restore.
     _faults_before_step: int = 0
 
@@ -214,6 +215,7 @@ class Month:
             self.counts["avoided_mistakable_name"] += 1
         self.servers.publish(self.model, source)
         self.history.note_rows(source, self.servers.read_nodes())
+        already_deleted = self._seen_nodes - self.servers.read_nodes().keys()
         earlier_requests = list_requests(await self.person.list_waiting(source))
         async with self._checking_writes(source):
             if self.delivery.outage is not None:  # Its writes are judged, and so is the result of the next pass.
@@ -227,6 +229,7 @@ class Month:
                 self._unrepaired.add(source)
             self._note_pass(source, report, held)
         nodes = self.servers.read_nodes()
+        self._seen_nodes.update(nodes)
         outcome = Outcome(
             source,
             nodes,
@@ -237,6 +240,7 @@ class Month:
             unmatched_rows=status.unmatched_rows,
             held_for_edits=find_held_for_edits(held),
             postponed={line.destination_id for line in report.coverage if line.destination_id and line.due_at},
+            already_deleted=already_deleted,
             report=Explanations(source, report, held, self.history, nodes, self.servers.list_open_runs()),
             earlier_requests=earlier_requests,
             requests=list_requests(held),
