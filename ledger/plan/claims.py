@@ -172,7 +172,8 @@ class Restoration(StrictModel):
     """The parts of an object's ownership that a revert restores besides the claim. See ``ObjectOwnership``.
 
     Attributes:
-        baselines: The earlier baseline of each field to which the revert writes a manual edit back.
+        baselines: The earlier baseline of each field to which the revert writes a manual edit back. For a list,
+            only the restored peers that were in its baseline without a claim.
     """
 
     owners: dict[str, str] = Field(default_factory=dict)

@@ -128,6 +128,8 @@ def record_writes(owned: ObjectOwnership, writes: NodeWrites, run: RunProgress, 
                 added |= set(planned.peers.get(name, ())).difference(old_peers)
             listed = _collect_listed_peers(owned, name, run, planned)
             baseline.change_peers(name, added=added & listed, removed=removed - listed)
+            released = [run.get_node_id(target) or target for target in restored.peers.get(row.field, ())]
+            baseline.change_peers(name, added=released)
         elif value is None:
             baseline.links[name] = None
         elif name in in_force.links and not run.is_revert:

@@ -48,7 +48,7 @@ def restore_claims(
     written = {PeerPointer(row.kind, node_id) for node_id, row in plan.rows.items()}
     changes = []
     for node in sorted((history.list_changed() | written) - context.changes.created):
-        baselines = _find_edited_baselines(context, writes[node], create_ids) if node in writes else None
+        baselines = _find_former_baselines(context, writes[node], create_ids) if node in writes else None
         if create_ids.get(node.id):
             changes.append(_claim_recreated(history, node, create_ids, plan, baselines))
         elif node.id in context.nodes and node.id not in skipped:
@@ -97,8 +97,8 @@ def _claim_existing(
     return _build_change(history, node, node.id, claim, restoration)
 
 
-def _find_edited_baselines(context: RevertContext, write: DeclaredObject, create_ids: _CreateIds) -> FoundValues | None:
-    """Return the baselines from before the run that differ from what the revert writes, or None if none does."""
+def _find_former_baselines(context: RevertContext, write: DeclaredObject, create_ids: _CreateIds) -> FoundValues | None:
+    """Return the baselines from before the run that the revert's writes and claims do not imply, if any."""
     history = context.history
     before, after, _ = history.get_versions(PeerPointer(write.kind, write.id))
     baseline = before.get_baseline()
@@ -123,7 +123,24 @@ def _find_edited_baselines(context: RevertContext, write: DeclaredObject, create
                 links[name] = create_ids.get(expected_id, expected_id)
         elif peer_ids:
             links[name] = None
-    return FoundValues(values=values, links=links) if values or links else None
+    peers = _find_released_peers(history, before, write, create_ids)
+    return FoundValues(values=values, links=links, peers=peers) if values or links or peers else None
+
+
+def _find_released_peers(
+    history: OwnershipHistory, before: ObjectOwnership, write: DeclaredObject, create_ids: _CreateIds
+) -> dict[str, list[str]]:
+    """Return the restored peers that a source had added and then released. They would otherwise look like edits."""
+    claimed = before.combine_claims().peers
+    released: dict[str, list[str]] = {}
+    for name, recorded_ids in before.get_baseline().peers.items():
+        written = set(write.peers.get(name, ()))
+        for recorded_id in sorted(set(recorded_ids).difference(claimed.get(name, ()))):
+            peer_id = history.get_current_id(recorded_id)
+            target = create_ids.get(peer_id, peer_id)
+            if peer_id in written and target is not None:
+                released.setdefault(name, []).append(target)
+    return released
 
 
 def _translate_claim(history: OwnershipHistory, owned: ObjectOwnership, create_ids: _CreateIds) -> Claim:

@@ -337,6 +337,16 @@ async def test_restored_link_to_a_tag_that_no_run_has_written_is_not_an_edit(lab
 
 
 @pytest.mark.slow
+async def test_restored_tag_of_a_source_that_dropped_the_object_is_not_an_edit(lab: RevertLab) -> None:
+    tags: Inventory = {"Tag": {"red": {}, "blue": {}}}
+    await lab.load("a", {**tags, "Host": {"h": {"tags": ["red"]}}})
+    await lab.load("a", {**tags, "Host": {}})
+    await lab.revert(await lab.load("b", {**tags, "Host": {"h": {"tags": ["blue"]}}}))
+    state = await lab.get_state("h")
+    assert state.get_baseline().peers.get("tags") == [lab.find("red").id]
+
+
+@pytest.mark.slow
 async def test_deleted_peer_returns_to_a_list_of_several_kinds(lab: RevertLab) -> None:
     add = lab.pipeline.add
     memo = add("LabNote", name="memo")
