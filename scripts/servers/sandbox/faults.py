@@ -132,11 +132,14 @@ class SandboxFaults:
         self._numbers = itertools.count(1)
         self._active: list[ActiveFault] = []
 
-    def add(self, rule: FaultRule, *, before: Callable[[], None] | None = None) -> ActiveFault:
-        """Activate a rule. ``before`` is called each time it fires, before the request is executed."""
+    def add(self, rule: FaultRule, *, before: Callable[[], None] | None = None, first: bool = False) -> ActiveFault:
+        """Activate a rule. ``before`` is called each time it fires, before the request is executed.
+
+        With ``first``, it is tried ahead of the rules that are already active.
+        """
         with self._lock:
             fault = ActiveFault(next(self._numbers), rule, before)
-            self._active.append(fault)
+            self._active.insert(0 if first else len(self._active), fault)
             return fault
 
     def clear(self) -> None:

@@ -467,7 +467,7 @@ def refuse_value(scene: Scene) -> Event | None:
     if item is None:
         return None
     item.description = scene.model.invent("forbidden")
-    scene.servers.infrahub.faults.add(_REFUSED_VALUES)
+    scene.servers.infrahub.faults.add(_REFUSED_VALUES, first=True)  # A lost response must not store the value.
     return Event(f"{item} is described as {item.description}, which Infrahub refuses")
 
 
