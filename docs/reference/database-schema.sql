@@ -392,6 +392,17 @@ ALTER TABLE ledger.lost_head ENABLE ALWAYS TRIGGER refuse_truncate;
 ALTER TABLE ONLY ledger.lost_head
     ADD CONSTRAINT lost_head_binding_id_fkey FOREIGN KEY (binding_id) REFERENCES ledger.binding(id);
 
+CREATE TABLE ledger.missed_nodes (
+    source text NOT NULL,
+    url text NOT NULL,
+    branch text NOT NULL,
+    node_ids text[] NOT NULL,
+    CONSTRAINT missed_nodes_node_ids_check CHECK ((octet_length((node_ids)::text) <= 16000000)),
+    CONSTRAINT missed_nodes_source_check CHECK ((source ~ '^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$'::text))
+);
+ALTER TABLE ONLY ledger.missed_nodes
+    ADD CONSTRAINT missed_nodes_pkey PRIMARY KEY (source, url, branch);
+
 CREATE TABLE ledger.node (
     binding_id bigint NOT NULL,
     node_id text NOT NULL COLLATE pg_catalog."C",
@@ -1349,7 +1360,7 @@ begin
         ledger.ownership
         to ledger_projector, ledger_writer;
     grant execute on function ledger.submit_checked, ledger.decide_plan, ledger.pause_source, ledger.record_pass,
-        ledger.register_binding to ledger_committer;
+        ledger.record_missed_nodes, ledger.register_binding to ledger_committer;
     for v_function in select oid from pg_proc where pronamespace = 'ledger'::regnamespace and prosecdef loop
         execute format('grant execute on function %s to ledger_writer', v_function);
     end loop;
@@ -1577,6 +1588,15 @@ begin
     execute format('alter table %s enable always trigger refuse_row_change', p_table);
     execute format('alter table %s enable always trigger refuse_truncate', p_table);
 end
+$$;
+
+CREATE FUNCTION ledger.record_missed_nodes(p_source text, p_url text, p_branch text, p_node_ids text[]) RETURNS void
+    LANGUAGE sql STRICT SECURITY DEFINER
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+    insert into ledger.missed_nodes (source, url, branch, node_ids)
+    values (p_source, p_url, p_branch, array(select item from unnest(p_node_ids) item where item is not null))
+    on conflict (source, url, branch) do update set node_ids = excluded.node_ids
 $$;
 
 CREATE FUNCTION ledger.record_pass(p_source text, p_url text, p_branch text, p_idle boolean, p_error text, p_problems text, p_warnings text[], p_summary text DEFAULT ''::text) RETURNS void

@@ -79,9 +79,6 @@ class Omissions(BaseModel):
     unclaimed: int = Field(default=0, description="The objects that no source claims, unless the plan lists them.")
     unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")
     grace: GraceSummary = Field(default=GraceSummary(), description="The objects that wait for `prune_after`.")
-    missed_nodes: tuple[str, ...] = Field(
-        default=(), description="Up to 1,000 nodes whose tracked row is gone, and whose delete or release was skipped."
-    )
 
 
 def list_occurrences(findings: Iterable[Finding]) -> list[Finding]:

@@ -327,6 +327,14 @@ async def _record_pass(call: Call, destination: Destination, source: _Source, re
     return await call.answer(None)
 
 
+@_queries.post("/missed-nodes", dependencies=[CAN_OPERATE])
+async def _record_missed_nodes(call: Call, destination: Destination, source: _Source, node_ids: _Ids) -> Response:
+    call.context.require_source(source)
+    target = SyncTarget(source, destination.binding.url, destination.binding.branch)
+    await call.backend.record_missed_nodes(target, node_ids)
+    return await call.answer(None)
+
+
 # Uploads
 
 

@@ -72,6 +72,7 @@ class DecidedPlan:
         unchanged: The further coverage lines of the first part, for objects that equal their rows.
         problems: What cannot be applied until something changes, by root cause.
         omissions: What else stays different from the source.
+        missed_nodes: The nodes whose tracked rows are gone. None if the ledger already lists exactly those.
         unmatched_rows: The names of all rows of ``update_only`` entries that have no object.
         selected: The result for each object that ``--only`` names.
         needs_second_pass: Whether there may be more to plan once Infrahub has copied a template, or once
@@ -84,6 +85,7 @@ class DecidedPlan:
     unchanged: Sequence[UnchangedLine]
     problems: Sequence[Problem]
     omissions: Omissions
+    missed_nodes: tuple[str, ...] | None
     unmatched_rows: Sequence[str]
     selected: Sequence[SelectedObject]
     warnings: Sequence[str]
@@ -168,6 +170,7 @@ async def decide_plan(
         unchanged=computed.unchanged,
         problems=[*problems, *triage.problems],
         omissions=triage.omissions,
+        missed_nodes=triage.missed_nodes,
         unmatched_rows=list(computed.matches.unmatched_rows.values()),
         selected=selected,
         warnings=warnings,

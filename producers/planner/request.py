@@ -131,7 +131,7 @@ class LedgerState:
         position: The position of the destination's last event.
         failed_writes: The operations that have ended a run of the source and were not applied since, oldest first.
         unstable_writes: The values that the source keeps writing, because they do not stay.
-        missed_nodes: The nodes whose rows a pass has found gone, without committing their delete or release.
+        missed_nodes: The nodes whose rows an earlier pass has found gone.
         revision: How far the source has got. The writer refuses the plan as stale if this changes.
         fingerprints: Those of the source's last applied plan, which are the confirmed ones. Empty if it has none.
             None if they are not compared, as in a revert.

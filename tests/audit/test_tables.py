@@ -39,7 +39,8 @@ pytestmark = pytest.mark.rules("G8", "G9")
 
 OPERATIONAL = {
     "api_token", "detail", "event_kind", "finished_branch", "intake_refusal", "last_pass", "receiver", "relay",
-    "installation", "lost_head", "open_loss", "schedule", "schema_migration", "upload", "upload_commit", "worker",
+    "installation", "lost_head", "missed_nodes", "open_loss", "schedule", "schema_migration", "upload",
+    "upload_commit", "worker",
 }  # fmt: skip
 PROJECTIONS = """select tablename from pg_tables where schemaname = 'ledger'
                  and has_table_privilege('ledger_projector', schemaname || '.' || tablename, 'update') order by 1"""

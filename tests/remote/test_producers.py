@@ -98,6 +98,18 @@ def test_passes_create_rename_and_then_have_nothing_to_do(producer: CommandLine)
     assert producer.mutations() == 4
 
 
+def test_server_remembers_a_missing_row_and_holds_the_reuse_of_its_id(remote: CommandLine) -> None:
+    configuration, rows = remote.folder / "config.yml", remote.folder / "data/tags.jsonl"
+    configuration.write_text(configuration.read_text() + "track_renames: true")
+    remote.sync()
+    lines = rows.read_text().splitlines(keepends=True)
+    rows.write_text("".join(lines[:2]))
+    remote.expect(0, *SYNC, "--prune", "--only", "a")
+    rows.write_text("".join(lines).replace('"c"', '"x"'))
+    remote.expect(ExitCode.APPROVAL_MISSING, *SYNC)
+    assert remote.mutations() == 3
+
+
 def test_grace_period_is_dated_by_the_server(remote: CommandLine) -> None:
     remote.sync()
     remote.source(*make_tags("ab"))

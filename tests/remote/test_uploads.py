@@ -35,6 +35,7 @@ from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
 from ledger.plan.manifest import plan_checksum
 from ledger.store.inbox import MessageLocation
+from ledger.store.syncs import SyncTarget
 from producers.commit import read_run_files
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.schedules.conftest import context, site  # noqa: F401
@@ -206,12 +207,24 @@ async def test_only_an_operator_of_the_source_changes_anything(uploader: Uploade
     assert (await uploader.send(commit, files)).is_success
     rival = await create_token(uploader.site.context, "rival", Role.OPERATOR, sources=["other"])
     body = commit.model_dump(mode="json") | {"key": "1", "reason": "x", "checksum": commit.plan_checksum, "record": {}}
+    body["node_ids"] = []
     for token in (rival.text, uploader.server.tokens[Role.AUDITOR]):
         headers = {"Authorization": f"Bearer {token}"}
         assert (await uploader.send(commit, files, headers=headers)).status_code == 403
         async with uploader.server.client() as client:
-            for path in ("resume", "release", "pass"):
+            for path in ("resume", "release", "pass", "missed-nodes"):
                 assert (await client.post(f"{BASE}/producer/{path}", json=body, headers=headers)).status_code == 403
+
+
+async def test_producer_can_report_a_whole_inventory_as_missed(uploader: Uploader) -> None:
+    commit, _ = await uploader.plan()
+    node_ids = tuple(f"{number:036}" for number in range(100_000))
+    body = commit.model_dump(mode="json") | {"node_ids": node_ids}
+    async with uploader.server.client() as client:
+        assert (await client.post(f"{BASE}/producer/missed-nodes", json=body)).is_success
+    ledger = await uploader.site.context.get_ledger()
+    target = SyncTarget(commit.source, commit.binding.url, commit.binding.branch)
+    assert await ledger.list_missed_nodes(target) == node_ids
 
 
 @pytest.mark.parametrize("token_end", ["revoked_at", "expires_at"])
@@ -319,7 +332,7 @@ async def test_text_that_cannot_be_stored_is_invalid(uploader: Uploader, text: s
             assert (await client.post(f"{BASE}/uploads", files=form)).status_code == 422
         content = json.dumps(body | {"record": {"error": text}, "node_ids": [text], "run_ids": [text]})
         headers = {"Content-Type": "application/json"}
-        for path in ("pass", "ownership", "final-runs"):
+        for path in ("pass", "missed-nodes", "ownership", "final-runs"):
             assert (await client.post(f"{BASE}/producer/{path}", content=content, headers=headers)).status_code == 422
 
 

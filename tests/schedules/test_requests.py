@@ -218,6 +218,31 @@ async def test_row_id_that_is_reused_after_too_many_deletes_were_refused_gets_a_
     assert team.site.find("x") != retired
 
 
+async def test_row_id_that_is_reused_after_a_partial_pass_has_missed_it_is_held(team: Team) -> None:
+    team.settings = "track_renames: true\n"
+    await team.sync("abc")
+    status = await get_sync(team.site.context, "tags")
+    team.write("ab")
+    await team.site.app.sync("config.yml", PlanOptions(prune=True, only=("a",)))
+    assert await get_sync(team.site.context, "tags") == status
+
+    team.write("abx")  # The node has a row again, but must stay on the list.
+    await team.site.app.sync("config.yml", PlanOptions(prune=True, only=("a",)))
+    request = await team.request("abx")
+    assert (team.names, await team.list_requests()) == ("abc", {request: "x"})
+
+
+async def test_row_id_that_is_reused_after_its_delete_was_declined_is_held(team: Team) -> None:
+    team.settings = "track_renames: true\n"
+    await team.sync("abc")
+    team.write("ab")
+    prompts = Prompts(confirm=lambda _: False)
+    result = await run_sync(team.site.context, Path("config.yml"), PlanOptions(prune=True), prompts=prompts)
+    assert result.outcome == "declined"
+    request = await team.request("abx")
+    assert (team.names, await team.list_requests()) == ("abc", {request: "x"})
+
+
 async def test_rename_is_not_held_once_the_missed_row_has_been_back(team: Team) -> None:
     team.settings = "track_renames: true\n"
     await team.start("abcde", e={"parent": "d"})

@@ -21,10 +21,11 @@ from tests.support.servers.postgres import ROLES, PostgresServer
 pytestmark = pytest.mark.rules("G8")
 
 COMMITTER_FUNCTIONS = {"submit_checked", "decide_plan", "pause_source", "record_pass", "register_binding"}
+COMMITTER_FUNCTIONS |= {"record_missed_nodes"}
 SESSION_FUNCTIONS = {"begin_session", "end_session"}
 PROJECTION_TABLES = {"projection_cursor", "run", "operation", "node", "node_name", "field_write", "ownership"}
 UNPROTECTED_TABLES = {"schema_migration", "event_kind", "schedule", "last_pass", "receiver", "worker"}
-UNPROTECTED_TABLES |= {"installation", "upload", "upload_commit"}
+UNPROTECTED_TABLES |= {"installation", "missed_nodes", "upload", "upload_commit"}
 
 TABLE_WRITES = [
     "insert into {table} ({column}) select {column} from {table} where false",

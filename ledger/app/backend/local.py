@@ -227,6 +227,10 @@ class LocalBackend:
             summary=summary,
         )
 
+    async def record_missed_nodes(self, target: SyncTarget, node_ids: Sequence[str]) -> None:
+        ledger = await self.context.get_ledger()
+        await ledger.record_missed_nodes(target, node_ids)
+
     async def find_final_runs(self, run_ids: Sequence[str]) -> Mapping[str, bool]:
         ledger = await self.context.get_ledger()
         return await ledger.find_final_runs(list(run_ids))

@@ -58,6 +58,7 @@ async def read_state(
         revision=revision,
         ownership=ownership,
         releases=await _read_releases(ledger, row, base, source, ownership),
+        missed_nodes=await ledger.list_missed_nodes(SyncTarget(source, binding.url, binding.branch)),
         fingerprints=(baseline.source_fingerprints or {}) if baseline else {},
         approval=policy.get_approval_policy(source),
         max_deletes=policy.max_deletes,
@@ -110,7 +111,6 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
     rejected = await ledger.list_rejected_changes(row.id, source)
     rejected_claims = await ledger.list_rejected_claims(row.id, source)
     target = SyncTarget(source, row.url, row.branch)
-    last_pass = await ledger.read_last_pass(target)
     return replace(
         state,
         proposal=proposal,
@@ -120,7 +120,6 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
         requested_claims={change.target: change.approval.request.source for change in others if change.claims_node},
         failed_writes=await ledger.list_failed_writes(row.id, source),
         unstable_writes=await ledger.list_unstable_writes(row.id, target),
-        missed_nodes=last_pass.summary.missed_nodes,
         # A revert waits under the name of the source, whose passes say nothing about it.
         waiting=[change for change in waiting if change.approval.request.reverts is None],
         waiting_claims=[claim for claim in waiting_claims if claim.approval.request.reverts is None],

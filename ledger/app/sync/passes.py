@@ -47,8 +47,8 @@ from ledger.app.sync.schedules import (
     record_commit,
     record_declined,
     record_failure,
+    record_missed_nodes,
     record_pass,
-    record_refused,
     record_waiting,
 )
 from ledger.app.sync.shortcut import PendingShortcut, Shortcut
@@ -403,17 +403,16 @@ class Pass:
                 watch=watch,
                 deliver=self.policy.deliver,
             )
-            await self._refuse_excess_deletes(plan)
+            await record_missed_nodes(self.context, self.source.sync_target, plan)
+            self._refuse_excess_deletes(plan)
         return plan
 
-    async def _refuse_excess_deletes(self, plan: Plan) -> None:
+    def _refuse_excess_deletes(self, plan: Plan) -> None:
         """Commit neither part of a plan if the writer would refuse one of them because of ``max_deletes``."""
         for part in plan.parts:
             excess = part.excess_deletes
             if excess is not None:
                 self._discard_unused_plans(_Round(plan))
-                if plan.omissions.missed_nodes and not self.options.only:
-                    await record_refused(self.context, self.source.sync_target, plan, excess.message)
                 next_action = f"review it with `apply-ledger show {part.run}`. Then {excess.next_action}"
                 raise PlanningError(excess.message, next_action=next_action)
 

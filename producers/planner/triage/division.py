@@ -58,6 +58,7 @@ class Triage(NamedTuple):
         problems: Those of the changes that the pass cannot apply.
         needs_second_pass: Whether the next plan can hold what this one has to skip.
         standing: The earlier request for whose decision some of the changes wait.
+        missed_nodes: The nodes whose tracked rows are gone. None if the ledger already lists exactly those.
     """
 
     parts: list[PlanPart]
@@ -66,6 +67,7 @@ class Triage(NamedTuple):
     omissions: Omissions = Omissions()
     needs_second_pass: bool = False
     standing: StandingRequest | None = None
+    missed_nodes: tuple[str, ...] | None = None
 
 
 class _Judgement(NamedTuple):
@@ -137,9 +139,9 @@ def triage_changes(
         unclaimed=count_unclaimed(context, computed.matches),
         unmatched_rows=len(computed.matches.unmatched_rows),
         grace=_summarise_grace(report.ready),
-        missed_nodes=list_missed_nodes(wanted, parts),
     )
-    return Triage(parts, problems, [*warnings, *report.warnings], omissions, postpones_deletes, standing)
+    warnings += report.warnings
+    return Triage(parts, problems, warnings, omissions, postpones_deletes, standing, list_missed_nodes(wanted))
 
 
 def _warn_about_postponed(content: PlanContent, standing: StandingRequest) -> list[str]:
