@@ -5,7 +5,7 @@ start HOME            start with an empty database and print the address as JSON
 stop HOME             stop the server and report its peak memory
 kill-api, start-api   kill or restart only the API
 kill-db, start-db     kill or restart only the database
-run HOME -- COMMAND   start or reuse the server, run COMMAND and stop the server; COMMAND receives
+run HOME -- COMMAND   run COMMAND with the running server, or with one that lasts as long; COMMAND receives
                       APPLY_LEDGER_TEST_INFRAHUB_ADDRESS, _TOKEN and _HOME
 """
 
@@ -112,6 +112,7 @@ def _stop(home: Path) -> None:
 
 
 def _run(home: Path, options: argparse.Namespace) -> int:
+    was_running = InfrahubServer(home).is_ready
     try:
         with _lock(home):
             _start(home, options)
@@ -120,8 +121,9 @@ def _run(home: Path, options: argparse.Namespace) -> int:
         variables = {f"APPLY_LEDGER_TEST_INFRAHUB_{name}": value for name, value in values.items()}
         return subprocess.run(options.command, env={**os.environ, **variables}, check=False).returncode
     finally:
-        with _lock(home):
-            _stop(home)
+        if not was_running:
+            with _lock(home):
+                _stop(home)
 
 
 _ACTIONS: dict[str, Callable[[Path, argparse.Namespace], None]] = {
