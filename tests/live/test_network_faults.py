@@ -14,9 +14,12 @@ from tests.support.proxies.http import HttpFault, HttpProxy, Kind
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
-SHORT_TIMEOUTS = {"request_timeout": 2.0, "lease_ttl": 12.0, "settle_seconds": 5.0}
-"""The request times out while the relay holds it, and is released before the settle period ends."""
-HOLD_SECONDS = 3.0
+SHORT_TIMEOUTS = {"request_timeout": 10.0, "lease_ttl": 20.0, "settle_seconds": 10.0}
+"""The request times out while the relay holds it, and is released before the settle period ends.
+
+Reads have the same timeout, and a server that has just started takes up to 5 seconds for one.
+"""
+HOLD_SECONDS = 11.0
 READS = (b"GET /api/schema", b"query Peer", b"query OwnId")
 """The reads of an apply: the schema, peer lookups, and the check for a create with a derived id."""
 TIMEOUTS_BY_FAULT: dict[Kind, dict[str, float]] = {
