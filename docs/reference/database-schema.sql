@@ -396,8 +396,8 @@ CREATE TABLE ledger.missed_nodes (
     source text NOT NULL,
     url text NOT NULL,
     branch text NOT NULL,
-    node_ids text[] NOT NULL,
-    CONSTRAINT missed_nodes_node_ids_check CHECK ((octet_length((node_ids)::text) <= 16000000)),
+    fingerprints jsonb NOT NULL,
+    CONSTRAINT missed_nodes_fingerprints_check CHECK (((jsonb_typeof(fingerprints) = 'object'::text) AND (NOT (fingerprints @? 'strict $.*?(@.type() != "string")'::jsonpath)) AND (octet_length((fingerprints)::text) <= 16000000))),
     CONSTRAINT missed_nodes_source_check CHECK ((source ~ '^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$'::text))
 );
 ALTER TABLE ONLY ledger.missed_nodes
@@ -1590,13 +1590,13 @@ begin
 end
 $$;
 
-CREATE FUNCTION ledger.record_missed_nodes(p_source text, p_url text, p_branch text, p_node_ids text[]) RETURNS void
+CREATE FUNCTION ledger.record_missed_nodes(p_source text, p_url text, p_branch text, p_fingerprints text) RETURNS void
     LANGUAGE sql STRICT SECURITY DEFINER
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
-    insert into ledger.missed_nodes (source, url, branch, node_ids)
-    values (p_source, p_url, p_branch, array(select item from unnest(p_node_ids) item where item is not null))
-    on conflict (source, url, branch) do update set node_ids = excluded.node_ids
+    insert into ledger.missed_nodes (source, url, branch, fingerprints)
+    values (p_source, p_url, p_branch, p_fingerprints::jsonb)
+    on conflict (source, url, branch) do update set fingerprints = excluded.fingerprints
 $$;
 
 CREATE FUNCTION ledger.record_pass(p_source text, p_url text, p_branch text, p_idle boolean, p_error text, p_problems text, p_warnings text[], p_summary text DEFAULT ''::text) RETURNS void

@@ -76,7 +76,7 @@ def sync(
     output: OutputOption = OutputFormat.TABLE,
     verbose: VerboseOption = False,
 ) -> int:
-    """Plan, show the summary, ask for confirmation, and apply. If nothing is new, nothing is written or recorded.
+    """Plan, show the summary, ask for confirmation, and apply. If nothing is new, nothing is written or committed.
 
     It first waits for the queued and running runs of its source.
     A second question releases held changes that need no approver. With --yes they wait, and the exit code is 7.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal, NamedTuple, Self
@@ -313,13 +313,14 @@ class SyncQueries(RunQueries, ProposalQueries):
         """Return the problems that the last complete pass of a source found."""
         return _parse_problems(await self._session.fetch_value("open_problems", *target) or "[]")
 
-    async def record_missed_nodes(self, target: SyncTarget, node_ids: Sequence[str]) -> None:
-        """Replace the list of the nodes whose rows a source has lost. The status of its sync stays as it is."""
-        await self._session.fetch_value("record_missed_nodes", *target, list(node_ids))
+    async def record_missed_nodes(self, target: SyncTarget, fingerprints: Mapping[str, str]) -> None:
+        """Replace a source's missed nodes, given by node id. The status of its sync stays as it is."""
+        await self._session.fetch_value("record_missed_nodes", *target, json.dumps(dict(fingerprints)))
 
-    async def list_missed_nodes(self, target: SyncTarget) -> Sequence[str]:
-        """Return the ids that :meth:`record_missed_nodes` has last stored for a source."""
-        return tuple(await self._session.fetch_value("missed_nodes", *target) or ())
+    async def read_missed_nodes(self, target: SyncTarget) -> dict[str, str]:
+        """Return what :meth:`record_missed_nodes` has last stored for a source."""
+        document = await self._session.fetch_value("missed_nodes", *target)
+        return {} if document is None else dict(json.loads(document))
 
     async def list_failed_writes(self, binding_id: int, source: str) -> list[FailedWrite]:
         """Return the operations that have ended a recent run of a source and were not applied since, oldest first."""

@@ -328,10 +328,12 @@ async def _record_pass(call: Call, destination: Destination, source: _Source, re
 
 
 @_queries.post("/missed-nodes", dependencies=[CAN_OPERATE])
-async def _record_missed_nodes(call: Call, destination: Destination, source: _Source, node_ids: _Ids) -> Response:
+async def _record_missed_nodes(
+    call: Call, destination: Destination, source: _Source, fingerprints: Annotated[dict[str, str], Body()]
+) -> Response:
     call.context.require_source(source)
     target = SyncTarget(source, destination.binding.url, destination.binding.branch)
-    await call.backend.record_missed_nodes(target, node_ids)
+    await call.backend.record_missed_nodes(target, fingerprints)
     return await call.answer(None)
 
 

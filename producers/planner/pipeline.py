@@ -30,6 +30,7 @@ from producers.planner.lineage import mark_branch_agnostic, mark_edit_authors, m
 from producers.planner.match.duplicates import merge_duplicates, merge_identical_rows, skip_rows_with_several_nodes
 from producers.planner.match.enrichment import add_enriching_rows
 from producers.planner.match.matcher import match_rows
+from producers.planner.match.missed_nodes import compute_missed_nodes
 from producers.planner.match.missing_nodes import block_default_only_rows, block_renames_to_taken_keys
 from producers.planner.match.qualified_names import qualify_names
 from producers.planner.match.references import resolve_references
@@ -72,7 +73,6 @@ class DecidedPlan:
         unchanged: The further coverage lines of the first part, for objects that equal their rows.
         problems: What cannot be applied until something changes, by root cause.
         omissions: What else stays different from the source.
-        missed_nodes: The nodes whose tracked rows are gone. None if the ledger already lists exactly those.
         unmatched_rows: The names of all rows of ``update_only`` entries that have no object.
         selected: The result for each object that ``--only`` names.
         needs_second_pass: Whether there may be more to plan once Infrahub has copied a template, or once
@@ -85,7 +85,6 @@ class DecidedPlan:
     unchanged: Sequence[UnchangedLine]
     problems: Sequence[Problem]
     omissions: Omissions
-    missed_nodes: tuple[str, ...] | None
     unmatched_rows: Sequence[str]
     selected: Sequence[SelectedObject]
     warnings: Sequence[str]
@@ -104,12 +103,12 @@ async def decide_plan(
     complete: Callable[[ComputedPlan], ComputedPlan] | None = None,
     is_revert: bool = False,
 ) -> DecidedPlan:
-    """Return the one or two plans of a pass. This reads from the destination, and writes nothing anywhere.
+    """Return the one or two plans of a pass. This reads from the destination, and writes nothing itself.
 
     Args:
         context: The destination, the mapping, the claims and the options.
         extracted: What the source wants.
-        request: Has the reader, the clock and the retry policy.
+        request: Has the reader, the clock, the retry policy and the recorder of missed nodes.
         reporter: Runs the steps in a thread, because each can take seconds.
         lineage: The source and the owner that the plan gives to its values.
         complete: Adds the deletes and claims of a document or a revert to its writes, or raises an error to refuse it.
@@ -125,6 +124,9 @@ async def decide_plan(
     computed = await in_thread(compute_plan, context, extracted)
     if complete is not None:
         computed = await in_thread(complete, computed)
+
+    # Which row ids are absent? The next pass must know that, even if this plan is refused.
+    await _record_missed_nodes(context, extracted, computed.matches, request, reporter)
 
     # Does a problem refuse the plan? With --only, just those of the selected objects count.
     selection, reported = None, computed
@@ -170,7 +172,6 @@ async def decide_plan(
         unchanged=computed.unchanged,
         problems=[*problems, *triage.problems],
         omissions=triage.omissions,
-        missed_nodes=triage.missed_nodes,
         unmatched_rows=list(computed.matches.unmatched_rows.values()),
         selected=selected,
         warnings=warnings,
@@ -178,6 +179,16 @@ async def decide_plan(
         wants_changes=bool(wanted.changes),
         waits_for=triage.standing.run_id if triage.standing else None,
     )
+
+
+async def _record_missed_nodes(
+    context: PlanningContext, extracted: Extracted, matches: Matches, request: PlanRequest, reporter: ProgressReporter
+) -> None:
+    if request.record_missed_nodes is None or isinstance(extracted, Declaration) or not context.sync.track_renames:
+        return
+    missed = await reporter.run_in_thread(compute_missed_nodes, context, extracted, matches)
+    if missed != context.ledger.missed_nodes:
+        await request.record_missed_nodes(missed)
 
 
 def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan:

@@ -131,7 +131,7 @@ class LedgerState:
         position: The position of the destination's last event.
         failed_writes: The operations that have ended a run of the source and were not applied since, oldest first.
         unstable_writes: The values that the source keeps writing, because they do not stay.
-        missed_nodes: The nodes whose rows an earlier pass has found gone.
+        missed_nodes: The fingerprint of each node whose row id an earlier pass has not found, by node id.
         revision: How far the source has got. The writer refuses the plan as stale if this changes.
         fingerprints: Those of the source's last applied plan, which are the confirmed ones. Empty if it has none.
             None if they are not compared, as in a revert.
@@ -163,7 +163,7 @@ class LedgerState:
     position: int = 0
     failed_writes: Sequence[FailedWrite] = ()
     unstable_writes: Sequence[UnstableWrite] = ()
-    missed_nodes: Sequence[str] = ()
+    missed_nodes: Mapping[str, str] = field(default_factory=dict)
     revision: SourceRevision | None = None
     fingerprints: Mapping[str, str] | None = None
     ownership: Ownership = field(default_factory=Ownership)
@@ -206,6 +206,9 @@ class LedgerState:
 Explainer = Callable[[IncompleteExtractionError], Awaitable[IncompleteExtractionError]]
 """A callback that adds context to an incomplete read, such as the run that was writing at the time."""
 
+MissedNodesRecorder = Callable[[Mapping[str, str]], Awaitable[None]]
+"""A callback that stores the ``LedgerState.missed_nodes`` of the next pass."""
+
 
 def _now() -> datetime:
     return datetime.now(UTC)
@@ -223,6 +226,7 @@ class PlanRequest:
         progress: Receives the phase, the number of items done and, if known, the total, in the event loop's thread.
         explain: Adds context to an incomplete read of the destination, such as the run that was writing to it.
         retry_policy: Which of the failed and unstable writes to skip.
+        record_missed_nodes: Is called if the missed nodes have changed, even if the plan is then refused.
     """
 
     reader: InfrahubReader
@@ -234,6 +238,7 @@ class PlanRequest:
     explain: Explainer | None = None
     retry_policy: RetryPolicy = field(default_factory=RetryPolicy)
     default_reader: InfrahubReader | None = None
+    record_missed_nodes: MissedNodesRecorder | None = None
 
 
 # Progress

@@ -35,7 +35,6 @@ class Plan(BaseModel):
         full_read_due_at: When the caches stop serving the next plan. None if the plan was made without them.
         findings: What cannot be applied until something changes, by root cause.
         omissions: What stays different from the source after this plan and the held one.
-        missed_nodes: The nodes whose tracked rows are gone. None if the ledger already lists exactly those.
         unmatched_examples: Up to three of the rows that ``omissions.unmatched_rows`` counts.
         warnings: What looks wrong but skips nothing, such as a column that no row has.
         holds: Why this plan will wait for a person's decision. Empty for a safe plan.
@@ -68,7 +67,6 @@ class Plan(BaseModel):
     destination_read: ReadMode
     findings: tuple[Problem, ...]
     omissions: Omissions = Omissions()
-    missed_nodes: tuple[str, ...] | None = Field(default=None, exclude=True)
     unmatched_examples: tuple[str, ...] = ()
     warnings: tuple[SafeText, ...] = ()
     is_repeatable: bool = Field(default=True, exclude=True)

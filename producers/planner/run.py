@@ -255,7 +255,6 @@ class PlanningRun:
             update={
                 "needs_second_pass": decided.needs_second_pass,
                 "omissions": decided.omissions,
-                "missed_nodes": decided.missed_nodes,
                 "waits_for": decided.waits_for,
             }
         )

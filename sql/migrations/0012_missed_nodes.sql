@@ -1,19 +1,23 @@
--- The nodes whose rows the passes of a source have found gone (ADR 0027). They are kept apart from last_pass, because
--- a partial or declined pass sees them too, but must not change the status of its sync.
+-- The nodes whose row ids the passes of a source have not found (ADR 0027). They are kept apart from last_pass, because
+-- a partial or declined pass misses them too, but must not change the status of its sync.
 create table ledger.missed_nodes (
     source text not null check (source ~ '^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$'),
     url text not null,
     branch text not null,
-    node_ids text[] not null check (octet_length(node_ids::text) <= 16000000),
+    -- A text for each node id. Any committer can store this, so it is checked. The size allows 250,000 nodes.
+    fingerprints jsonb not null check (
+        jsonb_typeof(fingerprints) = 'object'
+        and not fingerprints @? 'strict $.* ? (@.type() != "string")'
+        and octet_length(fingerprints::text) <= 16000000),
     primary key (source, url, branch)
 );
 
--- Replace the list of a source. Any committer can call this, so the stored array is made flat and free of nulls.
-create function ledger.record_missed_nodes(p_source text, p_url text, p_branch text, p_node_ids text[]) returns void
+-- Replace the missed nodes of a source.
+create function ledger.record_missed_nodes(p_source text, p_url text, p_branch text, p_fingerprints text) returns void
 language sql strict security definer set search_path = pg_catalog, pg_temp as $$
-    insert into ledger.missed_nodes (source, url, branch, node_ids)
-    values (p_source, p_url, p_branch, array(select item from unnest(p_node_ids) item where item is not null))
-    on conflict (source, url, branch) do update set node_ids = excluded.node_ids
+    insert into ledger.missed_nodes (source, url, branch, fingerprints)
+    values (p_source, p_url, p_branch, p_fingerprints::jsonb)
+    on conflict (source, url, branch) do update set fingerprints = excluded.fingerprints
 $$;
 
 create or replace function ledger.grant_privileges() returns void

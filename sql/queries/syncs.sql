@@ -147,12 +147,12 @@ where (source, url, branch) = ($1, $2, $3) and not forgotten;
 
 -- name: record_missed_nodes
 -- action: record the missing rows
--- Replace the list that missed_nodes returns.
+-- Replace what missed_nodes returns.
 select ledger.record_missed_nodes($1, $2, $3, $4);
 
 -- name: missed_nodes
--- The nodes whose rows source $1 has lost, at the destination with URL $2 and branch $3.
-select node_ids from ledger.missed_nodes where (source, url, branch) = ($1, $2, $3);
+-- The nodes whose row ids source $1 has not found, at the destination with URL $2 and branch $3.
+select fingerprints::text from ledger.missed_nodes where (source, url, branch) = ($1, $2, $3);
 
 -- name: open_problems
 -- The problems that the last pass of source $1 found at the destination with URL $2 and branch $3.

@@ -207,7 +207,7 @@ async def test_only_an_operator_of_the_source_changes_anything(uploader: Uploade
     assert (await uploader.send(commit, files)).is_success
     rival = await create_token(uploader.site.context, "rival", Role.OPERATOR, sources=["other"])
     body = commit.model_dump(mode="json") | {"key": "1", "reason": "x", "checksum": commit.plan_checksum, "record": {}}
-    body["node_ids"] = []
+    body["fingerprints"] = {}
     for token in (rival.text, uploader.server.tokens[Role.AUDITOR]):
         headers = {"Authorization": f"Bearer {token}"}
         assert (await uploader.send(commit, files, headers=headers)).status_code == 403
@@ -218,13 +218,13 @@ async def test_only_an_operator_of_the_source_changes_anything(uploader: Uploade
 
 async def test_producer_can_report_a_whole_inventory_as_missed(uploader: Uploader) -> None:
     commit, _ = await uploader.plan()
-    node_ids = tuple(f"{number:036}" for number in range(100_000))
-    body = commit.model_dump(mode="json") | {"node_ids": node_ids}
+    fingerprints = {f"{number:036}": f"{number:016}" for number in range(100_000)}
+    body = commit.model_dump(mode="json") | {"fingerprints": fingerprints}
     async with uploader.server.client() as client:
         assert (await client.post(f"{BASE}/producer/missed-nodes", json=body)).is_success
     ledger = await uploader.site.context.get_ledger()
     target = SyncTarget(commit.source, commit.binding.url, commit.binding.branch)
-    assert await ledger.list_missed_nodes(target) == node_ids
+    assert await ledger.read_missed_nodes(target) == fingerprints
 
 
 @pytest.mark.parametrize("token_end", ["revoked_at", "expires_at"])
@@ -330,6 +330,7 @@ async def test_text_that_cannot_be_stored_is_invalid(uploader: Uploader, text: s
         for field in ("traceparent", "committed_at"):
             form = files | {"commit": json.dumps(body | {field: text}).encode()}
             assert (await client.post(f"{BASE}/uploads", files=form)).status_code == 422
+        body["fingerprints"] = {text: text}
         content = json.dumps(body | {"record": {"error": text}, "node_ids": [text], "run_ids": [text]})
         headers = {"Content-Type": "application/json"}
         for path in ("pass", "missed-nodes", "ownership", "final-runs"):

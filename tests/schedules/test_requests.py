@@ -243,6 +243,16 @@ async def test_row_id_that_is_reused_after_its_delete_was_declined_is_held(team:
     assert (team.names, await team.list_requests()) == ("abc", {request: "x"})
 
 
+async def test_row_id_that_was_missed_on_the_default_branch_is_doubted_on_another(team: Team) -> None:
+    team.settings = "track_renames: true\n"
+    await team.sync("abc")
+    team.write("ab")
+    await team.site.app.sync("config.yml", PlanOptions(only=("a",)))
+    team.site.cli.sandbox.store.create_branch("staging")
+    team.write("abx")
+    team.site.cli.expect(ExitCode.APPROVAL_MISSING, *SYNC, "--branch", "staging")
+
+
 async def test_rename_is_not_held_once_the_missed_row_has_been_back(team: Team) -> None:
     team.settings = "track_renames: true\n"
     await team.start("abcde", e={"parent": "d"})

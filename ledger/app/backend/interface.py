@@ -156,8 +156,8 @@ class Backend(Protocol):
     async def record_pass(self, target: SyncTarget, record: PassRecord) -> None:
         """Store the status of a sync."""
 
-    async def record_missed_nodes(self, target: SyncTarget, node_ids: Sequence[str]) -> None:
-        """Replace the list of the nodes whose rows a source has lost. The status of its sync stays as it is."""
+    async def record_missed_nodes(self, target: SyncTarget, fingerprints: Mapping[str, str]) -> None:
+        """Replace a source's missed nodes, given by node id. The status of its sync stays as it is."""
 
     async def find_final_runs(self, run_ids: Sequence[str]) -> Mapping[str, bool]:
         """Return whether each of these runs has ended for good. Those that were never committed are left out."""

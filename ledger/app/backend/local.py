@@ -227,9 +227,9 @@ class LocalBackend:
             summary=summary,
         )
 
-    async def record_missed_nodes(self, target: SyncTarget, node_ids: Sequence[str]) -> None:
+    async def record_missed_nodes(self, target: SyncTarget, fingerprints: Mapping[str, str]) -> None:
         ledger = await self.context.get_ledger()
-        await ledger.record_missed_nodes(target, node_ids)
+        await ledger.record_missed_nodes(target, fingerprints)
 
     async def find_final_runs(self, run_ids: Sequence[str]) -> Mapping[str, bool]:
         ledger = await self.context.get_ledger()

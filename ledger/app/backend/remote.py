@@ -163,9 +163,9 @@ class RemoteBackend:
         binding = DestinationBinding(url=target.url, branch=target.branch)
         await self._call("pass", object, binding=binding, source=target.source, record=record)
 
-    async def record_missed_nodes(self, target: SyncTarget, node_ids: Sequence[str]) -> None:
+    async def record_missed_nodes(self, target: SyncTarget, fingerprints: Mapping[str, str]) -> None:
         binding = DestinationBinding(url=target.url, branch=target.branch)
-        await self._call("missed-nodes", object, binding=binding, source=target.source, node_ids=node_ids)
+        await self._call("missed-nodes", object, binding=binding, source=target.source, fingerprints=fingerprints)
 
     async def find_final_runs(self, run_ids: Sequence[str]) -> Mapping[str, bool]:
         return await self._call("final-runs", dict[str, bool], run_ids=run_ids)

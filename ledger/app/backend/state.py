@@ -58,7 +58,7 @@ async def read_state(
         revision=revision,
         ownership=ownership,
         releases=await _read_releases(ledger, row, base, source, ownership),
-        missed_nodes=await ledger.list_missed_nodes(SyncTarget(source, binding.url, binding.branch)),
+        missed_nodes=await _read_missed_nodes(ledger, binding, branch.base, source),
         fingerprints=(baseline.source_fingerprints or {}) if baseline else {},
         approval=policy.get_approval_policy(source),
         max_deletes=policy.max_deletes,
@@ -81,6 +81,16 @@ async def _read_baseline(ledger: Ledger, rows: Sequence[BindingRow | None], sour
         if baseline is not None:
             return baseline
     return None
+
+
+async def _read_missed_nodes(
+    ledger: Ledger, binding: DestinationBinding, base_branch: str | None, source: str
+) -> dict[str, str]:
+    missed = {}
+    for branch in (base_branch, binding.branch):  # A branch inherits the claims of the default branch.
+        if branch is not None:
+            missed.update(await ledger.read_missed_nodes(SyncTarget(source, binding.url, branch)))
+    return missed
 
 
 async def _read_releases(

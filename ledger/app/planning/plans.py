@@ -1,4 +1,4 @@
-"""Creating the plan of a source. Planning writes only a run directory.
+"""Creating the plan of a source. Planning writes only a run directory and, in a pass, the missed nodes.
 
 The planner has no access to the ledger, so this module reads what it needs from there.
 """
@@ -6,7 +6,7 @@ The planner has no access to the ledger, so this module reads what it needs from
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -30,7 +30,8 @@ from ledger.app.planning.ownership import find_renamed_sync, warn_about_misspelt
 from ledger.app.policy import warn_about_max_deletes
 from ledger.app.runs.branches import explaining_unknown_branch
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, ForbiddenError, format_sentence
+from ledger.database.errors import StoreError
 from ledger.events.commit import Delivery
 from ledger.infrahub.branches import Branch
 from ledger.infrahub.errors import IncompleteExtractionError
@@ -79,7 +80,7 @@ async def plan_source(
     """Save a plan as :func:`create_plan` does, after :func:`ledger.app.planning.inputs.check_source`.
 
     ``apply_here`` says that this process will apply the plan, and ``deliver`` what its commit will ask for. ``watch``
-    receives the kinds that are read.
+    receives the kinds that are read. With ``apply_here``, the nodes whose row ids are absent are recorded.
     """
     binding = source.destination.binding
     infrahub = source.build_infrahub_settings(context.settings)
@@ -105,6 +106,7 @@ async def plan_source(
                 clock=context.clock,
                 retry_policy=retry_policy,
                 progress=report,
+                record_missed_nodes=partial(_record_missed_nodes, context, source) if apply_here else None,
                 explain=partial(_explain_incomplete_read, context, binding, state.position),
             )
             plan = await run_planner(context, source, request)
@@ -124,6 +126,16 @@ async def plan_source(
         for part in plan.parts:
             warn_about_max_deletes(context, part.excess_deletes)
     return plan
+
+
+async def _record_missed_nodes(context: Context, source: ResolvedSource, fingerprints: Mapping[str, str]) -> None:
+    try:
+        await get_backend(context).record_missed_nodes(source.sync_target, fingerprints)
+    except (StoreError, ForbiddenError) as error:  # A producer that commits through Kafka may have a read-only login.
+        context.reporter.warning(
+            f"If {source.name} reuses the id of a missing row before its delete or release is committed, "
+            f"that will pass as a rename. {error.message} {format_sentence(error.next_action)}"
+        )
 
 
 async def _warn_about_queued_runs(context: Context, source: ResolvedSource) -> None:

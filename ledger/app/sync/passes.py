@@ -47,7 +47,6 @@ from ledger.app.sync.schedules import (
     record_commit,
     record_declined,
     record_failure,
-    record_missed_nodes,
     record_pass,
     record_waiting,
 )
@@ -403,7 +402,6 @@ class Pass:
                 watch=watch,
                 deliver=self.policy.deliver,
             )
-            await record_missed_nodes(self.context, self.source.sync_target, plan)
             self._refuse_excess_deletes(plan)
         return plan
 

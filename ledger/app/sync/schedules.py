@@ -172,13 +172,6 @@ async def record_declined(context: Context, target: SyncTarget, plan: Plan) -> N
     await _record(context, target, PassRecord(warnings=plan.warnings, summary=summary, only_if_in_sync=True))
 
 
-async def record_missed_nodes(context: Context, target: SyncTarget, plan: Plan) -> None:
-    """Record which rows a plan has found gone, so that a later pass notices if their ids are reused."""
-    if plan.missed_nodes is not None:
-        with suppress(StoreError, ForbiddenError):
-            await get_backend(context).record_missed_nodes(target, plan.missed_nodes)
-
-
 async def record_pass(context: Context, target: SyncTarget, plan: Plan, summary: PassSummary, *, is_idle: bool) -> None:
     """Record a pass with the problems of its last plan. Unless it ends idle, its run decides whether it succeeded."""
     record = PassRecord(is_idle=is_idle, problems=plan.findings, warnings=plan.warnings, summary=summary)

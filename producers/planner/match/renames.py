@@ -22,6 +22,7 @@ from ledger.plan.holds import Hold
 from ledger.plan.ids import NodeId, get_node_target
 from producers.errors import PlanningError
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
+from producers.planner.match.missed_nodes import find_missed_earlier
 from producers.planner.match.row_ids import IssuedIds, choose_issuers, find_former_addresses, restate_claim
 from producers.planner.match.similar_keys import hold_other_spellings, hold_similar_keys
 from producers.planner.model import Draft, Matches, Need, PlanningContext, Row, StageHolds
@@ -208,7 +209,7 @@ def _hold_reassigned_ids(
 def _find_missed_nodes(context: PlanningContext) -> set[str]:
     """Return the nodes whose rows an earlier pass may have missed, even if their delete or release was not applied."""
     ledger = context.ledger
-    node_ids = {*context.claims.dropped, *ledger.missed_nodes}
+    node_ids = context.claims.dropped | find_missed_earlier(context)
     for held in [*ledger.waiting, *ledger.rejected, *ledger.proposed]:
         node_ids.update(item.id for item in held.change.cascade)
     # The delete of a device is skipped while that of its port is rejected, which can last for good. Only ``sync`` notes

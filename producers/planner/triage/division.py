@@ -37,7 +37,6 @@ from producers.planner.triage.decisions import (
 )
 from producers.planner.triage.guards import find_guard_holds
 from producers.planner.triage.losses import hold_mass_losses, record_held_loss
-from producers.planner.triage.missed_rows import list_missed_nodes
 from producers.planner.triage.parts import PlanPart, divide_changes
 from producers.planner.triage.proposals import ProposalQueue
 from producers.planner.triage.relinks import restore_links, restore_links_before_holding
@@ -58,7 +57,6 @@ class Triage(NamedTuple):
         problems: Those of the changes that the pass cannot apply.
         needs_second_pass: Whether the next plan can hold what this one has to skip.
         standing: The earlier request for whose decision some of the changes wait.
-        missed_nodes: The nodes whose tracked rows are gone. None if the ledger already lists exactly those.
     """
 
     parts: list[PlanPart]
@@ -67,7 +65,6 @@ class Triage(NamedTuple):
     omissions: Omissions = Omissions()
     needs_second_pass: bool = False
     standing: StandingRequest | None = None
-    missed_nodes: tuple[str, ...] | None = None
 
 
 class _Judgement(NamedTuple):
@@ -140,8 +137,7 @@ def triage_changes(
         unmatched_rows=len(computed.matches.unmatched_rows),
         grace=_summarise_grace(report.ready),
     )
-    warnings += report.warnings
-    return Triage(parts, problems, warnings, omissions, postpones_deletes, standing, list_missed_nodes(wanted))
+    return Triage(parts, problems, [*warnings, *report.warnings], omissions, postpones_deletes, standing)
 
 
 def _warn_about_postponed(content: PlanContent, standing: StandingRequest) -> list[str]:

@@ -1,0 +1,57 @@
+"""Missed nodes: those whose row ids a pass has not found in the source (ADR 0027).
+
+Suppose that row 17, device sw1, disappears while a proposal is open. Its delete waits for the next proposal, so the log
+has no trace of it. If the source then gives id 17 to the new device sw9, that looks like a rename of sw1. A pass
+therefore records the node of sw1 as missed, whatever becomes of its plan, and ``renames`` holds the rename.
+
+The record has a *fingerprint* of the claimed key and id. It stops counting once the claim has another of either, for
+example because a person has approved the rename.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.claims import Claim
+from producers.planner.extract.records import SourceRecord
+from producers.planner.model import Matches, PlanningContext
+
+_FINGERPRINT_LENGTH = 16
+
+
+def compute_missed_nodes(context: PlanningContext, records: Sequence[SourceRecord], matches: Matches) -> dict[str, str]:
+    """Return the fingerprint of each missed node, by node id.
+
+    Those of earlier passes stay missed until their ids are back with the claimed keys.
+    """
+    claims = context.claims
+    absent = claims.issuers.keys() - claims.dropped  # The log already shows the dropped ones.
+    for record in records:
+        absent.difference_update(context.get_tracked_nodes(record))
+
+    missed = {}
+    for node_id in absent | find_missed_earlier(context):
+        claim, row = claims.get_own_claim(node_id), matches.get_row(node_id)
+        if claim is None:
+            continue
+        has_claimed_key = row is not None and row.source_ref.identity == claim.identity
+        if node_id in absent or not has_claimed_key:
+            missed[node_id] = _compute_fingerprint(claim)
+    return missed
+
+
+def find_missed_earlier(context: PlanningContext) -> set[str]:
+    """Return the nodes that are on record as missed, and are still claimed with the same key and id."""
+    node_ids = set()
+    for node_id, fingerprint in context.ledger.missed_nodes.items():
+        claim = context.claims.get_own_claim(node_id)
+        if claim is not None and _compute_fingerprint(claim) == fingerprint:
+            node_ids.add(node_id)
+    return node_ids
+
+
+def _compute_fingerprint(claim: Claim) -> str:
+    text = canonical_json_text([claim.identity, claim.rows])
+    return hashlib.sha256(text.encode()).hexdigest()[:_FINGERPRINT_LENGTH]

@@ -1,0 +1,67 @@
+"""An id that a pass has not found may be another object's when it returns."""
+
+from __future__ import annotations
+
+import json
+from contextlib import nullcontext
+
+import pytest
+
+from ledger import PlanOptions
+from producers.errors import PlanRefusedError
+from producers.planner.result import Plan
+from tests.schedules.installation import Installation
+from tests.support.harness.cli import CONFIGURATION
+
+pytestmark = pytest.mark.slow
+
+COMPLETE = PlanOptions()
+PARTIAL = PlanOptions(only=("a",))
+
+
+def write(site: Installation, names: dict[int, str | None]) -> None:
+    site.cli.source()
+    rows = [{"id": row_id, "name": name, "description": "old"} for row_id, name in names.items()]
+    (site.cli.folder / "data/tags.jsonl").write_text("\n".join(map(json.dumps, rows)))
+    (site.cli.folder / "config.yml").write_text(CONFIGURATION + "track_renames: true\n")
+
+
+async def sync(site: Installation, names: dict[int, str | None], options: PlanOptions = COMPLETE) -> Plan:
+    write(site, names)
+    return (await site.app.sync("config.yml", options)).plan
+
+
+def is_doubted(plan: Plan) -> bool:
+    return plan.held_part is not None and any(hold.cause == "reassigned_ids" for hold in plan.held_part.holds)
+
+
+@pytest.mark.parametrize("continue_on_error", [True, False], ids=["skipped", "refused"])
+async def test_id_is_missed_although_another_row_is_invalid(site: Installation, continue_on_error: bool) -> None:
+    await sync(site, {1: "a", 2: "b", 3: "c"})
+    with nullcontext() if continue_on_error else pytest.raises(PlanRefusedError):
+        await sync(site, {1: "a", 2: None}, PlanOptions(prune=True, continue_on_error=continue_on_error))
+    assert is_doubted(await sync(site, {1: "a", 2: "x", 3: "y"}))
+    assert sorted(site.read()) == ["a", "c", "x"]
+
+
+async def test_id_is_missed_although_its_key_is_there_under_another_id(site: Installation) -> None:
+    await sync(site, {1: "a", 2: "b"})
+    await sync(site, {1: "a", 3: "b"}, PARTIAL)
+    assert is_doubted(await sync(site, {1: "a", 2: "x", 3: "b"}))
+
+
+async def test_row_is_renamed_once_its_new_id_is_recorded(site: Installation) -> None:
+    await sync(site, {1: "a", 2: "b"})
+    await sync(site, {1: "a", 3: "b"})
+    await sync(site, {1: "a", 3: "x"})
+    assert sorted(site.read()) == ["a", "x"]
+
+
+async def test_approval_ends_the_doubt_about_an_id(site: Installation) -> None:
+    await sync(site, {1: "a", 2: "b"})
+    await sync(site, {1: "a"}, PARTIAL)
+    held = await sync(site, {1: "a", 2: "x"})
+    await site.app.approve(held.run_id, reason="It was renamed")
+    await site.app.wait(held.run_id)
+    await sync(site, {1: "a", 2: "y"})
+    assert sorted(site.read()) == ["a", "y"]
