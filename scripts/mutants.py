@@ -387,9 +387,9 @@ MUTANTS = (
     ),
     Mutant(
         "a row counts as missed although its delete was skipped",
-        "producers/planner/match/renames.py",
-        "context.claims.dropped | find_missed_earlier(context)",
-        "set(context.claims.dropped)",
+        "producers/planner/match/missed_nodes.py",
+        "_find_recorded(context) | _find_logged(context)",
+        "_find_logged(context)",
         "tests/schedules/test_requests.py::test_row_id_that_is_reused_while_its_delete_is_postponed_is_held",
     ),
     Mutant(

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import json
 from contextlib import nullcontext
+from unittest.mock import patch
 
 import pytest
 
-from ledger import PlanOptions
+from ledger import PlanOptions, Policy
+from ledger.database.errors import LedgerPermissionError
+from ledger.store.ledger import Ledger
 from producers.errors import PlanRefusedError
 from producers.planner.result import Plan
 from tests.schedules.installation import Installation
-from tests.support.harness.cli import CONFIGURATION
+from tests.support.harness.cli import CONFIGURATION, SYNC
 
 pytestmark = pytest.mark.slow
 
@@ -65,3 +68,26 @@ async def test_approval_ends_the_doubt_about_an_id(site: Installation) -> None:
     await site.app.wait(held.run_id)
     await sync(site, {1: "a", 2: "y"})
     assert sorted(site.read()) == ["a", "y"]
+
+
+@pytest.mark.parametrize("is_rejected", [False, True], ids=["waiting", "rejected"])
+async def test_id_is_missed_once_a_plan_with_its_delete_is_committed(site: Installation, is_rejected: bool) -> None:
+    await sync(site, {1: "a", 2: "b", 3: "c"})
+    write(site, {1: "a"})
+    plan = await site.app.plan("config.yml", PlanOptions(prune=True))  # It is held as a mass delete.
+    await site.app.commit(plan.run, expected_checksum=plan.plan_checksum, policy=Policy(allow_deletes=True))
+    assert (await site.app.wait(plan.run_id)).status == "waiting"
+    if is_rejected:
+        await site.app.reject(plan.run_id, reason="They are still in use")
+    write(site, {1: "a", 2: "b", 3: "x"})
+    assert is_doubted(await site.app.plan("config.yml"))
+
+
+async def test_pass_that_may_not_record_a_missed_id_warns_and_goes_on(site: Installation) -> None:
+    await sync(site, {1: "a", 2: "b"})
+    write(site, {1: "a", 3: "c"})
+    refusal = LedgerPermissionError("This login is read-only.", next_action="use that of a committer")
+    with patch.object(Ledger, "record_missed_nodes", side_effect=refusal):
+        output = site.cli.expect(0, *SYNC)
+    assert "will pass as a rename. This login is read-only." in " ".join(output.split())
+    assert "c" in site.read()

@@ -4,7 +4,7 @@ Suppose that row 17, device sw1, disappears while a proposal is open. Its delete
 has no trace of it. If the source then gives id 17 to the new device sw9, that looks like a rename of sw1. A pass
 therefore records the node of sw1 as missed, whatever becomes of its plan, and ``renames`` holds the rename.
 
-The record has a *fingerprint* of the claimed key and id. It stops counting once the claim has another of either, for
+The record has a *fingerprint* of the claimed key and id. It stops counting once either of them changes, for
 example because a person has approved the rename.
 """
 
@@ -22,7 +22,7 @@ _FINGERPRINT_LENGTH = 16
 
 
 def compute_missed_nodes(context: PlanningContext, records: Sequence[SourceRecord], matches: Matches) -> dict[str, str]:
-    """Return the fingerprint of each missed node, by node id.
+    """Return what this pass must record: the fingerprint of each missed node, by node id.
 
     Those of earlier passes stay missed until their ids are back with the claimed keys.
     """
@@ -32,7 +32,7 @@ def compute_missed_nodes(context: PlanningContext, records: Sequence[SourceRecor
         absent.difference_update(context.get_tracked_nodes(record))
 
     missed = {}
-    for node_id in absent | find_missed_earlier(context):
+    for node_id in absent | _find_recorded(context):
         claim, row = claims.get_own_claim(node_id), matches.get_row(node_id)
         if claim is None:
             continue
@@ -42,13 +42,36 @@ def compute_missed_nodes(context: PlanningContext, records: Sequence[SourceRecor
     return missed
 
 
-def find_missed_earlier(context: PlanningContext) -> set[str]:
+def find_missed_nodes(context: PlanningContext) -> set[str]:
+    """Return the ids of the nodes that an earlier pass or plan may have missed."""
+    return _find_recorded(context) | _find_logged(context)
+
+
+def _find_recorded(context: PlanningContext) -> set[str]:
     """Return the nodes that are on record as missed, and are still claimed with the same key and id."""
     node_ids = set()
     for node_id, fingerprint in context.ledger.missed_nodes.items():
         claim = context.claims.get_own_claim(node_id)
         if claim is not None and _compute_fingerprint(claim) == fingerprint:
             node_ids.add(node_id)
+    return node_ids
+
+
+def _find_logged(context: PlanningContext) -> set[str]:
+    """Return the nodes whose delete or release was committed. ``plan`` and ``apply`` leave no other trace."""
+    ledger = context.ledger
+    node_ids = set(context.claims.dropped)
+    for held in [*ledger.waiting, *ledger.rejected, *ledger.proposed]:
+        node_ids.update(item.id for item in held.change.cascade)
+    # The delete of a device is skipped while that of its port is rejected, which can last for good.
+    pending: list[str] = [held.target for held in ledger.rejected if held.change.action == "delete"]
+    while pending:
+        if node := context.destination.nodes.get(pending.pop()):
+            pending += set(node.parent_ids) - node_ids
+            node_ids.update(node.parent_ids)
+    for failed in ledger.failed_writes:
+        node_ids.update(item.id for item in failed.operation.cascade or ())
+    node_ids.update(held.target for held in [*ledger.waiting_claims, *ledger.rejected_claims] if held.is_release)
     return node_ids
 
 

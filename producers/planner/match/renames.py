@@ -22,7 +22,7 @@ from ledger.plan.holds import Hold
 from ledger.plan.ids import NodeId, get_node_target
 from producers.errors import PlanningError
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
-from producers.planner.match.missed_nodes import find_missed_earlier
+from producers.planner.match.missed_nodes import find_missed_nodes
 from producers.planner.match.row_ids import IssuedIds, choose_issuers, find_former_addresses, restate_claim
 from producers.planner.match.similar_keys import hold_other_spellings, hold_similar_keys
 from producers.planner.model import Draft, Matches, Need, PlanningContext, Row, StageHolds
@@ -178,7 +178,7 @@ def _hold_reassigned_ids(
         return StageHolds()
     former_addresses = find_former_addresses(context, matches)
     mass_rename = _explain_mass_rename(context, matches, by_id)
-    missed = _find_missed_nodes(context)
+    missed = find_missed_nodes(context)
     waiting: list[HeldItem] = [*context.ledger.waiting, *context.ledger.waiting_claims]
     undecided = {held.target for held in waiting if held.is_doubted_rename}
     writes: dict[SourceRecord, Hold] = {}
@@ -204,25 +204,6 @@ def _hold_reassigned_ids(
         for node in (rename.node, *rename.holders):
             deletes.setdefault(node.id, hold)
     return StageHolds(writes, deletes)
-
-
-def _find_missed_nodes(context: PlanningContext) -> set[str]:
-    """Return the nodes whose rows an earlier pass may have missed, even if their delete or release was not applied."""
-    ledger = context.ledger
-    node_ids = context.claims.dropped | find_missed_earlier(context)
-    for held in [*ledger.waiting, *ledger.rejected, *ledger.proposed]:
-        node_ids.update(item.id for item in held.change.cascade)
-    # The delete of a device is skipped while that of its port is rejected, which can last for good. Only ``sync`` notes
-    # that in ``missed_nodes``, so this protects a source that uses ``plan`` and ``apply``.
-    pending: list[str] = [held.target for held in ledger.rejected if held.change.action == "delete"]
-    while pending:
-        if node := context.destination.nodes.get(pending.pop()):
-            pending += set(node.parent_ids) - node_ids
-            node_ids.update(node.parent_ids)
-    for failed in ledger.failed_writes:
-        node_ids.update(item.id for item in failed.operation.cascade or ())
-    node_ids.update(held.target for held in [*ledger.waiting_claims, *ledger.rejected_claims] if held.is_release)
-    return node_ids
 
 
 def _has_new_key(context: PlanningContext, rename: Rename) -> bool:
