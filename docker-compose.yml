@@ -24,7 +24,7 @@
 #   export INFRAHUB_TEST_TOKEN=$(uuidgen) INFRAHUB_TEST_PASSWORD=$(uuidgen)
 #   docker compose --profile infrahub up --detach --wait infrahub
 x-ledger: &ledger
-  image: apply-ledger:0.5.0
+  image: apply-ledger:0.6.0
   build: .
   environment: &ledger-environment
     # There is no default password: the "postgres" and "role" services reject an empty one.
