@@ -19,6 +19,8 @@ _AGENT_TOKEN = "44af444d-3b26-410d-9546-b758657e026c"
 _HEAP = ("-Xms512m", "-Xmx2g", "-XX:+UseParallelGC")
 _OPEN_PACKAGES = ("java.nio", "java.io", "sun.nio.ch", "java.util.concurrent")
 _EXCLUDED_PREFIXES = ("INFRAHUB", "PREFECT_", "APPLY_LEDGER_", "PYTHON", "PIP_")
+_TLS_CONTEXT = httpx.create_ssl_context(trust_env=False)
+"""Shared, because httpx would load all certificates for each poll, which takes a quarter of a core."""
 
 _NEO4J = """\
 server.default_listen_address=127.0.0.1
@@ -163,6 +165,6 @@ class Commands:
 
 def _is_healthy(url: str) -> bool:
     try:
-        return httpx.get(url, trust_env=False, timeout=5).status_code == 200
+        return httpx.get(url, verify=_TLS_CONTEXT, trust_env=False, timeout=5).status_code == 200
     except httpx.TransportError:
         return False
