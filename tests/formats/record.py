@@ -29,8 +29,11 @@ from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.cli import CONFIGURATION, TOKEN, CommandLine, reviewed
 from tests.support.ledgers.backups import Backup
 from tests.support.ledgers.store import connection_to
+from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
+from tests.support.servers.logged_source import LoggedServer
 from tests.support.servers.postgres import PostgresServer, get_binaries
+from tests.support.servers.rest_source import serve_rows
 from tests.support.servers.sandbox import RunningSandbox
 
 RELEASES = ROOT / "tests/data/formats"
@@ -42,7 +45,10 @@ _ATTRIBUTES = [
 ]
 _PARENT = relationship("parent", "LabTag", "parent", max_count=1, direction="outbound")
 _TAG = kind("Tag", _ATTRIBUTES, [_PARENT], hfid=["name__value"]) | {"id": "tag"}
-_SCHEMA = {"main": "formats", "nodes": [_TAG], "generics": []}
+_DEVICE = kind("Device", _ATTRIBUTES, hfid=["name__value"])
+_PORT_DEVICE = relationship("device", "LabDevice", "ports", kind="Parent", optional=False, min_count=1, max_count=1)
+_PORT = kind("Port", [attribute("name", optional=False)], [_PORT_DEVICE], constraints=[["device", "name__value"]])
+_SCHEMA = {"main": "formats", "nodes": [_TAG, _DEVICE, _PORT], "generics": []}
 _PARENT_MAPPING = "      - {name: parent, mapping: parent, reference: LabTag}\n"
 _CONFIGURATION = CONFIGURATION.replace("BuiltinTag", "LabTag") + _PARENT_MAPPING + "track_renames: true\n"
 _SHEET = """
@@ -197,6 +203,44 @@ def enrich_tags(cli: CommandLine) -> None:
     cli.sync("--freshness", "none")
 
 
+def share_device(cli: CommandLine) -> None:
+    """Sync a device and its port from NetBox, with an author. A sheet then retracts one value and releases another."""
+
+    def sync(source: str) -> str:
+        result = cli.read(ExitCode.DONE, "sync", "--config-file", f"{source}.yml", "--yes")
+        return str(result["run"]["run_id"])
+
+    def sync_sheet(**columns: str | None) -> str:
+        fields = mapped("name"), mapped("description"), mapped("owner")
+        devices = entry("LabDevice", "devices", ["name"], *fields, update_only=True)
+        rows = [{"name": "sw1", **columns}, {"name": "sw2", "description": "old", "owner": "noc"}]
+        write_config(cli.folder, {"devices": rows}, [devices], name="assets", destination=destination)
+        return sync("assets")
+
+    destination = {"name": "infrahub"}
+    netbox = LoggedServer("netbox")
+    device_id, _ = netbox.create("dcim.devices", [{"name": name, "description": "old"} for name in ("sw1", "sw2")])
+    mapping = [
+        entry("LabDevice", "dcim.devices", ["name"], mapped("name"), mapped("description")),
+        entry(
+            "LabPort", "dcim.interfaces", ["device", "name"], mapped("name"), mapped("device", reference="LabDevice")
+        ),
+    ]
+    with serve_rows(netbox):
+        source = {"name": "netbox", "settings": {"url": netbox.url, "token": netbox.token}}
+        write_config(cli.folder, {}, mapping, name="netbox", source=source, destination=destination)
+        sync("netbox")
+        netbox.user, netbox.message = "bob", "CHG-77"
+        netbox.update("dcim.devices", {"id": device_id, "description": "new"})
+        sync("netbox")
+
+    sync_sheet(description="new", owner="noc")
+    sync_sheet(description=None)
+    replacing = sync_sheet(description=None, owner="security")
+    revert = cli.read(ExitCode.DONE, "revert", replacing, "--branch", "main")
+    cli.expect(ExitCode.DONE, "apply", *reviewed(revert))
+
+
 def rename_kind(cli: CommandLine) -> None:
     """Rename the kind in Infrahub, and then drop a row of a source that has a grace period."""
     schema = json.loads(json.dumps(_SCHEMA).replace("Tag", "Label")) | {"main": "renamed"}
@@ -248,6 +292,7 @@ def record(folder: Path) -> None:
             shutil.copytree(run_dir / name, folder / "runs" / run_dir.name / name)
         interrupt_runs(cli)
         enrich_tags(cli)
+        share_device(cli)
         decide_on_deletes(cli)
         deliver_proposals(cli)
         lose_events(cli, dsns["admin"])
