@@ -40,7 +40,7 @@ from producers.planner.request import PlanRequest, make_blocking
 from producers.planner.result import Plan
 from producers.planner.run import PlanningRun, open_run
 from producers.planner.source_edits import mark_source_edits
-from producers.planner.triage.fingerprints import compute_fingerprints, compute_issuer
+from producers.planner.triage.fingerprints import LIST_FILTER_FINGERPRINT, compute_fingerprints, compute_issuer
 from producers.sources import Source, close_source, get_location, open_configured_source
 from producers.sources.cache import CachingSource
 from producers.sources.context import InfrahubConnector, SourceContext
@@ -128,6 +128,8 @@ async def _plan(
             await run.reporter.run_in_thread(run.source_cache.save)
         run.details.filtered_rows = {entry.label: extracted.filtered[entry.index] for entry in mapping.entries}
         run.details.source_rows = extracted.rows
+        if extracted.has_list_filter:
+            fingerprints |= LIST_FILTER_FINGERPRINT
 
         advice = loading_advice or advise_updating(loaded)
         context = await _build_context(run, config, mapping, extracted, destination, fingerprints, advice)

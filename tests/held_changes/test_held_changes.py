@@ -63,6 +63,24 @@ async def decide(site: Installation, *, approve: bool) -> None:
 
 
 @pytest.mark.slow
+async def test_filter_that_starts_to_see_into_a_list_counts_as_changed(site: Installation) -> None:
+    async def sync(**labels: list[dict[str, str]]) -> None:
+        site.cli.source(*({"name": name, "description": "old", "labels": labels.get(name)} for name in "abcde"))
+        filters = '    filters: [{field: labels.slug, operation: "!=", value: no-sync}]\n'
+        (site.cli.folder / "config.yml").write_text(CONFIGURATION + filters)
+        await site.sync(approve_deletes=False)
+
+    excluded = [{"slug": "no-sync"}]
+    await sync()  # The filter sees only nulls, as it did with any rows in version 0.5.0.
+    await sync(e=excluded)
+    assert await describe_waiting(site) == {"e": "source_changed"}
+
+    await decide(site, approve=True)
+    await sync(d=excluded, e=excluded)
+    assert sorted(site.read()) == ["a", "b", "c"]
+
+
+@pytest.mark.slow
 async def test_changed_settings_hold_only_deletes_until_they_are_approved(site: Installation) -> None:
     site.write("abcde")
     await site.sync(approve_deletes=False)

@@ -44,6 +44,11 @@ class EntryFilters:
         """Whether no row has shown yet if a path leads through a list, although that decides about a null on it."""
         return any(check.condition.operation == "not contains" and not check.is_shape_known for check in self._checks)
 
+    @property
+    def crosses_list(self) -> bool:
+        """Whether a row has shown that the path of any filter leads through a list."""
+        return any(check.crosses_list for check in self._checks)
+
     def find_excluding(self, columns: Mapping[str, Any], *, is_partial: bool = False) -> CompiledFilter | None:
         """Return the first filter that a row fails. If it ``is_partial``, the columns that it lacks are unknown.
 
@@ -84,10 +89,10 @@ class _FilterCheck:
         self.condition = condition
         self.location = f"schema_mapping.{entry.index} ({entry.kind})"
         self.row_set = entry.row_set
+        self.crosses_list = False
         self._entry = entry
         self._convert = convert_for_filter if is_text else None
         self._is_found = False
-        self._crosses_list = False
         # Where the path breaks off: the number of its parts that exist, and the keys that follow those.
         self._keys_by_depth: dict[int, set[str]] = {}
         self._is_missed = False  # Whether the filter had to decide about such a row.
@@ -102,7 +107,7 @@ class _FilterCheck:
 
     @property
     def is_shape_known(self) -> bool:
-        return self._is_found or self._crosses_list or len(self.condition.path) == 1
+        return self._is_found or self.crosses_list or len(self.condition.path) == 1
 
     @property
     def is_absent(self) -> bool:
@@ -113,7 +118,7 @@ class _FilterCheck:
             return
         found = follow_path(columns, self.condition.path)
         self._is_found = bool(found.values)
-        self._crosses_list |= found.crosses_list
+        self.crosses_list |= found.crosses_list
         for depth, keys in found.dead_ends:
             self._keys_by_depth.setdefault(depth, set()).update(map(str, keys or ()))
             if keys is None:
@@ -125,7 +130,7 @@ class _FilterCheck:
         found = follow_path(columns, self.condition.path)
         self._is_missed |= bool(found.dead_ends)
         if not found.values:
-            found.crosses_list |= self._crosses_list  # A row with null for its tags has no tags.
+            found.crosses_list |= self.crosses_list  # A row with null for its tags has no tags.
         for value in found.items if found.crosses_list else found.values:
             self._check_value(value, found)
         return self.condition.accepts(found, self._convert)

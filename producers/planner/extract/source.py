@@ -70,6 +70,7 @@ class SourceSide:
     Attributes:
         filtered: The number of rows that each entry's filters excluded, by entry index.
         excluded: Those rows, so that an error can say why a peer is missing.
+        has_list_filter: Whether the path of any filter has led through a list.
         rows: Row counts by row set.
         without_id: The number of selected rows that have no id, by entry index.
         extracted_entries: The indexes of the entries with a row that got through their filters and transforms.
@@ -85,6 +86,7 @@ class SourceSide:
     records: list[SourceRecord] = field(default_factory=list)
     filtered: Counter[int] = field(default_factory=Counter)
     excluded: ExcludedRows = field(default_factory=dict)
+    has_list_filter: bool = False
     rows: dict[str, EndpointRows] = field(default_factory=dict)
     without_id: Counter[int] = field(default_factory=Counter)
     extracted_entries: set[int] = field(default_factory=set)
@@ -207,6 +209,7 @@ def load_source(
                 side.absent_columns.append(f"No row has the list that for_each names in {row_set.name}")
 
     side.absent_columns += _check_filters(filters.values())
+    side.has_list_filter = any(entry_filters.crosses_list for entry_filters in filters.values())
     side.incomplete_read = getattr(source, "incomplete_read", None)  # A source knows this only after the read.
     return side
 

@@ -22,6 +22,13 @@ from producers.planner.extract.mapping import CompiledMapping, format_row_set
 from producers.planner.model import Matches, PlanningContext
 from producers.sources.http import PAGING_SETTINGS
 
+LIST_FILTER_FINGERPRINT = {"reach of the filters": "lists"}
+"""Joins the others if the path of a filter leads through a list, which only the rows can show.
+
+Versions up to 0.5.0 read such a path as null. So ``tags.slug != no-sync`` starts to hide rows, although nobody has
+edited it.
+"""
+
 _FINGERPRINT_BYTES = 4
 _CONNECTION_SETTINGS = (
     "timeout",
