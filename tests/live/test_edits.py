@@ -27,7 +27,7 @@ MAPPINGS = {
 
 def test_only_the_source_that_reads_an_edited_field_plans(live_program: LiveProgram) -> None:
     branch = live_program.branch
-    model = {"id": "1", "name": branch.name, "comments": "old", "manufacturer": "1"}
+    model = {"id": "1", "name": branch.name, "comments": "old", "manufacturer": {"id": "1"}}
     part = {"id": "1", "name": branch.name, "part_number": "P-1"}
     rows = {"library": {"makers": [{"id": "1", "name": branch.name}], "types": [model]}, "sheet": {"parts": [part]}}
 
