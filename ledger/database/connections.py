@@ -13,7 +13,7 @@ import random
 import re
 import time
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import cache, partial
@@ -334,6 +334,7 @@ T = TypeVar("T")
 PAGE_SIZE = 5000
 """The number of rows that one statement reads from a long table."""
 _CLOSE_TIMEOUT = 5.0
+_PEERS_PER_QUERY = 50
 _FIRST_RETRY_DELAY = 0.02
 _MAX_RETRY_DELAY = 1.0
 _JITTER = random.SystemRandom()
@@ -382,6 +383,18 @@ class Session(ABC):
         """Return all rows of a named query."""
         text = get_query(name)
         return await self.run(lambda connection: connection.fetch(text, *arguments), action=describe_query(name))
+
+    async def fetch_by_peers(self, name: str, binding_id: int, peer_ids: Iterable[str], *others: Any) -> list[Record]:
+        """Return all rows of a query that has ``peer_ids && $2``. A row with several of the peers may be repeated.
+
+        This asks for a few peers at a time. Given many, PostgreSQL ignores the index and compares each with every row.
+        For the 1,000 objects of a site among 100,000, that outlasts the statement timeout.
+        """
+        wanted = sorted(set(peer_ids))
+        rows = []
+        for start in range(0, len(wanted), _PEERS_PER_QUERY):
+            rows += await self.fetch_all(name, binding_id, wanted[start : start + _PEERS_PER_QUERY], *others)
+        return rows
 
     async def fetch_one(self, name: str, *arguments: Any, action: str | None = None) -> Record:
         """Return the row of a named query that has exactly one. ``action`` overrides its description in errors."""

@@ -341,10 +341,10 @@ class _RunEnd:
             batch.clear()
             await batch.save()
         # Search the claims instead of the cascades: a link that lost a conflict is claimed, but was never written.
-        rows = await tx.session.fetch_all(
-            "fold_nodes_linking_to", tx.binding_id, list(removed), *(self._base or _NO_BASE)
-        )
-        for node_ids in split_batches(row["node_id"] for row in rows):
+        base = self._base or _NO_BASE
+        rows = await tx.session.fetch_by_peers("fold_nodes_linking_to", tx.binding_id, removed, *base)
+        linking_ids = {row["node_id"] for row in rows}
+        for node_ids in split_batches(sorted(linking_ids)):
             batch = await self._load(node_ids)
             for owned in batch.objects.values():
                 owned.unlink(removed, self._precedence)

@@ -37,7 +37,9 @@ async def fold_delete(tx: Transaction, outcome: Outcome) -> None:
         rows += _build_removal_rows(outcome, item, last_writes[item.id])
     if outcome.is_applied:
         lost_peers = _find_lost_peers(cascade)
-        for link in await tx.session.fetch_all("fold_read_links", tx.binding_id, list(cascade)):
+        links = await tx.session.fetch_by_peers("fold_read_links", tx.binding_id, cascade)
+        distinct_links = {(link["node_id"], link["field"]): link for link in links}
+        for link in distinct_links.values():
             lost = lost_peers.get(link["node_id"], set())
             if not lost.isdisjoint(link["peer_ids"]):
                 rows.append(_build_unlink_row(outcome, FieldWriteRow(**link), lost))

@@ -330,10 +330,8 @@ class HistoryQueries(ServerQueries):
         paths = []
         for kind, fields in parent_fields.items():
             paths += [f"{kind}.{field}" for field in fields]
-        rows = await self._session.fetch_all(
-            "component_links", binding_id, list(parent_ids), paths, list(parent_fields)
-        )
-        return [ComponentLink(*row) for row in rows]
+        rows = await self._session.fetch_by_peers("component_links", binding_id, parent_ids, paths, list(parent_fields))
+        return sorted(ComponentLink(*row) for row in rows)
 
     async def list_link_writes(self, binding_id: int, links: Collection[tuple[str, str]]) -> list[LinkWrite]:
         """Return the writes to some links, each given as a node id and a field, oldest first, without deletes."""
@@ -437,7 +435,8 @@ class HistoryQueries(ServerQueries):
 
     async def list_linking_node_ids(self, binding_id: int, peer_ids: Collection[str]) -> list[str]:
         """Return the nodes whose present claims link to any of these peers."""
-        return [row["node_id"] for row in await self._session.fetch_all("linking_node_ids", binding_id, list(peer_ids))]
+        rows = await self._session.fetch_by_peers("linking_node_ids", binding_id, peer_ids)
+        return sorted({row["node_id"] for row in rows})
 
     async def read_milestones(self, binding_id: int, node_ids: Collection[str], until: int) -> dict[str, Milestones]:
         """Return the milestones of nodes up to a position, by node id."""

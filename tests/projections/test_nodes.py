@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
+from ledger.database.connections import Record, Session, get_query
 from ledger.plan.canonical import object_key
 from tests.projections.tags import BLUE, RED, Tags, claim, delete_tags
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, tag
@@ -91,6 +94,30 @@ async def test_node_is_found_by_every_name_and_shown_under_that_of_its_owner(tag
 async def test_rename_that_failed_gives_no_name(tags: Tags) -> None:
     await tags.run("a", changed_tag("pink"), observed={"pink": {"name": "red"}}, claims=[claim("pink")], last="failed")
     assert await tags.select("name", "node_name", "name") == [("red",)]
+
+
+async def test_links_to_a_large_cascade_are_found_in_parts_and_removed_once(
+    tags: Tags, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fetch_all = Session.fetch_all
+    peer_counts = []
+
+    async def count_peers(session: Session, name: str, *arguments: Any) -> list[Record]:
+        if "peer_ids && $2" in get_query(name):
+            peer_counts.append(len(arguments[1]))
+        return await fetch_all(session, name, *arguments)
+
+    monkeypatch.setattr(Session, "fetch_all", count_peers)
+    names = [f"t{number:03}" for number in range(120)]
+    first, last = names[0], names[-1]
+    await tags.run("a", tag(first), tag(last))
+    peers = many("related", TAG, {"name": first}, {"name": last})
+    await tags.run("a", create(TAG, {"name": "red"}, {"name": "red"}, peers))
+
+    await tags.run("a", delete_tags(*names, linked_to=RED))
+
+    assert await list_writes(tags, "related", "action, cardinality(peer_ids)") == [("create", 2), ("unlink", 0)]
+    assert peer_counts == [50, 50, 20] * 2  # Once for the written links, and once for the claimed ones.
 
 
 async def test_delete_empties_its_cascade_and_removes_links_to_it(tags: Tags) -> None:
