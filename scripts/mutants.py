@@ -677,7 +677,7 @@ MUTANTS = (
         "consumers/writer/log.py",
         "and outcome.sent and not is_sure_refusal:",
         "and False:",
-        "tests/writer/test_apply.py::test_converge_retries_after_the_settle_period",
+        "tests/writer/test_apply.py::test_unknown_outcome_interrupts_the_run_and_settles_if_it_was_sent",
     ),
     Mutant(
         "G4 a check precedes the next run",
