@@ -2144,6 +2144,28 @@ create index ownership_in_conflict on ledger.ownership (binding_id) where to_pos
 create index ownership_by_value on ledger.ownership
     using gin ((lower(jsonb_path_query_array(claims::jsonb, '$.*.values.*')::text collate "C")::jsonb) jsonb_path_ops);
 
+-- Analyse a table of nodes if its statistics do not know a binding (ADR 0078). Only its owner may do that.
+create function ledger.refresh_statistics(p_table text, p_binding_id bigint) returns void
+language plpgsql strict security definer set search_path = pg_catalog, pg_temp as $$
+declare
+    v_has_rows boolean;
+    v_known_bindings bigint[];
+begin
+    if p_table not in ('operation', 'node', 'node_name', 'field_write', 'ownership') then
+        raise invalid_parameter_value;
+    end if;
+    select reltuples > 0 into v_has_rows
+    from pg_class where relnamespace = 'ledger'::regnamespace and relname = p_table;
+    select most_common_vals::text::bigint[] into v_known_bindings
+    from pg_stats where schemaname = 'ledger' and tablename = p_table and attname = 'binding_id';
+    if v_has_rows and p_binding_id = any(v_known_bindings) then
+        return;
+    end if;
+    -- Waiting for the lock could deadlock with the projector of another binding.
+    execute format('analyze (skip_locked) ledger.%I (binding_id, node_id)', p_table);
+end
+$$;
+
 -- What each source now declares about a node, including values that lost a conflict. Peers are node IDs.
 create view ledger.claim as
 select o.binding_id, o.node_id, o.kind, c.key as source,
@@ -2521,6 +2543,7 @@ begin
         ledger.projection_cursor, ledger.run, ledger.operation, ledger.node, ledger.node_name, ledger.field_write,
         ledger.ownership
         to ledger_projector, ledger_writer;
+    grant execute on function ledger.refresh_statistics to ledger_projector;
     for v_function in select oid from pg_proc where pronamespace = 'ledger'::regnamespace and prosecdef loop
         execute format('grant execute on function %s to ledger_writer', v_function);
     end loop;

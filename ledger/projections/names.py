@@ -90,6 +90,8 @@ class NodeIndex:
         await self._upsert("fold_save_nodes", list(self._changed_nodes.values()))
         await self._upsert("fold_save_names", list(self._changed_names.values()))
         await self._upsert("fold_add_search_names", self._search_names)
+        await self._tx.note_written_rows("node", len(self._changed_nodes))
+        await self._tx.note_written_rows("node_name", len(self._changed_names))
 
     def __contains__(self, node_id: str) -> bool:
         return node_id in self._nodes

@@ -27,6 +27,8 @@ from ledger.events.loaded import (
 PAGE_SIZE = 2000
 """The number of events that one transaction folds."""
 
+_ROWS_PER_STATISTICS_CHECK = 500
+
 Page = Sequence[LoadedEvent]
 """Consecutive events of one binding. The rows that a fold writes must not depend on where a page ends (G9)."""
 
@@ -45,12 +47,25 @@ class Transaction(BindingQueries, PlanQueries):
         self.binding_id = binding_id
         self.session = self._session = PinnedSession(connection)
         self._connection = connection
+        self._unchecked_rows: Counter[str] = Counter()
 
     async def insert(self, table: str, rows: Sequence[NamedTuple]) -> None:
         """Insert rows whose fields are named like the columns of ``ledger.<table>``. Give ``jsonb`` as JSON text."""
         if rows:
             columns = rows[0]._fields
             await self._connection.copy_records_to_table(table, schema_name="ledger", columns=columns, records=rows)
+            await self.note_written_rows(table, len(rows))
+
+    async def note_written_rows(self, table: str, count: int) -> None:
+        """Make sure, after many rows, that the statistics of a table know this binding (ADR 0078).
+
+        Autovacuum cannot see the rows of this transaction. If PostgreSQL expects none, any index seems to do, and each
+        lookup of a node may read the whole binding.
+        """
+        self._unchecked_rows[table] += count
+        if self._unchecked_rows[table] >= _ROWS_PER_STATISTICS_CHECK:
+            del self._unchecked_rows[table]
+            await self.session.fetch_all("refresh_statistics", table, self.binding_id)
 
 
 async def read_page(session: Session, binding_id: int, after: int, limit: int) -> Page:

@@ -18,6 +18,9 @@ select position, hash from ledger.projection_cursor where binding_id = $1 for up
 -- name: move_cursor
 update ledger.projection_cursor set position = $2, hash = $3 where binding_id = $1;
 
+-- name: refresh_statistics
+select ledger.refresh_statistics($1, $2);
+
 -- name: projection_page
 -- Up to $3 events after position $2. An outcome comes with the lines of its plan, and the
 -- start of a run with its manifest. The subqueries with a limit force key lookups, even without statistics.

@@ -131,6 +131,7 @@ async def test_role_can_call_only_its_functions_and_nulls_change_nothing(
     public = {function["name"] for function in functions if function["is_public"]}
     allowed = {
         "writer": public - {"sign_in"},
+        "projector": SESSION_FUNCTIONS | {"refresh_statistics"},
         "sign_in": {"sign_in"},
     }.get(role, SESSION_FUNCTIONS)
     privilege = "select proname from pg_proc where pronamespace = 'ledger'::regnamespace"
