@@ -213,7 +213,8 @@ def share_device(cli: CommandLine) -> None:
     def sync_sheet(**columns: str | None) -> str:
         fields = mapped("name"), mapped("description"), mapped("owner")
         devices = entry("LabDevice", "devices", ["name"], *fields, update_only=True)
-        rows = [{"name": "sw1", **columns}, {"name": "sw2", "description": "old", "owner": "noc"}]
+        rows: list[dict[str, str | None]] = [{"name": "sw1", **columns}]
+        rows.append({"name": "sw2", "description": "old", "owner": "noc"})
         write_config(cli.folder, {"devices": rows}, [devices], name="assets", destination=destination)
         return sync("assets")
 

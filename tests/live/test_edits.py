@@ -29,7 +29,8 @@ def test_only_the_source_that_reads_an_edited_field_plans(live_program: LiveProg
     branch = live_program.branch
     model = {"id": "1", "name": branch.name, "comments": "old", "manufacturer": {"id": "1"}}
     part = {"id": "1", "name": branch.name, "part_number": "P-1"}
-    rows = {"library": {"makers": [{"id": "1", "name": branch.name}], "types": [model]}, "sheet": {"parts": [part]}}
+    maker = {"id": "1", "name": branch.name}
+    rows: dict[str, Any] = {"library": {"makers": [maker], "types": [model]}, "sheet": {"parts": [part]}}
 
     def sync(*sources: str) -> list[str]:
         outcomes = []
