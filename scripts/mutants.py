@@ -1023,16 +1023,16 @@ MUTANTS = (
         "tests/projections/test_projector.py::test_rows_do_not_depend_on_the_page_size",
     ),
     Mutant(
+        "the ledger's own unlink is a manual edit",
+        "ledger/projections/claims.py",
+        "record_writes(owned, writes[node_id], self._run, history)",
+        "pass",
+        "tests/ownership/test_baselines.py::test_links_that_a_failed_run_removed_are_no_edits",
+    ),
+    Mutant(
         "month: a twin's ports go to the other device",
         "producers/planner/match/twins.py",
         "self._wait_for_parents(self._rows[record])",
-        "pass",
-        _MONTH,
-    ),
-    Mutant(
-        "month: the ledger's own unlink is a manual edit",
-        "ledger/projections/claims.py",
-        "record_writes(owned, writes[node_id], self._run, history)",
         "pass",
         _MONTH,
     ),
