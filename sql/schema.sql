@@ -412,10 +412,13 @@ $$;
 create function ledger.insert_event(
     p_binding ledger.binding, p_epoch bigint, p_event_id uuid, p_kind text, p_run_id text, p_body text)
 returns bigint
-language sql
-return (
-    select last_position from ledger.insert_events(
-        p_binding, p_epoch, array[(p_event_id, p_kind, 1, p_run_id, null, null, null, p_body)::ledger.new_event]));
+language plpgsql as $$
+declare
+    v_event ledger.new_event := row(p_event_id, p_kind, 1, p_run_id, null, null, null, p_body);
+begin
+    return (select last_position from ledger.insert_events(p_binding, p_epoch, array[v_event]));
+end
+$$;
 
 -- If these events were appended before, return the position and hash of the last one. Otherwise return nulls.
 -- Only the first ID is looked up. If a later one exists, inserting it violates the unique key.

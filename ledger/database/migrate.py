@@ -29,6 +29,8 @@ from ledger.database.errors import translate_errors
 
 _TIMEOUTS = Timeouts(lock=60.0, statement=600.0)
 _SCRAM_ITERATIONS = 4096
+_PREREQUISITES = {"0011_cost_of_age": "0019_row_types"}
+"""Released migrations that a current PostgreSQL refuses, each with the later one that must run first (ADR 0079)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +59,7 @@ async def migrate(admin_dsn: str, *, folder: Path | None = None) -> list[str]:
             with translate_errors(f"apply migration {migration.version}"):
                 if migration.version != BASE_VERSION:  # That one creates the role, and then switches to it.
                     await connection.execute(get_query("become_owner"))
+                await _run_prerequisite(connection, migration.version)
                 await connection.execute(migration.text)
             await connection.execute(get_query("record_migration"), migration.version, migration.checksum)
         await connection.execute(get_query("set_privileges"))
@@ -83,6 +86,14 @@ async def set_role_passwords(admin_dsn: str, passwords: Mapping[str, str]) -> No
         for role, password in passwords.items():
             statement = await connection.fetchval(get_query("role_password_statement"), role, _hash_password(password))
             await connection.execute(statement)
+
+
+async def _run_prerequisite(connection: Connection, version: str) -> None:
+    if version not in _PREREQUISITES:
+        return
+    # It runs again in its own turn, and is only then recorded, so that all databases have the same history.
+    bundled = {migration.version: migration for migration in load_migrations()}
+    await connection.execute(bundled[_PREREQUISITES[version]].text)
 
 
 @asynccontextmanager

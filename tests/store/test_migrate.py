@@ -117,6 +117,36 @@ async def migrate_until(dsn: str, folder: Path, version: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("first_pending", ["0001", "0011", "0013", "0019"])
+async def test_earlier_schema_is_upgraded(server: PostgresServer, folder: Path, first_pending: str) -> None:
+    database = server.create_database()
+    await migrate_until(server.dsn(database), folder, first_pending)
+
+    versions = await migrate(server.dsn(database))
+
+    assert versions[0].startswith(first_pending)
+    assert (await get_schema_state(server.dsn(database))).missing == ()
+    server.drop_database(database)
+
+
+async def test_no_function_keeps_a_table_from_being_altered(server: PostgresServer) -> None:
+    # Only a patched server refuses the statements below. The catalog shows the cause on any server.
+    blocking_functions = """
+        select array(
+            select distinct proname from pg_proc
+            join pg_depend on classid = 'pg_proc'::regclass and objid = pg_proc.oid
+            join pg_type on refclassid = 'pg_type'::regclass and refobjid in (pg_type.oid, typarray)
+            where pronamespace = 'ledger'::regnamespace and prosqlbody is not null and typtype = 'c')
+    """
+    database = server.create_ledger()
+    async with connection_to(server.dsn(database)) as admin:
+        assert await admin.fetchval(blocking_functions) == []
+        for (table,) in await admin.fetch("select tablename from pg_tables where schemaname = 'ledger'"):
+            await admin.execute(f"alter table ledger.{table} add column is_added boolean not null default false")
+    server.drop_database(database)
+
+
+@pytest.mark.slow
 async def test_upgrade_makes_a_committer_a_reader(empty_dsn: str, folder: Path) -> None:
     privileges = """
         select array(
