@@ -2344,6 +2344,13 @@ begin
             v_former.pause_reason)
     on conflict (name) do update set approve_deletes = p_approve_deletes;
     update ledger.schedule set cron = p_cron, next_pass = p_next_pass where name = p_name and cron <> p_cron;
+    -- Correct the times that were stored while a clock was ahead. A p_next_pass that has passed meanwhile would repeat
+    -- a pass. No pass is leased for more than 30 seconds (MAX_LEASE_TTL), so one that still runs keeps its lease.
+    update ledger.schedule set next_pass = p_next_pass
+    where name = p_name and next_pass > p_next_pass and p_next_pass > clock_timestamp();
+    update ledger.schedule
+    set polled_at = clock_timestamp(), lease_expires_at = least(lease_expires_at, ledger.seconds_from_now(30))
+    where name = p_name and polled_at > clock_timestamp();
     update ledger.schedule set source = p_source, url = p_url, branch = p_branch where name = p_name and p_url <> '';
 end
 $$;

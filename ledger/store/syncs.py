@@ -258,7 +258,7 @@ class SyncQueries(RunQueries, ProposalQueries):
     async def declare_schedule(
         self, name: str, target: SyncTarget, cron: str, next_pass: datetime, *, approve_deletes: bool = True
     ) -> None:
-        """Create or update a schedule. ``next_pass`` only counts if ``cron`` is new."""
+        """Create or update a schedule. ``next_pass`` only counts if ``cron`` is new, or the stored time is later."""
         await self._session.fetch_value("declare_schedule", name, *target, cron, next_pass, approve_deletes)
 
     async def list_approve_deletes(self, binding_id: int) -> list[str]:

@@ -1,6 +1,6 @@
 -- name: declare_schedule
 -- action: store the schedule
--- Create or update a schedule. An unchanged expression keeps its next pass.
+-- Create or update a schedule. An unchanged expression keeps its next pass, unless that is too late.
 select ledger.declare_schedule($1, $2, $3, $4, $5, $6, $7);
 
 -- name: approve_deletes

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from ledger.core.principal import Principal
 from ledger.store.ledger import Ledger
 from ledger.store.syncs import SyncTarget
+from tests.support.ledgers.store import connection_to
 
 PAST, FUTURE = datetime(2000, 1, 1, tzinfo=UTC), datetime(2999, 1, 1, tzinfo=UTC)
 TARGET = SyncTarget("tags", "http://infrahub", "main")
@@ -47,6 +48,25 @@ async def test_missed_passes_coalesce_after_restart_and_pause(ledger: Ledger) ->
 
 async def test_changed_expression_replaces_next_pass(ledger: Ledger) -> None:
     await ledger.declare_schedule("tags", TARGET, "0 2 * * *", FUTURE)
+    assert await count_due_passes(ledger) == 0
+
+
+async def test_restart_corrects_the_times_of_a_clock_that_was_ahead(
+    ledger: Ledger, private_dsns: dict[str, str]
+) -> None:
+    assert await ledger.claim_pass("tags", "stopped", 30, FUTURE)
+    soon = datetime.now(UTC) + timedelta(hours=1)
+    async with connection_to(private_dsns["admin"]) as admin:
+        await admin.execute("update ledger.schedule set polled_at = $1, lease_expires_at = $1", FUTURE)
+        await ledger.declare_schedule("tags", TARGET, "* * * * *", soon)
+        assert (await ledger.list_syncs())[0].next_pass == soon
+        assert await admin.fetchval("select greatest(polled_at, lease_expires_at) from ledger.schedule") < soon
+    assert await count_due_passes(ledger) == 0  # The holder may still be running.
+
+
+async def test_late_declaration_does_not_repeat_a_pass(ledger: Ledger) -> None:
+    assert await count_due_passes(ledger) == 1
+    await ledger.declare_schedule("tags", TARGET, "* * * * *", PAST)
     assert await count_due_passes(ledger) == 0
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from datetime import UTC, datetime
 from uuid import UUID
 
 from ledger.app.backend import get_backend
@@ -84,7 +83,7 @@ async def declare_sync(context: Context, entry: SyncSettings) -> ResolvedSource 
     """
     ledger = await context.get_ledger()
     cron = f"{entry.schedule} {entry.timezone or ''}".strip()
-    next_pass = entry.get_next_pass(datetime.now(UTC))
+    next_pass = entry.get_next_pass(await ledger.read_time())
     try:
         source = await asyncio.to_thread(resolve_source, context.settings, get_scheduled_source(entry))
     except ApplyLedgerError as error:

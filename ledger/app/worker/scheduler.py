@@ -38,7 +38,7 @@ from producers.planner.request import PlanOptions
 
 _log = structlog.get_logger(__name__)
 
-MAX_LEASE_TTL = 30.0
+MAX_LEASE_TTL = 30.0  # The SQL function declare_schedule relies on this.
 POLL_INTERVAL = 1.0
 RETENTION_INTERVAL = 3600.0
 
