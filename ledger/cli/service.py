@@ -98,7 +98,13 @@ def work(
         metrics_port=metrics_port,
         metrics_host=metrics_host,
     )
-    call_app(context, lambda app: run_service(app, options, create_stop_event()), traced=True)
+
+    async def run(app: Context) -> None:
+        stop = create_stop_event()
+        async with database.keep_running(app, stop):
+            await run_service(app, options, stop)
+
+    call_app(context, run, traced=True)
     stderr.print("The service has stopped; open runs are left for the next writer.")
 
 
@@ -119,7 +125,7 @@ def up(
             app.settings = app.settings.model_copy(update={"dashboard_url": get_listener_url(listener)})
         stop = create_stop_event()
         dashboard = partial(_run_server, app, listener, local=local)
-        async with database.stop_if_started(app):
+        async with database.stop_if_started(app), database.keep_running(app, stop):
             if not app.settings.destination and not app.settings.sync:
                 print_warning("No destination is declared, so only the dashboard runs.")
                 print_next("add a [[destination]] and a [[sync]] to apply-ledger.toml")
@@ -227,9 +233,14 @@ def serve(
     if (certificate is None) != (key is None):
         raise UsageError("--tls-certificate and --tls-key must be used together.", next_action="pass both files")
     tls = Certificate(certificate, key) if certificate and key else None
-    run = partial(_run_server, local=local, read_only=read_only, tls=tls)
+
+    async def run(app: Context, listener: socket.socket) -> None:
+        stop = create_stop_event()
+        async with database.keep_running(app, stop):
+            await _run_server(app, listener, stop, local=local, read_only=read_only, tls=tls)
+
     with listen(host, port, local=local) as listener:
-        call_app(context, lambda app: run(app, listener, create_stop_event()), traced=True)
+        call_app(context, lambda app: run(app, listener), traced=True)
     stderr.print("Server stopped.")
 
 

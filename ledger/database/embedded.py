@@ -387,8 +387,9 @@ class Cluster:
         binaries = self.binaries or find_bundled_binaries(account, copy_to=self.folder / "programs")
         status, output = account.run(binaries / program, *arguments)
         if status != 0:
+            reason = " ".join(output.split())[-1000:]
             raise StoreError(
-                f"PostgreSQL's {program} failed in {self.folder}: {output.strip()[-1000:]}",
+                f"PostgreSQL's {program} failed in {self.folder}: {reason}",
                 next_action=f"check the folder's free space and permissions, and read {self.log}",
             )
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import uuid
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -10,11 +12,13 @@ import asyncpg
 import pytest
 
 from ledger.app.context import redact_dsn
+from ledger.database.embedded import Cluster
 from tests.support.harness.cli import (
     SYNC,
     CommandLine,
     make_tags,
 )
+from tests.support.waiting import until
 
 PASSWORD = "canary-5d0e-database-password"
 
@@ -75,6 +79,35 @@ async def test_down_needs_force_while_the_database_is_in_use(
     finally:
         connection.terminate()
     assert "was not running" in cli.expect(0, "down")
+
+
+@pytest.mark.slow
+async def test_up_starts_its_database_again_or_exits_with_an_error(
+    cli: CommandLine, private_cli_database: Path
+) -> None:
+    cli.data_dir = private_cli_database
+    cluster, log = Cluster(private_cli_database), cli.folder / "up.log"
+    configuration = cluster.data / "postgresql.conf"
+    with log.open("w") as stderr:
+        process = cli.start("up", "--port", "0", stderr=stderr)
+    try:
+        await until(lambda: "Ctrl-C" in log.read_text())
+        crashed = cluster.pid()
+        assert crashed is not None
+        os.kill(crashed, signal.SIGQUIT)
+        await until(lambda: cluster.pid() not in (None, crashed))
+        cli.expect(0, "runs")
+        assert process.poll() is None
+
+        configuration.write_text("This server cannot start.")
+        cluster.stop(mode="immediate")
+        await until(lambda: process.poll() is not None)
+    finally:
+        process.kill()
+        process.communicate()
+    assert process.returncode == 1
+    assert "free space" in " ".join(log.read_text().split())
+    assert "Traceback" not in log.read_text()
 
 
 @pytest.mark.rules("G12")

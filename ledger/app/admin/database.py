@@ -7,7 +7,8 @@ import time
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 
-from ledger.app.context import Context, get_embedded_server
+from ledger.app.context import Context, get_embedded_server, require_ledger
+from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.database.embedded import EmbeddedPostgres
 from ledger.database.errors import StoreError
@@ -15,6 +16,7 @@ from ledger.database.migrate import migrate
 from ledger.store.ledger import Ledger
 
 _SESSION_NAME = "apply-ledger down"
+_WATCH_INTERVAL = 1.0
 _DISCONNECT_GRACE = 2.0
 """Seconds to wait for the sessions of a command that has just exited."""
 
@@ -48,6 +50,35 @@ async def stop_if_started(context: Context) -> AsyncIterator[None]:
         if was_stopped and server.status().pid is not None:
             with suppress(UnavailableError):
                 await stop_embedded(context)
+
+
+@asynccontextmanager
+async def keep_running(context: Context, stop: asyncio.Event) -> AsyncIterator[None]:
+    """Start the embedded database, and again whenever it exits during the block, as it does on a full disk.
+
+    If that fails, set ``stop`` so that the block ends, and raise the error then. An external server is left alone.
+    """
+    if context.settings.dsn is not None:
+        yield
+        return
+    await context.get_dsns()
+    watching = asyncio.create_task(_restart_after_exit(context, stop))
+    watching.add_done_callback(lambda _task: stop.set())
+    try:
+        yield
+    finally:
+        stop.set()
+        await watching
+
+
+async def _restart_after_exit(context: Context, stop: asyncio.Event) -> None:
+    server = get_embedded_server(context.settings)
+    while not stop.is_set():
+        if server.status().pid is None:
+            require_ledger(context.settings)  # An empty database must not take the place of one whose disk is gone.
+            context.reporter.warning("The embedded database has stopped. Starting it again.")
+            await server.ensure_running()
+        await wait_unless_stopped(stop, _WATCH_INTERVAL)
 
 
 async def stop_embedded(context: Context, *, force: bool = False) -> bool:
