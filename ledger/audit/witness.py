@@ -7,6 +7,9 @@ database, which stops the other workers too. A person then accepts the loss, whi
 
 A head that is found vouches for all earlier ones, so each check replaces the heads that it has compared with the
 present one. A *receipt* is such a head in a file, for the next process.
+
+A file can also be left from another ledger, such as that of a trial. Its head is *foreign*. It stops the process that
+finds it, because an empty database in place of a used one looks the same, but it is not reported.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -25,11 +29,11 @@ from pydantic import AwareDatetime, BaseModel, Field
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
-from ledger.database.errors import ACCEPT_LOSS, LedgerPermissionError, LostEventsError
+from ledger.database.errors import LedgerPermissionError
 from ledger.events.catalog import Checkpoint
 from ledger.plan.files import write_durably
 from ledger.store.ledger import Ledger
-from ledger.store.losses import KnownHead
+from ledger.store.losses import KnownHead, select_highest
 
 _log = structlog.get_logger(__name__)
 
@@ -49,6 +53,7 @@ class Witness:
         self._receipts = receipts
         self._checkpoints = checkpoints
         self._heads: dict[DestinationBinding, set[KnownHead]] = defaultdict(set)
+        self._ledger_id: str | None = None  # From the last check that has passed.
 
     async def check(
         self, ledger: Ledger, binding: DestinationBinding, others: Collection[KnownHead] = ()
@@ -57,6 +62,7 @@ class Witness:
 
         Raises:
             LostEventsError: This process or another has missed a head, and nobody has accepted that.
+            OtherLedgerError: The only missing heads are foreign.
         """
         binding = binding.normalised()
         head, lost = await self._compare(ledger, binding, others)
@@ -71,15 +77,17 @@ class Witness:
         later record of its end, and its receipt stays.
         """
         hashes = {row.binding: row.head_hash for row in await ledger.list_active_bindings() if row.head_position}
+        foreign = []
         for binding in hashes.keys() | self._heads.keys():
             remembered = {head.hash for head in self._heads[binding]}
             if remembered == {hashes.get(binding)}:
                 continue
             present, lost = await self._compare(ledger, binding)
             await _report(ledger, lost)
+            foreign += [head for head in lost if head.is_foreign]
             if binding not in hashes and not lost and self._heads[binding] == {present}:
                 del self._heads[binding]
-        return [head for head in await ledger.list_lost_heads() if head.origin != "topic"]
+        return foreign + [head for head in await ledger.list_lost_heads() if head.origin != "topic"]
 
     async def find_lost_heads(self, ledger: Ledger) -> list[KnownHead]:
         """Return all lost heads that were reported or that this host knows, highest first. This reports nothing."""
@@ -105,6 +113,8 @@ class Witness:
             known += await self._read_last_checkpoint(ledger, binding)
 
         comparison = await ledger.compare_heads(binding, known)
+        if comparison.ledger_id is not None and not comparison.lost:
+            self._ledger_id = comparison.ledger_id
         if comparison.head is not None and not comparison.lost:
             # Other tasks and processes may have added heads meanwhile. Those stay, because they were not compared.
             self._heads[binding] -= remembered
@@ -128,9 +138,16 @@ class Witness:
         if self._receipts is None:
             return
         path = self._receipts / format_folder_name(head.binding) / f"{head.position:012}-{head.hash.hex()[:12]}.json"
-        receipt = _Receipt(binding=head.binding, position=head.position, hash=head.hash.hex(), seen_at=head.seen_at)
+        receipt = _Receipt(
+            binding=head.binding,
+            position=head.position,
+            hash=head.hash.hex(),
+            seen_at=head.seen_at,
+            ledger_id=self._ledger_id,
+        )
         try:
-            if not path.exists():
+            saved = _read_receipt(path)
+            if saved is None or saved.ledger_id is None:
                 path.parent.mkdir(parents=True, exist_ok=True)
                 write_durably(path, receipt.model_dump_json().encode())
             for earlier in set(replaces) - {path}:
@@ -155,14 +172,14 @@ async def require_no_loss(ledger: Ledger, binding: DestinationBinding, noticed: 
         if reported.binding == binding and reported.origin != "topic":
             lost.append(reported)
     if lost:
-        highest = max(lost, key=lambda known: known.position)
-        raise LostEventsError(highest.describe_loss(), next_action=ACCEPT_LOSS)
+        raise select_highest(lost)[0].build_error()
 
 
 async def _report(ledger: Ledger, heads: Iterable[KnownHead]) -> None:
     with suppress(LedgerPermissionError):  # Only a writer's login may stop other processes.
         for head in heads:
-            await ledger.report_lost_head(head)
+            if not head.is_foreign:
+                await ledger.report_lost_head(head)
 
 
 def format_folder_name(binding: DestinationBinding) -> str:
@@ -199,6 +216,7 @@ class _Receipt(BaseModel):
     position: int = Field(gt=0, lt=2**63)
     hash: str = Field(pattern="^[0-9a-f]{64}$")
     seen_at: AwareDatetime
+    ledger_id: str | None = None
 
 
 def _read_receipt(path: Path) -> KnownHead | None:
@@ -206,11 +224,19 @@ def _read_receipt(path: Path) -> KnownHead | None:
         receipt = _Receipt.model_validate_json(path.read_bytes())
     except (OSError, ValueError):  # Another process has replaced it, or it is damaged.
         return None
-    return KnownHead(receipt.binding, receipt.position, bytes.fromhex(receipt.hash), receipt.seen_at, "receipt")
+    return KnownHead(
+        receipt.binding,
+        receipt.position,
+        bytes.fromhex(receipt.hash),
+        receipt.seen_at,
+        "receipt",
+        path=path,
+        ledger_id=receipt.ledger_id,
+    )
 
 
 def _read_checkpoint(path: Path) -> KnownHead | None:
     try:
-        return get_signed_head(Checkpoint.model_validate_json(path.read_bytes()))
+        return replace(get_signed_head(Checkpoint.model_validate_json(path.read_bytes())), path=path)
     except (OSError, ValueError):  # The signer reports this. It must not stop the writers.
         return None

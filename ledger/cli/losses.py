@@ -61,5 +61,5 @@ def accept_loss(
 
 def _confirm(heads: Sequence[KnownHead]) -> bool:
     for head in heads:
-        print_warning(head.describe_loss())
+        print_warning(head.build_error().message)
     return ask("Go on without these events?")

@@ -58,6 +58,10 @@ class LostEventsError(StoreError):
     exit_code = ExitCode.TAMPERED
 
 
+class OtherLedgerError(LostEventsError):
+    """A receipt or a checkpoint on this host belongs to another ledger. No loss is recorded."""
+
+
 class LeaseHeldError(StoreError):
     """Another process holds the lease. For a writer's lease, ``facts`` has its ``host``, ``since`` and ``seconds``."""
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
+from pathlib import Path
 from typing import Literal
 
 from ledger.core.binding import DestinationBinding
-from ledger.database.connections import Session, build_record
+from ledger.database.connections import Session
+from ledger.database.errors import ACCEPT_LOSS, LostEventsError, OtherLedgerError
 from ledger.events.catalog import LossAccepted
 
 Origin = Literal["process", "receipt", "checkpoint", "topic"]
@@ -23,25 +25,44 @@ _ORIGINS: Mapping[Origin, str] = {
 
 @dataclass(frozen=True, slots=True)
 class KnownHead:
-    """An event that was the last of its log at the time ``seen_at``. ``origin`` says where it is known from."""
+    """An event that was the last of its log at the time ``seen_at``.
+
+    Attributes:
+        origin: Where it is known from.
+        path: The file that it was read from, if any.
+        ledger_id: The ledger that had it. Checkpoints, and receipts of version 0.6.0 or earlier, do not tell.
+        is_foreign: Whether a comparison has shown that it belongs to another ledger.
+    """
 
     binding: DestinationBinding
     position: int
     hash: bytes
     seen_at: datetime
     origin: Origin
+    path: Path | None = None
+    ledger_id: str | None = None
+    is_foreign: bool = False
 
-    def describe_loss(self) -> str:
-        """Return a sentence which says that the log lacks this head."""
-        return (
+    def build_error(self) -> LostEventsError:
+        """Return an error which says that the log lacks this head."""
+        if self.is_foreign:
+            subject = f"The {self.origin} {self.path}" if self.path else f"A {self.origin}"
+            return OtherLedgerError(
+                f"{subject} belongs to another ledger: this one lacks its event {self.position:,} of {self.binding}.",
+                next_action="check APPLY_LEDGER_DSN and APPLY_LEDGER_DATA_DIR, or give this ledger a cache_dir and a "
+                "checkpoint_dir of its own; only if it replaces a lost ledger, "
+                "run `apply-ledger accept-loss --reason TEXT`",
+            )
+        return LostEventsError(
             f"The log of {self.binding} has lost events: it lacks event {self.position:,} with the hash"
-            f" {self.hash.hex()[:12]}, which is known from {_ORIGINS[self.origin]}."
+            f" {self.hash.hex()[:12]}, which is known from {_ORIGINS[self.origin]}.",
+            next_action=ACCEPT_LOSS,
         )
 
 
 def select_highest(heads: Iterable[KnownHead]) -> list[KnownHead]:
-    """Return the head with the highest position of each binding."""
-    ascending = sorted(heads, key=lambda head: (str(head.binding), head.position))
+    """Return the head with the highest position of each binding. This ledger's own heads go before foreign ones."""
+    ascending = sorted(heads, key=lambda head: (str(head.binding), not head.is_foreign, head.position))
     return list({head.binding: head for head in ascending}.values())
 
 
@@ -53,11 +74,28 @@ class Comparison:
         head: The present head. None if the log is empty, or if the server is a standby, which may only be late.
         lost: The known heads that the log lacks, unless they are abandoned.
         abandoned: Those that it lacks, and whose loss a person has accepted.
+        ledger_id: The ledger that has answered, unless it is a standby.
     """
 
     head: KnownHead | None
     lost: Sequence[KnownHead] = ()
     abandoned: Sequence[KnownHead] = ()
+    ledger_id: str | None = None
+
+
+def _mark_foreign(lost: Sequence[KnownHead], ledger_id: str, created_at: datetime) -> list[KnownHead]:
+    """Set ``is_foreign`` on the heads from files that another ledger has left on this host."""
+    has_foreign_receipt = any(head.ledger_id not in (None, ledger_id) for head in lost)
+    marked = []
+    for head in lost:
+        if head.origin not in ("receipt", "checkpoint"):
+            is_foreign = False  # A database that changes under a running process was replaced.
+        elif head.ledger_id is not None:
+            is_foreign = head.ledger_id != ledger_id
+        else:
+            is_foreign = has_foreign_receipt or head.seen_at < created_at
+        marked.append(replace(head, is_foreign=is_foreign))
+    return marked
 
 
 class LossQueries:
@@ -81,10 +119,12 @@ class LossQueries:
         if row["head_position"]:
             present = KnownHead(binding, row["head_position"], row["head_hash"], row["seen_at"], "process")
         states = dict(zip(heads, row["states"], strict=True))
+        lost = [head for head in heads if states[head] == "lost"]
         return Comparison(
             head=present,
-            lost=[head for head in heads if states[head] == "lost"],
+            lost=_mark_foreign(lost, row["ledger_id"], row["created_at"]),
             abandoned=[head for head in heads if states[head] == "abandoned"],
+            ledger_id=row["ledger_id"],
         )
 
     async def report_lost_head(self, head: KnownHead) -> None:
@@ -99,7 +139,7 @@ class LossQueries:
         heads = []
         for row in await self._session.fetch_all("open_losses"):
             binding = DestinationBinding(url=row["url"], branch=row["branch"])
-            heads.append(build_record(KnownHead, row, binding=binding))
+            heads.append(KnownHead(binding, row["position"], row["hash"], row["seen_at"], row["origin"]))
         return heads
 
     async def accept_loss(self, binding_id: int, body: LossAccepted, *, settle: float) -> None:

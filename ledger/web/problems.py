@@ -28,6 +28,7 @@ from ledger.core.errors import (
     UsageError,
 )
 from ledger.core.exit_codes import ExitCode
+from ledger.database.errors import OtherLedgerError
 from ledger.store.history import Node
 
 MEDIA_TYPE = "application/problem+json"
@@ -96,6 +97,11 @@ def build_problem(exception: Exception) -> ProblemDetails:
         exception = build_validation_error(exception.errors())
     elif isinstance(exception, ClientDisconnect):
         exception = HTTPException(400)
+    elif isinstance(exception, OtherLedgerError):  # Its text has a path of this host.
+        exception = OtherLedgerError(
+            "The server has a receipt or a checkpoint of another ledger.",
+            next_action="run `apply-ledger doctor`, which names the file",
+        )
 
     findings: list[Finding] = []
     if isinstance(exception, ApplyLedgerError):

@@ -2,6 +2,8 @@
 -- The head of the log of URL $1 and branch $2, and the state of each known head in $3 to $5. One statement reads both,
 -- so they come from the same server. The rule for `abandoned` is that of the view open_loss. A standby may only be late.
 select b.head_position, b.head_hash, clock_timestamp() as seen_at, pg_is_in_recovery() as is_standby,
+       (select ledger_id::text from ledger.installation) as ledger_id,
+       (select applied_at from ledger.schema_migration order by version limit 1) as created_at,
        array(
            select case
                when exists (select from ledger.event e

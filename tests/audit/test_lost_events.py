@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import shutil
 import uuid
 from collections.abc import AsyncIterator
@@ -21,11 +22,12 @@ from ledger.core.exit_codes import ExitCode
 from ledger.database.errors import LostEventsError
 from ledger.lifecycle.servers import ServerHistory
 from ledger.store.ledger import Ledger
+from ledger.web.problems import build_problem
 from scripts.servers.sandbox import FaultRule
 from tests.support.harness.cli import SYNC, TOKEN, CommandLine, accept_test_cluster, make_tags, reviewed
 from tests.support.harness.real_writer import RealWriter
 from tests.support.ledgers.backups import Backup, accept_reported_losses
-from tests.support.ledgers.store import BINDING, make_commit
+from tests.support.ledgers.store import BINDING, connection_to, make_commit
 from tests.support.plans.committed import tag
 from tests.support.waiting import until
 
@@ -42,6 +44,15 @@ async def grow(ledger: Ledger, count: int) -> None:
     for _ in range(count):
         commit = make_commit(uuid.uuid4().hex, "0" * 64, binding=BINDING)
         await ledger.submit_commit(await ledger.register_binding(BINDING), commit)
+
+
+async def replace_ledger(empty: Backup, *, is_newer: bool = True) -> None:
+    """Turn the database into another, empty ledger. Unless it ``is_newer``, it has existed all along."""
+    await empty.restore()
+    async with connection_to(empty.admin_dsn) as admin:
+        await admin.execute("update ledger.installation set ledger_id = gen_random_uuid()")
+        if is_newer:
+            await admin.execute("update ledger.schema_migration set applied_at = now() + interval '1 second'")
 
 
 def release_next_pass(cli: CommandLine) -> None:
@@ -89,6 +100,72 @@ async def test_acceptance_covers_earlier_receipts_but_no_larger_or_later_loss(
     await backup.restore()
     for host, position in (("lower", 2), ("higher", 9)):
         assert [head.position for head in await Witness(tmp_path / host).find_lost_heads(ledger)] == [position]
+
+
+@pytest.mark.parametrize("events", [0, 5], ids=["empty", "in use"])
+@pytest.mark.parametrize("left", ["receipt", "receipt without an id", "checkpoint", "both"])
+async def test_file_of_another_ledger_stops_only_its_finder(
+    ledger: Ledger, private_dsns: dict[str, str], tmp_path: Path, left: str, events: int
+) -> None:
+    pilot = tmp_path / "pilot"
+    empty = await Backup.take(private_dsns["admin"])
+    await grow(ledger, 2)
+    if left in ("checkpoint", "both"):
+        keys = KeyFolder(tmp_path / "keys")
+        keys.create("audit")
+        [row] = await ledger.list_bindings()
+        path = (await publish_checkpoint(ledger, row, keys, pilot / "checkpoints")).path
+    if left != "checkpoint":
+        await Witness(pilot / "receipts").check(ledger, BINDING)
+        [path] = pilot.glob("receipts/*/*.json")
+    if left == "receipt without an id":
+        receipt = json.loads(path.read_text())
+        receipt.pop("ledger_id", None)
+        path.write_text(json.dumps(receipt))
+    await replace_ledger(empty, is_newer=left in ("checkpoint", "receipt without an id"))
+    await grow(ledger, events)
+
+    finder = Witness(pilot / "receipts", pilot / "checkpoints")
+    with pytest.raises(LostEventsError, match="another ledger") as raised:
+        await finder.check(ledger, BINDING)
+    assert str(path) in raised.value.message
+    assert str(pilot) not in build_problem(raised.value).model_dump_json()
+    if events:
+        assert await finder.check_changed_logs(ledger)
+    assert await ledger.list_lost_heads() == []
+    await Witness().check(ledger, BINDING)
+
+
+async def test_database_that_is_replaced_under_a_process_stops_all(
+    ledger: Ledger, private_dsns: dict[str, str], tmp_path: Path
+) -> None:
+    empty, running = await Backup.take(private_dsns["admin"]), Witness(tmp_path)
+    await grow(ledger, 2)
+    await running.check(ledger, BINDING)
+    await replace_ledger(empty)
+    for witness in (running, Witness()):
+        with pytest.raises(LostEventsError, match="has lost events"):
+            await witness.check(ledger, BINDING)
+
+
+@pytest.mark.slow
+async def test_empty_database_in_place_of_a_used_one_needs_an_acceptance(
+    cli: CommandLine, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    accept_test_cluster(monkeypatch)
+    cli.variables["APPLY_LEDGER_DSN"] = private_dsns["writer"]
+    empty = await Backup.take(private_dsns["admin"])
+    cli.source(*make_tags("a"))
+    cli.sync()
+    await replace_ledger(empty)
+
+    cli.source(*make_tags("ab"))
+    assert "another ledger" in cli.expect(ExitCode.TAMPERED, *SYNC)
+    assert "another ledger" in cli.expect(ExitCode.ERROR, "doctor")
+    cli.expect(ExitCode.DONE, *ACCEPT)
+    assert cli.mutations() == 1
+    release_next_pass(cli)
+    assert cli.mutations() == 2
 
 
 async def test_waiting_command_is_told_of_a_reported_loss(ledger: Ledger, private_dsns: dict[str, str]) -> None:

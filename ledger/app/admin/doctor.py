@@ -27,7 +27,7 @@ from ledger.audit.keys import KeyFolder
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, SafeText, format_sentence
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, with_close_match
-from ledger.database.errors import ACCEPT_LOSS, GET_WRITE_ACCESS, LedgerPermissionError
+from ledger.database.errors import GET_WRITE_ACCESS, LedgerPermissionError
 from ledger.events.commit import Delivery
 from ledger.infrahub import server
 from ledger.infrahub.branches import BranchClient
@@ -397,7 +397,8 @@ async def _check_ledger(context: Context) -> Results:
             "Run `apply-ledger verify`, find out who changed them, and enable them again as the owner.",
         )
     for head in select_highest(await context.witness.find_lost_heads(ledger)):
-        yield _fail(head.describe_loss(), format_sentence(ACCEPT_LOSS))
+        loss = head.build_error()
+        yield _fail(loss.message, format_sentence(loss.next_action))
     for standby in await ledger.list_asynchronous_standbys():
         yield _warn(
             f"The standby {standby!r} is not synchronous, so a failover to it can lose events.",

@@ -26,7 +26,6 @@ from ledger.audit.keys import KeyFolder
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UnavailableError, format_sentence
 from ledger.core.http_server import get_listener_url, open_listener, serve_until
-from ledger.database.errors import ACCEPT_LOSS
 from ledger.store.ledger import Ledger
 from ledger.store.losses import select_highest
 
@@ -173,9 +172,11 @@ def _build_witness(context: Context) -> Component:
         nonlocal problem
         while not stop.is_set():
             lost = await context.witness.check_changed_logs(await context.get_ledger())
-            description = " ".join(head.describe_loss() for head in select_highest(lost))
-            if description and description != problem:
-                context.reporter.warning(f"{description} {format_sentence(ACCEPT_LOSS)}")
+            errors = [head.build_error() for head in select_highest(lost)]
+            description = " ".join(error.message for error in errors)
+            if description != problem:
+                for error in errors:
+                    context.reporter.warning(f"{error.message} {format_sentence(error.next_action)}")
             problem = description
             await wait_unless_stopped(stop, _WITNESS_INTERVAL)
 
