@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 import structlog
-from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_attempt, wait_exponential
+from tenacity import AsyncRetrying, RetryCallState, retry_if_exception_type, wait_exponential
 
 from consumers.writer.lease import LeaseExpiringError, LeaseKeeper, read_clock
 from ledger.core.principal import WRITER, Principal
@@ -108,6 +108,11 @@ class RunControl:
             DestinationUnavailableError, LeaseExpiringError: Every attempt failed.
         """
         settings = self._keeper.settings
+        deadline = read_clock() + settings.lease_seconds
+
+        def is_last_attempt(state: RetryCallState) -> bool:
+            # Behind a firewall that drops packets, each attempt takes a whole timeout, while other writers wait.
+            return state.attempt_number >= settings.read_attempts or read_clock() >= deadline
 
         async def attempt() -> _T:
             await self._keeper.renew_if_needed()
@@ -115,7 +120,7 @@ class RunControl:
 
         retrying = AsyncRetrying(
             retry=retry_if_exception_type(TRANSIENT_READ_ERRORS),
-            stop=stop_after_attempt(settings.read_attempts),
+            stop=is_last_attempt,
             wait=wait_exponential(multiplier=settings.read_retry_wait),
             reraise=True,
         )
@@ -164,9 +169,9 @@ class ControlledReader:
 
 
 async def wait_for_any(
-    events: Sequence[asyncio.Event], seconds: float, future: asyncio.Future[Any] | None = None
+    events: Sequence[asyncio.Event], seconds: float | None, future: asyncio.Future[Any] | None = None
 ) -> None:
-    """Return after ``seconds``, or as soon as one of the events is set or ``future`` completes."""
+    """Return after ``seconds``, if given, or as soon as one of the events is set or ``future`` completes."""
     waiters = [asyncio.create_task(event.wait()) for event in events]
     awaited = waiters if future is None else [*waiters, future]
     try:

@@ -275,3 +275,12 @@ class LeaseGuard:
         if write:
             self.writes += 1
         self._keeper.hooks.on_failpoint(Failpoint.AFTER_GUARD)
+
+
+class ReadOnlyGuard:
+    """The guard of a process that holds no lease."""
+
+    def before_send(self, *, write: bool = True) -> None:
+        """Let only reads through (G2)."""
+        if write:
+            raise AssertionError("A write needs the lease.")

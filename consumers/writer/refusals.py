@@ -18,7 +18,7 @@ from ledger.store.inbox import RunCommand
 from ledger.store.ledger import Ledger
 
 RETRY_LATER_ERRORS = (ConfigurationError, UnavailableError)
-"""Problems that are not the plan's, and after which a writer keeps its lease and tries the command again."""
+"""Problems that are not the plan's, and after which the command stays open for this writer or another."""
 
 _EXHAUSTION_ERRNOS = frozenset({errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ENOSPC, errno.EDQUOT})
 

@@ -103,7 +103,7 @@ class WriterSettings(WriterTimeouts):
         converge_wait: Delay before ``on_unknown: converge`` retries an unsent operation. It doubles each time.
         poll_interval: How often a waiting writer checks for commands.
         stop_poll_interval: How often a busy writer checks for a stop command. 0 checks before every operation.
-        read_attempts: Attempts to read the destination. If all fail, the command stays open.
+        read_attempts: Attempts to read the destination, within one lease. If all fail, the command stays open.
         read_retry_wait: Delay between those attempts. It doubles each time.
         freshness_batch_size: The number of operations that one freshness check covers during a run.
         allow_unsafe_fsync: Accept a database without fsync. For tests only.

@@ -2,6 +2,10 @@
 
 It claims a binding only while that has commands to execute or writes to check. Whichever worker is first takes the next
 one, so several workers share the load without coordinating.
+
+Suppose that a firewall cuts one of two workers off from Infrahub, and that this one is first. Its attempt fails, so it
+releases the lease, and the other applies the run. Every claim appends an event, so the first one now *probes* Infrahub
+with reads that need no lease, and claims again only when it gets an answer. See ADR 0085.
 """
 
 from __future__ import annotations
@@ -38,7 +42,7 @@ from ledger.database.errors import (
     StoreError,
 )
 from ledger.events.run_state import RunState
-from ledger.store.inbox import CommandListener
+from ledger.store.inbox import CommandListener, RunCommand
 from ledger.store.ledger import Ledger
 
 _log = structlog.get_logger(__name__)
@@ -157,6 +161,9 @@ class _Supervisor:
         self._next_publish_at = 0.0
         self._next_check_at = 0.0
         self._check_delay = writer.settings.poll_interval
+        self._must_probe = False
+        self._seen_commands: set[int] = set()  # The inbox ids that were open at the last claim.
+        self._turn_seconds = 0.0  # How long a claim may retry a command before the other workers get their turn.
         self._forward_progress = writer.hooks.on_progress
         writer.hooks = replace(writer.hooks, on_progress=self._note_progress)
 
@@ -167,7 +174,9 @@ class _Supervisor:
                 if not await self._wait_for_work(ledger, listener, stop):
                     return
                 async with self.writer.claim() as session:
-                    await self._work(session, stop)
+                    pause = await self._work(session, stop)
+                if pause:
+                    await wait_unless_stopped(stop, pause)
             except LeaseHeldError:
                 await wait_unless_stopped(stop, self.writer.settings.poll_interval)  # Another worker was first.
             except LostEventsError as error:  # A claim now appends nothing, so the tries need not become rarer.
@@ -198,13 +207,18 @@ class _Supervisor:
                     return True  # The first claim registers it.
                 notified = listener.subscribe(row.id)
                 notified.clear()
-                has_work = self._is_policy_due() or bool(await ledger.list_open_commands(row.id))
+                commands = await ledger.list_open_commands(row.id)
+                has_work = self._is_policy_due() or bool(commands)
                 has_checks = bool(await ledger.list_unchecked_writes(row.id))
                 is_check_due = has_checks and row.settle_for == 0 and read_clock() >= self._next_check_at
                 if (has_work or is_check_due) and not row.has_live_lease:
-                    return True
+                    if await self._is_worth_claiming(commands, stop):
+                        self._seen_commands = {command.inbox_id for command in commands}
+                        return True
+                    failure = self.problem
                 if not has_work and not has_checks:
                     failure = ""
+                    self._turn_seconds = 0.0
                 if self._is_temporary and not failure:
                     return False
                 self.problem = failure
@@ -213,8 +227,37 @@ class _Supervisor:
             await wait_for_any([stop, notified], self.writer.settings.poll_interval)
         return False
 
-    async def _work(self, session: WriterSession, stop: asyncio.Event) -> None:
-        """Execute commands until the inbox is empty, and then make the checks that are due."""
+    async def _is_worth_claiming(self, commands: Sequence[RunCommand], stop: asyncio.Event) -> bool:
+        if not self._must_probe:
+            return True
+        for command in commands:
+            needs_destination = command.kind in ("commit", "resume")
+            if not needs_destination and command.inbox_id not in self._seen_commands:
+                return True  # A person can stop a run during an outage.
+        return await self._probe(stop)
+
+    async def _probe(self, stop: asyncio.Event) -> bool:
+        """Return whether the destination answers before ``stop`` is set."""
+        probing = asyncio.create_task(self.writer.probe())
+        try:
+            await wait_for_any([stop], None, probing)
+        finally:
+            probing.cancel()
+            [error] = await asyncio.gather(probing, return_exceptions=True)
+        if isinstance(error, RETRY_LATER_ERRORS):
+            self._report(error)
+            return False
+        # Any other error, such as a deleted branch, is for the run to meet and record.
+        self._must_probe = False
+        return not stop.is_set()
+
+    async def _work(self, session: WriterSession, stop: asyncio.Event) -> float:
+        """Execute commands until the inbox is empty, and then make the checks that are due.
+
+        Return 0 or, after giving up on a command, the seconds for which to leave the lease to other workers.
+        """
+        settings = self.writer.settings
+        claimed_at = read_clock()
         if self._is_policy_due():
             await self._try_publishing_policy(session)
         while not stop.is_set():
@@ -228,14 +271,22 @@ class _Supervisor:
             try:
                 await self._publish_policy(session)  # No run may start under the policy that this one replaces.
                 self._log_outcome(await execute_command(session, commands[0], Signals(stop)))
-                self.problem = ""
+                self._note_recovery()
             except StoreError:
                 raise  # Even if it is also one of the errors that are retried later.
             except RETRY_LATER_ERRORS as error:
                 self._report(error)
                 # Wait as long as the attempt took: a plan too large for memory must not be read without a pause.
                 delay = min(read_clock() - started_at, _MAX_RETRY_DELAY)
-                await wait_unless_stopped(stop, max(delay, self.writer.settings.poll_interval))
+                is_turn_over = read_clock() - claimed_at >= self._turn_seconds
+                if is_turn_over:
+                    # No probe shows a fault such as a lack of memory. Longer turns keep the claims few nonetheless.
+                    self._turn_seconds = max(2 * self._turn_seconds, settings.lease_seconds)
+                if is_turn_over or not await self._probe(stop):
+                    self._must_probe = True
+                    return max(delay, 2 * settings.poll_interval)  # Every other worker polls within this time.
+                await wait_unless_stopped(stop, max(delay, settings.poll_interval))
+        return 0.0
 
     async def _check_writes(self, session: WriterSession, stop: asyncio.Event) -> None:
         try:
@@ -245,6 +296,7 @@ class _Supervisor:
             raise
         except ApplyLedgerError as error:
             self._report(error)
+            self._must_probe = True
             # Every claim appends an event, so the tries become rarer. A command does not wait for the next one.
             self._next_check_at = read_clock() + self._check_delay
             self._check_delay = min(2 * self._check_delay, _MAX_RESTART_DELAY)
@@ -266,14 +318,19 @@ class _Supervisor:
             raise
         except ApplyLedgerError as error:  # The next run tries again.
             self._log.error("policy not recorded", error=str(error))
+            self._must_probe = True
             delay = _MAX_RETRY_DELAY if isinstance(error, UnavailableError) else math.inf
             self._next_publish_at = read_clock() + delay
         self.problem = ""
 
     def _note_progress(self, progress: WriterProgress) -> None:
         if progress.phase == "applying":  # The writer has recovered, although its run may take hours to end.
-            self.problem = ""
+            self._note_recovery()
         self._forward_progress(progress)
+
+    def _note_recovery(self) -> None:
+        self.problem = ""
+        self._turn_seconds = 0.0
 
     def _report(self, error: Exception) -> None:
         """Set :attr:`problem`, and log it unless it is a repeat."""

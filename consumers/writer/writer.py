@@ -17,7 +17,7 @@ from consumers.writer.admission.checks import require_valid_location
 from consumers.writer.apply import classify_crash
 from consumers.writer.commands import load_commit, parse_policy, prepare_queue
 from consumers.writer.control import Signals
-from consumers.writer.lease import LeaseGuard, LeaseKeeper, read_clock
+from consumers.writer.lease import LeaseGuard, LeaseKeeper, ReadOnlyGuard, read_clock
 from consumers.writer.log import AttemptKey
 from consumers.writer.policy import describe_leftover_settings, needs_schema, record_policy
 from consumers.writer.run import RunOutcome, execute_command
@@ -105,6 +105,16 @@ class BindingWriter:
                         await _take_over(session, lease.in_flight)
                     await session.update_projections()  # The previous writer may have died before it could.
                     yield session
+
+    async def probe(self) -> None:
+        """Read from the destination without a lease, to find out whether this host can reach it.
+
+        Raises:
+            ConfigurationError: This host's settings are incomplete.
+            DestinationReadError: A read has failed.
+        """
+        async with self._opener(self.binding, run_id="", guard=ReadOnlyGuard()) as destination:
+            await destination.reader.is_default_branch()  # Unlike the schema, this needs Infrahub's database.
 
     def claim_branch(
         self, branch: str, held: Sequence[WriterSession] = ()

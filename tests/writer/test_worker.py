@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from structlog.testing import capture_logs
@@ -18,9 +18,9 @@ from consumers.writer.settings import Failpoint, WriterHooks
 from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ConfigurationError
+from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.database.errors import LedgerUnavailableError
-from ledger.infrahub.errors import DestinationReadError
+from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from tests.support.fakes.scripted_destination import ScriptedDestination, refused, unknown
 from tests.support.plans.committed import tag
 from tests.support.waiting import until, until_true
@@ -145,7 +145,77 @@ async def test_problem_of_the_worker_refuses_no_plan_and_is_logged_once(harness:
             harness.scripted.before_open = None
             await wait_until_applied(harness)
     assert [entry["event"] for entry in logs if entry["log_level"] == "error"] == ["writer failed"]
-    assert (await harness.row()).writer_epoch == 1
+    assert (await harness.row()).writer_epoch == 2
+
+
+def cut_off(destination: ScriptedDestination) -> Mock:
+    """Make a destination unreachable, and return a mock that counts the attempts."""
+    connect = Mock(side_effect=DestinationUnavailableError("No route.", next_action="wait"))
+    destination.before_open = connect
+    return connect
+
+
+async def wait_for_calls(mock: Mock, count: int) -> None:
+    total = mock.call_count + count
+    await until(lambda: mock.call_count >= total)
+
+
+@pytest.mark.rules("G2", "G10")
+async def test_cut_off_worker_leaves_this_run_and_the_next_to_a_healthy_one(harness: Harness) -> None:
+    unreachable = ScriptedDestination()
+    connect = cut_off(unreachable)
+    await harness.plan(tag("a"))
+    async with serving(harness, [harness.writer(unreachable)]) as worker:
+        await wait_for_calls(connect, 6)
+        assert not (await harness.row()).has_live_lease
+        async with serving(harness):
+            await wait_until_applied(harness)
+        await harness.plan(tag("b"), run_id="next")
+        await wait_for_calls(connect, 3)
+        assert worker.problems == {harness.binding: "No route."}
+    assert ((await harness.row()).writer_epoch, len(harness.scripted.received)) == (2, 1)
+
+
+@pytest.mark.slow
+async def test_long_outage_appends_nothing_but_a_run_can_be_stopped(harness: Harness) -> None:
+    async def is_stopped() -> bool:
+        return await harness.open_commands() == ["commit"]
+
+    connect = cut_off(harness.scripted)
+    await harness.plan(tag("a"))
+    await harness.plan(tag("b"), run_id="next")
+    async with serving(harness):
+        await wait_for_calls(connect, 6)
+        harness.clock.offset += 86_400
+        await wait_for_calls(connect, 3)
+        assert (await harness.row()).writer_epoch == 1
+        await harness.stop()
+        await until_true(is_stopped)
+        await wait_until_idle(harness)
+        harness.scripted.before_open = None
+        await wait_until_applied(harness, "next")
+    assert ((await harness.row()).writer_epoch, len(harness.scripted.received)) == (3, 1)
+
+
+@pytest.mark.slow
+async def test_fault_that_no_probe_shows_releases_the_lease_ever_more_rarely(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def reach(point: Failpoint) -> None:
+        if point is Failpoint.BEFORE_ADMISSION:
+            fail()
+
+    monkeypatch.setattr("consumers.writer.worker._MAX_RETRY_DELAY", 0)  # The clock may jump during an attempt.
+    fail = Mock(side_effect=UnavailableError("Out of memory.", next_action="free some"))
+    writer = harness.writer(harness.scripted, hooks=WriterHooks(on_failpoint=reach))
+    await harness.plan(tag("a"))
+    epochs = []
+    async with serving(harness, [writer]):
+        for _ in range(4):
+            await wait_for_calls(fail, 3)
+            epochs.append((await harness.row()).writer_epoch)
+            harness.clock.offset += writer.settings.lease_seconds
+    assert epochs == [2, 3, 3, 4]
 
 
 @pytest.mark.slow
@@ -236,6 +306,20 @@ async def test_shutdown_does_not_wait_for_a_destination_that_hangs(harness: Harn
     async with serving(harness, [harness.writer(hang)]):
         await opening.wait()
     assert (await harness.steps(), await harness.open_commands()) == ([], ["commit"])
+
+
+async def test_read_that_keeps_timing_out_is_given_up_after_one_lease(harness: Harness) -> None:
+    def time_out() -> None:
+        harness.clock.offset += harness.settings.request_timeout
+        connect()
+
+    connect = cut_off(harness.scripted)
+    harness.scripted.before_open = time_out
+    harness.changes["read_attempts"] = 4
+    await harness.plan(tag("a"))
+    with pytest.raises(DestinationUnavailableError):
+        await harness.drain()
+    assert connect.call_count == 2
 
 
 async def test_worker_enforces_the_policy_of_a_later_worker_and_warns(harness: Harness) -> None:
