@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from graphql import GraphQLSchema, extend_schema, parse
+from graphql import assert_object_type, build_schema
 
 from scripts.servers.sandbox.graphql.selection import SelectedField, Selector
 from scripts.servers.sandbox.model.errors import build_validation_error
@@ -13,7 +13,7 @@ from scripts.servers.sandbox.store.proposed_changes import ProposedChange, Propo
 
 KIND = "CoreProposedChange"
 
-_TYPES = parse(
+_SCHEMA = build_schema(
     """
     type ProposedChangeText { value: String }
     input ProposedChangeTextInput { value: String }
@@ -37,23 +37,21 @@ _TYPES = parse(
         destination_branch: ProposedChangeTextInput
         state: ProposedChangeTextInput
     }
-    extend type Query {
+    type Query {
         CoreProposedChange(
             ids: [ID], source_branch__value: String, source_branch__values: [String], state__value: String
         ): PaginatedCoreProposedChange!
     }
-    extend type Mutation {
+    type Mutation {
         CoreProposedChangeCreate(data: ProposedChangeInput!): ProposedChangePayload
         CoreProposedChangeUpdate(data: ProposedChangeInput!): ProposedChangePayload
         CoreProposedChangeMerge(data: ProposedChangeInput!, wait_until_completion: Boolean): ProposedChangePayload
     }
     """
 )
-
-
-def add_proposed_changes(schema: GraphQLSchema) -> GraphQLSchema:
-    """Return the schema with the query and the mutations for Proposed Changes."""
-    return extend_schema(schema, _TYPES, assume_valid=True)
+OBJECT_TYPE = assert_object_type(_SCHEMA.get_type(KIND))
+QUERIES = assert_object_type(_SCHEMA.query_type).fields
+MUTATIONS = assert_object_type(_SCHEMA.mutation_type).fields
 
 
 def list_proposed_changes(changes: ProposedChanges, filters: Mapping[str, Any]) -> dict[str, Any]:

@@ -7,6 +7,7 @@ have no resolvers, because ``execution`` runs the documents.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache
 
 from graphql import (
     GraphQLArgument,
@@ -27,8 +28,8 @@ from graphql import (
 )
 
 from ledger.core.schema import Attribute
+from scripts.servers.sandbox.graphql import proposed_changes
 from scripts.servers.sandbox.graphql.branches import build_branch_mutations, build_branch_queries
-from scripts.servers.sandbox.graphql.proposed_changes import add_proposed_changes
 from scripts.servers.sandbox.model.attribute_types import (
     ACCOUNT,
     DATE_TIME,
@@ -52,7 +53,7 @@ _BUILTIN_TYPES = {interface.name: interface for interface in (ACCOUNT, LINEAGE_O
 
 def build_schema(model: SchemaModel) -> GraphQLSchema:
     """Build a schema with queries for every kind and generic, and mutations for every node kind."""
-    return add_proposed_changes(_SchemaBuilder(model).build())
+    return _SchemaBuilder(model).build()
 
 
 def _build_string_list() -> GraphQLArgument:
@@ -60,11 +61,16 @@ def _build_string_list() -> GraphQLArgument:
 
 
 def _build_attribute_filters(prefix: str, attribute: Attribute) -> dict[str, GraphQLArgument]:
-    scalar = get_attribute_family(attribute.kind).scalar
+    return {f"{prefix}__{suffix}": argument for suffix, argument in _build_filter_arguments(attribute.kind).items()}
+
+
+@cache  # A large schema has tens of thousands of filters.
+def _build_filter_arguments(attribute_kind: str) -> dict[str, GraphQLArgument]:
+    scalar = get_attribute_family(attribute_kind).scalar
     return {
-        f"{prefix}__value": GraphQLArgument(scalar),
-        f"{prefix}__values": GraphQLArgument(GraphQLList(scalar)),
-        f"{prefix}__isnull": GraphQLArgument(GraphQLBoolean),
+        "value": GraphQLArgument(scalar),
+        "values": GraphQLArgument(GraphQLList(scalar)),
+        "isnull": GraphQLArgument(GraphQLBoolean),
     }
 
 
@@ -112,6 +118,7 @@ class _SchemaBuilder:
             self._types[name] = _BUILTIN_TYPES.get(name) or GraphQLInterfaceType(name, _build_identity_fields)
         for kind in model.kinds.values():
             self._types[kind.name] = self._build_kind_type(kind)
+        self._types[proposed_changes.KIND] = proposed_changes.OBJECT_TYPE  # It replaces that of a real server's schema.
         self._edges = {name: self._build_edge_type("Edged", name, nested=False) for name in self._types}
         self._nested_edges = {name: self._build_edge_type("NestedEdged", name, nested=True) for name in self._types}
         self._pages = {name: self._build_page_type("Paginated", name, self._edges[name]) for name in self._types}
@@ -132,6 +139,8 @@ class _SchemaBuilder:
         mutations: dict[str, GraphQLField] = {}
         for kind in self._model.nodes():
             mutations.update(self._build_mutations(kind))
+        queries.update(proposed_changes.QUERIES)
+        mutations.update(proposed_changes.MUTATIONS)
         return GraphQLSchema(
             query=GraphQLObjectType("Query", {**build_branch_queries(), **queries}),
             mutation=GraphQLObjectType("Mutation", {**mutations, **build_branch_mutations(self._context_input)}),
