@@ -72,6 +72,12 @@ class Session:
         assert hint.startswith(command)
         return self.run(code, *shlex.split(hint), **environment)
 
+    def read_history(self) -> str:
+        """Return the history, once the worker has finished updating the tables."""
+        while "This history lacks" in self.run(0, "history", "--branch", self.cli.branch):
+            self.outputs.pop()
+        return self.outputs[-1]
+
     def read_without_names(self) -> list[str]:
         text = TIMING.sub("", "".join(self.outputs)).replace(str(self.cli.folder), "FOLDER")
         for pattern, name in NAMES.items():
@@ -92,11 +98,11 @@ def work_for_a_day(service: Service, cli: CommandLine) -> list[str]:
     cli.sandbox.faults.add(FaultRule(branch=cli.branch, answer=FaultAnswer.PERMISSION_DENIED, nth=2))
     session.run(5, *SYNC)
     run_id = re.findall(r"applied  run (\S+)", session.follow(0, "resume"))[0]
-    assert "Approved by the approver (token)" in session.run(0, "history", "--branch", cli.branch)
+    assert "Approved by the approver (token)" in session.read_history()
 
     session.run(0, "revert", run_id)
     session.follow(0, "apply")
-    assert session.run(0, "history", "--branch", cli.branch).count('"new" → "old"') == 2
+    assert session.read_history().count('"new" → "old"') == 2
     session.run(3, "stop", run_id)
     return session.read_without_names()
 
