@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
 import random
 from collections.abc import Callable
-from copy import deepcopy
-from functools import cache
 from pathlib import Path
 from unittest import mock
 
 import pytest
-import yaml
 from pydantic import SecretStr
 
 from ledger import load_settings
@@ -61,9 +57,6 @@ async def test_month_harms_no_object_and_ends_equal_to_the_model(
     log: list[str] = []
     record = WriteRecord(monkeypatch)
     accept_test_cluster(monkeypatch)
-    monkeypatch.setattr(hashlib, "scrypt", cache(hashlib.scrypt))  # It is slow on purpose.
-    parse_yaml = cache(yaml.load)  # Each pass reads its configuration several times.
-    monkeypatch.setattr(yaml, "load", lambda text, **options: deepcopy(parse_yaml(text, **options)))
     monkeypatch.chdir(tmp_path)
     (tmp_path / "apply-ledger.toml").write_text(build_schedules(model, deliver))
     variables = {"APPLY_LEDGER_DSN": private_dsns["admin"], "APPLY_LEDGER_WRITER__SETTLE_SECONDS": "0"}

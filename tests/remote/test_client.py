@@ -48,6 +48,7 @@ async def test_fault_of_the_server_is_left_to_its_administrator(monkeypatch: pyt
 
 
 async def test_every_error_of_the_server_keeps_its_class(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ledger.app.backend.client.RETRY_SECONDS", 0)  # Some of these errors are retried.
     error_classes = [ApplyLedgerError]
     for error_class in error_classes:
         error_classes += error_class.__subclasses__()

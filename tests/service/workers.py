@@ -13,6 +13,7 @@ import httpx
 from prometheus_client.parser import text_string_to_metric_families
 
 from scripts.servers.kafka_broker import free_ports
+from tests.live.infrahub import TLS_CONTEXT
 from tests.support.harness.cli import CommandLine
 
 
@@ -25,7 +26,7 @@ class Worker:
     log: Path
 
     def get(self, path: str) -> httpx.Response:
-        return httpx.get(f"http://127.0.0.1:{self.port}{path}", trust_env=False, timeout=60)
+        return httpx.get(f"http://127.0.0.1:{self.port}{path}", trust_env=False, timeout=60, verify=TLS_CONTEXT)
 
     def read_metric(self, name: str, **labels: str) -> float | None:
         for family in text_string_to_metric_families(self.get("/metrics").text):

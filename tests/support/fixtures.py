@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import gc
+import hashlib
 import os
 import tempfile
 import uuid
 from collections import Counter
 from collections.abc import Iterator
+from copy import deepcopy
+from functools import lru_cache
+from typing import Any
 from unittest import mock
 
 import hypothesis
 import pytest
 import structlog
+import yaml
 
 from ledger.cli.main import GC_THRESHOLDS
 from ledger.core.binding import DestinationBinding
@@ -62,6 +67,28 @@ def pytest_collection_finish() -> None:
     """Hide the collected tests from the garbage collector, which would pause a test for up to a second to scan them."""
     gc.collect()
     gc.freeze()
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_sessionfinish() -> None:
+    """Look for unclosed resources once. pytest would scan all cached schemas several times, which takes seconds."""
+    gc.collect()
+    gc.freeze()
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _remember_slow_results() -> Iterator[None]:
+    """Cache two pure functions that every pass calls with the same input: a slow hash, and the YAML parser."""
+    load_yaml = yaml.load
+    load_yaml_once = lru_cache(maxsize=256)(load_yaml)
+
+    def load_copy(stream: Any, *arguments: Any, **options: Any) -> Any:
+        if isinstance(stream, str):
+            return deepcopy(load_yaml_once(stream, *arguments, **options))
+        return load_yaml(stream, *arguments, **options)
+
+    with mock.patch.object(hashlib, "scrypt", lru_cache(hashlib.scrypt)), mock.patch.object(yaml, "load", load_copy):
+        yield
 
 
 @pytest.fixture(autouse=True)

@@ -277,7 +277,8 @@ def cli_sandbox() -> Iterator[RunningSandbox]:
 def cli_database() -> Iterator[Path]:
     """Yield the folder of the embedded database that all command-line tests share. Do not stop it."""
     with hold_database() as folder:
-        dsns = run_in_thread(EmbeddedPostgres(folder).ensure_running())
+        with mock.patch("ledger.database.migrate._SCRAM_ITERATIONS", 1):  # Every command logs in.
+            dsns = run_in_thread(EmbeddedPostgres(folder).ensure_running())
         keep_sessions([dsns.writer])
         yield folder
         close_sessions([dsns.writer])

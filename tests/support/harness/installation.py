@@ -24,6 +24,9 @@ from ledger.app.worker.scheduler import run_pass
 from ledger.store.syncs import SyncStatus
 from producers.planner.request import LedgerState
 from tests.support.harness.cli import CommandLine, accept_test_cluster
+from tests.support.servers.postgres import reuse_query_plans
+from tests.support.servers.sandbox import bypass_http
+from tests.support.servers.sessions import close_sessions, keep_sessions
 
 NAME = "hourly"
 SETTINGS = f"""
@@ -101,9 +104,13 @@ async def context(
     cli.variables |= {"APPLY_LEDGER_DSN": private_dsns["admin"], "APPLY_LEDGER_WRITER__SETTLE_SECONDS": "0"}
     (cli.folder / "apply-ledger.toml").write_text(SETTINGS)
     monkeypatch.chdir(cli.folder)
-    with mock.patch.dict(os.environ, cli.environment, clear=True):
+    await reuse_query_plans(private_dsns["admin"])
+    with mock.patch.dict(os.environ, cli.environment, clear=True), bypass_http(cli.sandbox):
         async with Context.open(load_settings()) as opened:
+            await opened.get_ledger()  # Its pool lasts anyway, and is faster if it is not borrowed.
+            keep_sessions([private_dsns["admin"]])  # Every run has a new writer, and every command a new pool.
             yield opened
+    close_sessions([private_dsns["admin"]])
 
 
 @pytest.fixture

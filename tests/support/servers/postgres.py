@@ -165,6 +165,19 @@ async def migrate_fully(admin_dsn: str) -> None:
         await connection.close()
 
 
+async def reuse_query_plans(admin_dsn: str) -> None:
+    """Make new sessions plan each query only once. In a small ledger, planning is most of the server's work.
+
+    The plans are made for empty tables, so this does not suit a ledger that grows large.
+    """
+    database = PostgresServer.get_database_name(admin_dsn)
+    connection = await asyncpg.connect(admin_dsn)
+    try:
+        await connection.execute(f'alter database "{database}" set plan_cache_mode = force_generic_plan')
+    finally:
+        await connection.close()
+
+
 def _remove_abandoned_clusters(parent: Path) -> None:
     """Remove the clusters of this user's test sessions that were killed."""
     for folder in parent.glob(f"{_PREFIX}*"):

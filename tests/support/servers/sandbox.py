@@ -8,10 +8,12 @@ import socket
 import ssl
 import threading
 from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager
 from datetime import datetime
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
+from unittest import mock
 
 import httpx
 
@@ -79,6 +81,11 @@ class RunningSandbox:
         if self._url is None:
             raise RuntimeError("the sandbox is not running")
         return self._url
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the sandbox has been started, and not stopped since."""
+        return self._url is not None
 
     @property
     def store(self) -> SandboxStore:
@@ -189,6 +196,21 @@ class SandboxTransport(httpx.AsyncHTTPTransport):
         if self._faults.active():
             return await super().handle_async_request(request)
         return await self._direct.handle_async_request(request)
+
+
+def bypass_http(sandbox: RunningSandbox) -> AbstractContextManager[object]:
+    """Make all asynchronous clients of this process call a sandbox directly, while it runs without a fault rule."""
+    direct = httpx.ASGITransport(sandbox.app, raise_app_exceptions=False)
+    send_over_http = httpx.AsyncHTTPTransport.handle_async_request
+
+    async def send(transport: httpx.AsyncHTTPTransport, request: httpx.Request) -> httpx.Response:
+        is_for_sandbox = sandbox.is_running and str(request.url).startswith(f"{sandbox.url}/")
+        if is_for_sandbox and not sandbox.faults.active():
+            await asyncio.sleep(0)  # Let other tasks run, as a real request does.
+            return await direct.handle_async_request(request)
+        return await send_over_http(transport, request)
+
+    return mock.patch.object(httpx.AsyncHTTPTransport, "handle_async_request", send)
 
 
 def build_settings_lookup(*destinations: InfrahubSettings) -> SettingsLookup:
