@@ -2,7 +2,7 @@
 .DEFAULT_GOAL := help
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
-.PHONY: help demo demo-kafka dashboard sandbox test test-full lint docs live keycloak faults drill soak mutants bench lock clean
+.PHONY: help demo demo-kafka dashboard sandbox test test-slow test-full lint docs live keycloak faults drill soak mutants bench lock clean
 
 BIN := .venv/bin
 PRODUCT := $(BIN)/.installed-product
@@ -13,6 +13,13 @@ RUN = bash scripts/isolate.sh $(STATE) $(BIN)/python
 # Files run in the order of their folders, so that a worker builds the fixtures of a folder only once.
 # If a worker crashes, the run fails. With a restarted worker, it could wait for ever.
 PYTEST := -m pytest --numprocesses 2 --dist loadfile --no-loadscope-reorder --max-worker-restart 0
+
+# Groups of tests, as expressions for pytest -m.
+LIVE := (live or live_crash)
+NEEDS_PROGRAM := (broker or browser or postgres15 or pgbouncer or promtool or tinyproxy or nginx)
+PYTHON_ONLY := (not $(LIVE) and not $(NEEDS_PROGRAM))
+QUICK := ($(PYTHON_ONLY) and (main_scenario or not slow))
+NAMES_A_PATH = $(findstring tests,$(PYTEST_ARGS))$(findstring benchmarks,$(PYTEST_ARGS))
 
 help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -44,15 +51,21 @@ sandbox: SCHEMA = examples/data/schema-api.json
 sandbox: $(PRODUCT) ## serve an in-memory Infrahub (PORT=8000 SCHEMA=FILE)
 	@$(BIN)/python -m scripts.servers.sandbox --schema $(SCHEMA) --port $(PORT)
 
-test: $(TOOLS) ## run the quick tests (PYTEST_ARGS="tests/writer -x")
+test: $(TOOLS) ## run the quick tests, or all in a folder or file (PYTEST_ARGS="tests/writer -x")
 	@rm -rf $(STATE)
-	@$(RUN) $(PYTEST) -m "not (live or live_crash or slow or broker or browser or postgres15 or promtool or tinyproxy or nginx)" $(PYTEST_ARGS)
+	@$(RUN) $(PYTEST) -m "$(if $(NAMES_A_PATH),$(PYTHON_ONLY),$(QUICK))" $(PYTEST_ARGS)
 
-test-full: $(TOOLS) ## add the Kafka, browser, PostgreSQL 15, promtool, proxy and slow tests, and measure coverage
+# These tests often wait for a lease, a poll or another process. A third worker keeps two cores busy.
+test-slow: $(TOOLS) ## run the Kafka, browser, PostgreSQL 15, promtool, proxy and slow tests that CI adds
+	@rm -rf $(STATE)
+	@bash scripts/require.sh postgresql-15 pgbouncer kafka chromium promtool tinyproxy nginx compose
+	@$(RUN) $(PYTEST) --numprocesses 3 -m "not ($(QUICK) or $(LIVE) or weekly)" $(PYTEST_ARGS)
+
+test-full: $(TOOLS) ## run the quick, slow and weekly tests, and measure coverage
 	@rm -rf $(STATE)
 	@bash scripts/require.sh postgresql-15 pgbouncer kafka chromium promtool tinyproxy nginx compose
 	@$(BIN)/coverage erase
-	@$(RUN) -m coverage run $(PYTEST) -m "not (live or live_crash)"
+	@$(RUN) -m coverage run $(PYTEST) -m "not $(LIVE)"
 	@$(BIN)/coverage combine --quiet
 	@$(BIN)/coverage report
 

@@ -13,9 +13,9 @@ from benchmarks.cases import CASES
 from benchmarks.model import Figure, Series, Target, compute_ratio, run_interleaved
 from benchmarks.publish import PAGE, publish_results
 
-pytestmark = pytest.mark.slow
 
-
+@pytest.mark.slow
+@pytest.mark.weekly
 @pytest.mark.parametrize("name", [case.name for case in CASES])
 def test_case_prints_and_saves_results(name: str, folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--only", name, "--smoke", "--rounds", "1", "--state", str(folder), "--output", "json"]) == 0

@@ -9,11 +9,15 @@ permissions:
   contents: read
 
 jobs:
-  test:
+  check:
     runs-on: ubuntu-latest
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: [lint, quick, slow-1, slow-2, demos]
     # Debian 12 packages PostgreSQL 15, the oldest supported version, and a Chromium that is not a snap.
     container: python:3.12-bookworm
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: bash .ci/run
+      - run: bash .ci/run ${{ matrix.stage }}

@@ -79,6 +79,14 @@ jobs:
           export MONTH_SEEDS=${today}0-${today}9
           make test PYTEST_ARGS="tests/month/test_month.py -m slow --dist load"
 
+  benchmarks-and-examples:
+    runs-on: ubuntu-latest
+    container: python:3.12-bookworm
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - run: make test PYTEST_ARGS="-m weekly"
+
   live:
     runs-on: ubuntu-latest
     container: python:3.12-bookworm

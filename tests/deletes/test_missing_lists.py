@@ -102,6 +102,7 @@ async def test_only_a_missing_list_keeps_its_objects(poller: Poller, nested: Row
     assert is_settled((await poller.sync(host("a", "a1 a2"), host("b", ""), host("c", "c1"))).plan)
 
 
+@pytest.mark.main_scenario
 async def test_list_that_no_row_has_changes_nothing(poller: Poller) -> None:
     await poller.sync(host("a", "a1"), host("b", "b1"))
     plan = (await poller.sync(host("a"), host("b"))).plan

@@ -108,6 +108,7 @@ async def test_reconcile_spares_what_other_operations_match(lab: DocumentLab) ->
 
 @pytest.mark.slow
 @pytest.mark.rules("S67")
+@pytest.mark.main_scenario
 async def test_reconcile_does_not_cascade_to_a_matched_object(lab: DocumentLab) -> None:
     await lab.run(upsert("Host", "a"), upsert("Port", p={"host": "#a"}, q={"host": "#a"}))
     (message,) = await lab.refuse(reconcile("Host"), upsert("Port", p={"host": "a"}))

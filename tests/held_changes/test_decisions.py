@@ -22,6 +22,7 @@ async def hold_deletes(site: Installation) -> str:
 
 
 @pytest.mark.slow
+@pytest.mark.main_scenario
 async def test_update_flows_while_a_delete_waits_and_after_it_is_rejected(site: Installation) -> None:
     run = await hold_deletes(site)
     site.write("abc", "new")

@@ -61,6 +61,7 @@ async def test_second_source_fills_a_blank_and_the_first_leaves_it(lab: Lab, bla
     assert (await lab.get_state("h")).owners["note"] == "assets"
 
 
+@pytest.mark.main_scenario
 async def test_blank_clears_the_value_of_its_own_source(lab: Lab) -> None:
     await lab.sync("netbox", host(note="a"))
     await lab.sync("netbox", host(note=""))

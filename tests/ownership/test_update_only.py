@@ -139,6 +139,7 @@ def host(name: str, port_note: str, **fields: Any) -> dict[str, Any]:
 # What such an entry writes and owns
 
 
+@pytest.mark.main_scenario
 async def test_rows_update_existing_objects_and_the_others_are_only_counted(team: AssetTeam) -> None:
     strangers = [{"name": "printer", "mtu": "many"}, {"name": "sw11"}, {"name": " "}, {"name": "10.0.0.1"}]
     run = await team.sync_sheet({"name": "SW1.corp.example ", "serial": "A1"}, *strangers, prune=True)

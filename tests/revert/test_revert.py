@@ -28,6 +28,7 @@ def host(**fields: Any) -> Inventory:
 
 
 @pytest.mark.slow
+@pytest.mark.main_scenario
 async def test_later_edits_are_conflicts_and_the_rest_is_restored(lab: RevertLab) -> None:
     await lab.load("a", host(note="old", place="north", tags=["red"]))
     run = await lab.load("a", host(note="new", mtu=9000, place="south", tags=["blue"]))
@@ -55,6 +56,7 @@ async def test_values_that_a_person_set_before_the_apply_stay(lab: RevertLab) ->
 
 
 @pytest.mark.slow
+@pytest.mark.main_scenario
 async def test_later_run_keeps_its_values_and_claims(lab: RevertLab) -> None:
     await lab.load("a", host(note="1", mtu=1))
     run = await lab.load("a", host(note="2", mtu=2))
@@ -134,6 +136,7 @@ async def test_created_object_stays_if_it_has_changed(lab: RevertLab, edit: str)
 
 
 @pytest.mark.slow
+@pytest.mark.main_scenario
 async def test_links_written_from_the_reverse_end_are_restored(lab: RevertLab) -> None:
     await lab.load("a", {"Host": {"g": {}, "h": {}}, "Campus": {"north": {"hosts": ["g", "h"]}}})
     before = await lab.dump()
@@ -187,6 +190,7 @@ async def test_taken_name_is_reported_with_the_names_of_both_objects(lab: Revert
     assert "must be unique, and LabHost 'old' " in problem.message
 
 
+@pytest.mark.main_scenario
 async def test_recreated_object_lists_what_is_lost_and_stays_unclaimed(lab: RevertLab) -> None:
     old = lab.pipeline.add("LabHost", name="h", key="hunter2", place=lab.pipeline.add("LabCampus", name="north"))
     run = await lab.run(destroy("Host"))

@@ -42,6 +42,7 @@ def test_example_is_what_init_writes(trial: Trial, source: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.weekly
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("source", SOURCES)
 def test_inventory_arrives_unchanged_without_an_edit(trial: Trial, cli_database: Path, source: str) -> None:
@@ -69,6 +70,7 @@ def test_inventory_arrives_unchanged_without_an_edit(trial: Trial, cli_database:
 
 
 @pytest.mark.slow
+@pytest.mark.weekly
 @pytest.mark.parametrize("source", SOURCES)
 def test_inventory_fits_the_example_schema_as_it_is(trial: Trial, source: str) -> None:
     trial.serve_source(load_inventory(source), source)

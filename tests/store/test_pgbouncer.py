@@ -23,7 +23,7 @@ from tests.support.ledgers.store import BINDING, connection_to, make_commit
 from tests.support.servers.postgres import PASSWORD, PostgresServer
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.pgbouncer]
 
 _SETTINGS = """
 [databases]

@@ -68,6 +68,7 @@ async def test_proposed_run_lists_the_operations_of_its_branch(lab: DeliveryLab)
 
 
 @pytest.mark.slow
+@pytest.mark.main_scenario
 async def test_destination_enforces_delivery_except_for_claims(lab: DeliveryLab) -> None:
     lab.pipeline.deliver = "proposed_change"
     lab.pipeline.add("LabHost", name="a", note="1")
@@ -148,6 +149,7 @@ async def test_foreign_branch_of_the_same_name_is_neither_used_nor_removed(lab: 
 
 
 @pytest.mark.slow
+@pytest.mark.main_scenario
 async def test_source_has_one_open_proposal(lab: DeliveryLab) -> None:
     await lab.propose(hosts(a="1"))
     second = await lab.propose(hosts(b="1"))

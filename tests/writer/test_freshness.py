@@ -141,6 +141,7 @@ async def test_object_created_during_run_is_found(lab: Pipeline) -> None:
 
 @pytest.mark.rules("H28")
 @pytest.mark.slow
+@pytest.mark.main_scenario
 async def test_stale_batch_ends_run_and_resume_checks_again(lab: Pipeline) -> None:
     run = await plan_two_updates(lab)
     first, last = (operation.identity["name"] for operation in operations(run))
