@@ -1,4 +1,4 @@
-# Requires make and Python 3.11 to 3.13. Each target installs what else it needs.
+# Requires make and Python 3.11 or later. Each target installs what else it needs.
 .DEFAULT_GOAL := help
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -32,7 +32,7 @@ demo: $(PRODUCT) ## plan, approve and audit two real inventories
 
 demo-kafka: $(PRODUCT) ## commit through Kafka, and kill a worker during a run (needs Java and Maven)
 	@rm -rf $(STATE)
-	@bash scripts/require.sh kafka
+	@bash scripts/require.sh java
 	@$(RUN) -m examples.demo.kafka --state $(STATE)
 
 dashboard: PORT = 8400

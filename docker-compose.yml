@@ -1,6 +1,11 @@
 # PostgreSQL, Kafka, a worker and the HTTP API. See docs/how-to/deployment.md.
-#   export POSTGRES_PASSWORD=$(openssl rand -hex 24) LEDGER_PASSWORD=$(openssl rand -hex 24)
-#   export INFRAHUB_ADDRESS=https://infrahub.example.com INFRAHUB_API_TOKEN=...
+#
+# First, save two passwords in .env. Compose reads that file for every command, so keep it:
+#   touch .env && chmod 600 .env && mkdir -p syncs
+#   grep -q ^POSTGRES_PASSWORD= .env || echo "POSTGRES_PASSWORD=$(openssl rand -hex 24)" >> .env
+#   grep -q ^LEDGER_PASSWORD= .env || echo "LEDGER_PASSWORD=$(openssl rand -hex 24)" >> .env
+#
+# Add the lines INFRAHUB_ADDRESS=https://... and INFRAHUB_API_TOKEN=... to it, and start the services:
 #   docker compose up --detach --build --wait
 #   docker compose run --rm worker token create NAME --role reader      # the API requires a token
 #   docker compose run --rm migrate token create NAME --role approver   # only the administrator can
@@ -20,17 +25,14 @@
 #
 # PostgreSQL alone: docker compose up --detach postgres
 #
-# To start a real Infrahub for tests (see docs/development/live-infrahub.md):
-#   export INFRAHUB_TEST_TOKEN=$(uuidgen) INFRAHUB_TEST_PASSWORD=$(uuidgen)
-#   docker compose --profile infrahub up --detach --wait infrahub
+# The profile "infrahub" starts a real Infrahub for tests. See docs/development/live-infrahub.md.
 x-ledger: &ledger
   image: apply-ledger:0.6.0
-  build: .
+  pull_policy: never # "migrate" builds it
   environment: &ledger-environment
-    # There is no default password: the "postgres" and "role" services reject an empty one.
     # The driver reads PGPASSWORD, so the password needs no URL encoding.
     APPLY_LEDGER_DSN: postgresql://apply_ledger@postgres:5432/apply_ledger
-    PGPASSWORD: ${LEDGER_PASSWORD:-}
+    PGPASSWORD: ${LEDGER_PASSWORD:?save it in .env, as the top of docker-compose.yml shows}
     APPLY_LEDGER_KAFKA__BROKERS: kafka:9092
     INFRAHUB_ADDRESS: ${INFRAHUB_ADDRESS:-}
     INFRAHUB_DEFAULT_BRANCH: ${INFRAHUB_DEFAULT_BRANCH:-main}
@@ -70,13 +72,14 @@ services:
     image: postgres:18
     environment:
       POSTGRES_DB: apply_ledger
-      POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:-}
+      POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:?save it in .env, as the top of docker-compose.yml shows}
     ports:
       - "127.0.0.1:${POSTGRES_PORT:-5432}:5432"
     volumes:
       - postgres:/var/lib/postgresql
     healthcheck:
-      test: ["CMD-SHELL", "pg_isready --username postgres --dbname apply_ledger"]
+      # While the image initialises a database, a temporary server answers on the socket, but not over TCP.
+      test: ["CMD-SHELL", "pg_isready --host 127.0.0.1 --username postgres --dbname apply_ledger"]
       interval: 5s
       timeout: 3s
       retries: 20
@@ -85,11 +88,12 @@ services:
   # Creates or upgrades the schema, as the administrator.
   migrate:
     <<: *ledger
+    build: . # only here, because parallel builds of one tag can collide
     command: [migrate]
     environment:
       APPLY_LEDGER_DSN: postgresql://postgres@postgres:5432/apply_ledger
       APPLY_LEDGER_ADMIN_DSN: postgresql://postgres@postgres:5432/apply_ledger
-      PGPASSWORD: ${POSTGRES_PASSWORD:-}
+      PGPASSWORD: ${POSTGRES_PASSWORD:?save it in .env, as the top of docker-compose.yml shows}
     volumes: []
     depends_on:
       postgres: {condition: service_healthy}
@@ -98,18 +102,13 @@ services:
   # Creates the service's login, which can call the ledger's functions but owns nothing.
   role:
     image: postgres:18
-    command:
-      - sh
-      - -euc
-      - |
-        : "$${LEDGER_PASSWORD:?set a password for the role of the service}"
-        psql --no-psqlrc --quiet --set=ON_ERROR_STOP=1 --file=/role.sql
+    command: [psql, --no-psqlrc, --quiet, --set=ON_ERROR_STOP=1, --file=/role.sql]
     environment:
       PGHOST: postgres
       PGUSER: postgres
       PGDATABASE: apply_ledger
-      PGPASSWORD: ${POSTGRES_PASSWORD:-}
-      LEDGER_PASSWORD: ${LEDGER_PASSWORD:-}
+      PGPASSWORD: ${POSTGRES_PASSWORD:?save it in .env, as the top of docker-compose.yml shows}
+      LEDGER_PASSWORD: ${LEDGER_PASSWORD:?save it in .env, as the top of docker-compose.yml shows}
     configs:
       - {source: role, target: /role.sql}
     depends_on:

@@ -1,12 +1,55 @@
 #!/usr/bin/env bash
-# Create a virtual environment in the folder $1, with $PYTHON or else the first supported Python on PATH.
+# Create a virtual environment in the folder $1, with $PYTHON or else the most suitable Python on PATH.
 set -eu
-is_supported='import sys, venv, ensurepip; sys.exit(not (3, 11) <= sys.version_info < (3, 14))'
-for python in ${PYTHON:-} python3 python3.13 python3.12 python3.11; do
-    if "$python" -c "$is_supported" 2>/dev/null; then
-        exec "$python" -m venv "$1"
+venv=$1
+
+# Minor versions of Python 3.
+OLDEST=11
+NEWEST_DECLARED=14 # the newest that every package in the lock files declares
+
+# Print the minor version of a Python, or 0 if it is missing or cannot create an environment.
+read_version() {
+    "$1" -c 'import sys, venv, ensurepip; print(sys.version_info.minor)' 2>/dev/null || echo 0
+}
+
+# Print the first candidate that the dependencies declare, or else the first newer one.
+choose_python() {
+    local candidate version newer=
+    for candidate in "$@"; do
+        version=$(read_version "$candidate")
+        if [ "$version" -gt $NEWEST_DECLARED ]; then
+            newer=${newer:-$candidate}
+        elif [ "$version" -ge $OLDEST ]; then
+            echo "$candidate"
+            return
+        fi
+    done
+    echo "$newer"
+}
+
+create_environment() {
+    local python
+    python=$(choose_python "$@")
+    if [ -z "$python" ]; then
+        echo "No Python 3.$OLDEST or later with venv was found${PYTHON:+ at $PYTHON}." >&2
+        echo "On Debian, run: sudo apt-get update && sudo apt-get install python3 python3-venv" >&2
+        echo "To name another one, run: make demo PYTHON=/path/to/python3" >&2
+        exit 1
     fi
-done
-echo "No Python 3.11 to 3.13 with venv was found. On Debian, run: apt-get install python3 python3-venv" >&2
-echo "To name another one, run: make PYTHON=/path/to/python3.12" >&2
-exit 1
+    "$python" -m venv "$venv"
+}
+
+# An environment that works keeps its Python, because its packages were built for that version.
+if ! "$venv/bin/python" -c 'import pip' 2>/dev/null; then
+    if [ -n "${PYTHON:-}" ]; then
+        create_environment "$PYTHON"
+    else
+        create_environment python3 python3.{30..11} python
+    fi
+fi
+
+version=$(read_version "$venv/bin/python")
+if [ "$version" -gt $NEWEST_DECLARED ]; then
+    echo "Some dependencies do not declare Python 3.$version yet. Installing their locked versions anyway." >&2
+    printf '[install]\nignore-requires-python = true\n' >"$venv/pip.conf" # pip still checks the hashes.
+fi
