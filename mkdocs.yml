@@ -49,6 +49,7 @@ nav:
       - tutorials/source-plugin.md
   - How-to guides:
       - Basics:
+          - how-to/install.md
           - how-to/migrate-from-infrahub-sync.md
           - how-to/schedules.md
           - how-to/only.md

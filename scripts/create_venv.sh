@@ -50,6 +50,6 @@ fi
 
 version=$(read_version "$venv/bin/python")
 if [ "$version" -gt $NEWEST_DECLARED ]; then
-    echo "Some dependencies do not declare Python 3.$version yet. Installing their locked versions anyway." >&2
+    echo "Some dependencies do not declare Python 3.$version yet. Installing them anyway." >&2
     printf '[install]\nignore-requires-python = true\n' >"$venv/pip.conf" # pip still checks the hashes.
 fi

@@ -19,7 +19,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.13"]
+        python: ["3.11", "3.13", "3.14"]
     container: python:${{ matrix.python }}-bookworm
     timeout-minutes: 30
     steps:
@@ -41,15 +41,60 @@ jobs:
 
   newest-versions:
     runs-on: ubuntu-latest
-    container: python:3.12-bookworm
-    timeout-minutes: 30
+    container: python:latest
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v4
-      - name: Run the quick tests with the dependencies that `pip install .` takes today
+      - name: Install the newest PostgreSQL, and the newest release of the oldest one that we support
+        env:
+          DEBIAN_FRONTEND: noninteractive
+        run: |
+          apt-get update -qq
+          apt-get install -qq postgresql-common docker-cli docker-compose
+          /usr/share/postgresql-common/pgdg/apt.postgresql.org.sh -y
+          apt-get install -qq postgresql postgresql-15
+          newest=$(printf '%s\n' /usr/lib/postgresql/*/bin | sort --version-sort | tail -n 1)
+          echo "APPLY_LEDGER_TEST_NEWEST_POSTGRES=$newest" >> "$GITHUB_ENV"
+      - name: Install the dependencies that `pip install .` takes today
         run: |
           make .venv/bin/.installed
-          .venv/bin/python -m pip install --upgrade --upgrade-strategy eager --no-build-isolation --editable .
-          make test
+          .venv/bin/python -m pip install --upgrade --upgrade-strategy eager --no-build-isolation --editable '.[notifications,otlp]'
+      - run: make test-full
+
+  install:
+    runs-on: ubuntu-latest
+    container: python:latest
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+      - run: pip install uv
+      - name: Follow the README
+        run: |
+          make demo
+          uv tool install '.[ctl]' --with-executables-from infrahub-sdk
+          ~/.local/bin/apply-ledger --version
+          ~/.local/bin/infrahubctl schema load --help
+
+  compose:
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+      - name: Follow the header of docker-compose.yml
+        run: |
+          sed -n '/^# First,/,/^#$/s/^#   //p' docker-compose.yml | sh -e
+          # The services must start while Infrahub is unreachable.
+          printf '%s\n' INFRAHUB_ADDRESS=https://infrahub.invalid INFRAHUB_API_TOKEN=unused-token >> .env
+          docker compose up --detach --build --wait
+      - name: Start again from another shell, and use the ledger
+        run: |
+          docker compose down
+          docker compose up --detach --wait
+          docker compose run --rm -T migrate token create ada --role approver > /dev/null
+          token=$(docker compose run --rm -T worker token create bob --role reader --output json | jq -r .token)
+          curl --fail-with-body --header "Authorization: Bearer $token" http://127.0.0.1:8400/api/v1/runs
+      - if: failure()
+        run: docker compose logs
 
   coverage:
     runs-on: ubuntu-latest

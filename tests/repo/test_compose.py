@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -54,4 +56,29 @@ def test_image_copies_existing_files_and_runs_unprivileged() -> None:
             assert f"!{source}" in allowed, f"{source} is kept out by .dockerignore"
     assert [line for line in lines if line.startswith("USER ")] == ["USER apply-ledger"]
     assert lines.index("USER apply-ledger") < lines.index('ENTRYPOINT ["apply-ledger"]')
-    assert SERVICES["worker"]["build"] == "."
+
+
+def test_image_is_built_once_and_never_pulled() -> None:
+    ours = [service for service in SERVICES.values() if service["image"].startswith("apply-ledger:")]
+    assert [service["build"] for service in ours if "build" in service] == ["."]
+    assert {service["pull_policy"] for service in ours} == {"never"}
+
+
+def test_database_is_checked_over_tcp() -> None:
+    assert "--host 127.0.0.1" in SERVICES["postgres"]["healthcheck"]["test"][-1]
+
+
+def test_header_saves_private_passwords_once(tmp_path: Path) -> None:
+    paragraphs = (ROOT / "docker-compose.yml").read_text(encoding="utf-8").split("\n#\n")
+    (first_step,) = (paragraph for paragraph in paragraphs if paragraph.startswith("# First,"))
+    script = "\n".join(line.removeprefix("#") for line in first_step.splitlines()[1:])
+    env_file = tmp_path / ".env"
+
+    subprocess.check_call(["sh", "-ec", script], cwd=tmp_path)
+    saved = env_file.read_text()
+    subprocess.check_call(["sh", "-ec", script], cwd=tmp_path)
+
+    assert re.fullmatch(r"POSTGRES_PASSWORD=\w{48}\nLEDGER_PASSWORD=\w{48}\n", saved)
+    assert env_file.read_text() == saved
+    assert env_file.stat().st_mode & 0o777 == 0o600
+    assert "/.env" in (ROOT / ".gitignore").read_text().splitlines()

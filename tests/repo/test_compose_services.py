@@ -29,12 +29,13 @@ pytestmark = pytest.mark.broker
 
 LEDGER_PASSWORD = "it's a str\\ange one"
 """A password that is not valid in a URL or in an SQL literal."""
+PASSWORDS = {"POSTGRES_PASSWORD": PASSWORD, "LEDGER_PASSWORD": LEDGER_PASSWORD}
 
 
 def resolve_compose_file(variables: Mapping[str, str], *options: str) -> dict[str, Any]:
     """Return the output of ``docker-compose config``, which validates the file."""
     path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
-    command = ["docker-compose", *options, "config", "--format", "json"]
+    command = ["docker-compose", "--env-file", os.devnull, *options, "config", "--format", "json"]
     output = subprocess.check_output(command, cwd=ROOT, env={"PATH": path, **variables}, text=True)
     resolved: dict[str, Any] = json.loads(output.replace("$$", "$"))
     return resolved
@@ -101,8 +102,7 @@ def stack(cli: CommandLine, tmp_path: Path) -> Iterator[Stack]:
     """Yield the stack with its two servers running. It shares no files with ``cli``."""
     compose = resolve_compose_file(
         {
-            "POSTGRES_PASSWORD": PASSWORD,
-            "LEDGER_PASSWORD": LEDGER_PASSWORD,
+            **PASSWORDS,
             "INFRAHUB_ADDRESS": cli.sandbox.url,
             "INFRAHUB_DEFAULT_BRANCH": cli.branch,
             "INFRAHUB_API_TOKEN": TOKEN,
@@ -162,13 +162,20 @@ def test_services_apply_the_commit_of_a_producer_without_database_access(stack: 
     assert cli.mutations() == 2
 
 
+@pytest.mark.parametrize("name", PASSWORDS)
+def test_missing_password_is_refused(name: str, capfd: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(subprocess.CalledProcessError):
+        resolve_compose_file(PASSWORDS | {name: ""})
+    assert "save it in .env" in capfd.readouterr().err
+
+
 def test_profile_with_infrahub_is_valid() -> None:
-    assert "infrahub" in resolve_compose_file({}, "--profile", "infrahub")["services"]
+    assert "infrahub" in resolve_compose_file(PASSWORDS, "--profile", "infrahub")["services"]
 
 
 def test_broker_accepts_compose_settings(tmp_path: Path) -> None:
     kafka = KafkaCluster(broker_jars(), tmp_path / "cluster")
-    environment = resolve_compose_file({})["services"]["kafka"]["environment"]
+    environment = resolve_compose_file(PASSWORDS)["services"]["kafka"]["environment"]
     properties = {name.removeprefix("KAFKA_").lower().replace("_", "."): value for name, value in environment.items()}
     properties["log.dirs"] = str(tmp_path / "data")
     (tmp_path / "server.properties").write_text("".join(f"{key}={value}\n" for key, value in properties.items()))

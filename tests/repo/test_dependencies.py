@@ -1,4 +1,4 @@
-"""The runtime dependencies are complete, and leave room for infrahubctl."""
+"""The runtime dependencies are complete, install on each supported Python, and leave room for infrahubctl."""
 
 from __future__ import annotations
 
@@ -7,10 +7,11 @@ import re
 import sys
 import tomllib
 from collections.abc import Iterator
-from importlib.metadata import packages_distributions, requires
+from importlib.metadata import PackageNotFoundError, metadata, packages_distributions, requires
 
 import pytest
 from packaging.requirements import Requirement
+from packaging.specifiers import SpecifierSet
 
 from scripts.paths import ROOT
 
@@ -62,3 +63,35 @@ def test_infrahubctl_accepts_our_oldest_version_of_rich() -> None:
     assert project["optional-dependencies"]["ctl"] == ["infrahub-sdk[ctl]"]
     assert theirs
     assert all(oldest in item.specifier for item in theirs)
+
+
+def test_python_has_no_upper_bound() -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    assert "3.99" in SpecifierSet(project["requires-python"])
+
+
+@pytest.mark.parametrize("lock_file", ["requirements.lock", "requirements-dev.lock"])
+def test_locked_versions_accept_every_python_that_we_declare(lock_file: str) -> None:
+    """Check what uv does not. Only the versions that are installed here have metadata to check."""
+    pythons = re.findall(r"Python :: (3\.\d+)", (ROOT / "pyproject.toml").read_text(encoding="utf-8"))
+    pins = re.findall(r"^(\w.*) \\$", (ROOT / lock_file).read_text(encoding="utf-8"), re.MULTILINE)
+    assert "3.14" in pythons
+    assert pins
+
+    for pin in map(Requirement, pins):
+        try:
+            installed = metadata(pin.name)
+        except PackageNotFoundError:
+            continue
+        if installed["Version"] not in pin.specifier or "Requires-Python" not in installed:
+            continue
+        for python in pythons:
+            latest_patch = f"{python}.99"
+            if pin.marker is None or pin.marker.evaluate({"python_full_version": latest_patch}):
+                assert latest_patch in SpecifierSet(installed["Requires-Python"]), pin
+
+
+def test_readme_has_the_install_line_that_the_scheduled_workflow_runs() -> None:
+    (line,) = re.findall(r"`(uv tool install .*?)`", (ROOT / "README.md").read_text(encoding="utf-8"))
+    for path in ("docs/how-to/install.md", ".github/workflows/scheduled.yml"):
+        assert f" {line}\n" in (ROOT / path).read_text(encoding="utf-8")

@@ -40,7 +40,7 @@ def test_wheel_has_the_templates_and_data_files(wheel: Path) -> None:
 @pytest.mark.timeout(900)
 def test_installed_wheel_syncs_and_verifies(wheel: Path, cli: CommandLine, tmp_path: Path) -> None:
     python = os.environ.get("APPLY_LEDGER_TEST_PYTHON", sys.executable)
-    subprocess.check_call([python, "-m", "venv", tmp_path / "venv"])
+    subprocess.check_call(["env", f"PYTHON={python}", "bash", ROOT / "scripts/create_venv.sh", tmp_path / "venv"])
     subprocess.check_call([tmp_path / "venv/bin/pip", "install", "--quiet", "--no-compile", wheel])
     cli.source(*make_tags("ab"))
     cli.get_dsns()  # A database that the wheel had started would lose its programs with the folder.

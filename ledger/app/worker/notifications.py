@@ -403,7 +403,7 @@ def create_client(receiver: NotificationSettings) -> Apprise:
     except ImportError:
         raise ConfigurationError(
             f"Cannot send notifications to '{receiver.name}': Apprise is not installed.",
-            next_action="run `pip install 'apply-ledger[notifications]'`",
+            next_action="install apply-ledger[notifications] from your checkout, as docs/how-to/install.md shows",
         ) from None
     logging.getLogger("apprise").propagate = False  # Its messages can quote the URL (G12).
     client = Apprise(asset=AppriseAsset(app_id="apply-ledger", app_desc="apply-ledger", async_mode=False))

@@ -48,11 +48,16 @@ _PREFIX = "apply-ledger-cluster-"
 
 
 def get_binaries(version: Version) -> Path:
-    """Return the ``bin`` directory of a version, or fail the test if it is missing."""
+    """Return the ``bin`` directory of a version, or fail the test if it is missing.
+
+    ``APPLY_LEDGER_TEST_NEWEST_POSTGRES`` names a directory that replaces that of the embedded version.
+    """
     if version == "15":
         folder = Path("/usr/lib/postgresql/15/bin")
         assert folder.is_dir(), "This test needs the Debian package 'postgresql-15'."
         return folder
+    if newest := os.environ.get("APPLY_LEDGER_TEST_NEWEST_POSTGRES"):
+        return Path(newest)
     copy = Path(tempfile.gettempdir()) / f"apply-ledger-programs-{os.geteuid()}"
     with filelock.FileLock(copy.with_suffix(".lock")):
         return find_bundled_binaries(get_server_account(), copy_to=copy)
