@@ -164,6 +164,7 @@ _DURATION = re.compile(r"\d+[smh]")
 
 
 _ZONE_SUFFIX = re.compile(r"\[[^\[\]]+\]$")
+_HOUR_24 = re.compile(r"\d{4}-?\d\d-?\d\d.24")
 
 
 def _is_datetime(text: str) -> bool:
@@ -172,6 +173,8 @@ def _is_datetime(text: str) -> bool:
     timestamp = _ZONE_SUFFIX.sub("", text).upper()
     if "W" in timestamp or (timestamp.isdigit() and len(timestamp) != len("20260101")):
         return False  # Python parses week dates and other all-digit forms, but Infrahub does not.
+    if _HOUR_24.match(timestamp):
+        return False  # Python 3.14 and later read it as the next midnight, but Infrahub refuses it.
     try:
         datetime.fromisoformat(timestamp)
     except ValueError:

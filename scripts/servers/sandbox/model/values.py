@@ -205,6 +205,8 @@ def _validate_datetime(value: str) -> str:
     if value and not _DURATION.search(value):
         if "W" in value or (value.isdigit() and len(value) != len("20260101")):
             raise ValueError(value)  # Python accepts week dates and some numbers that Infrahub refuses.
+        if re.match(r"\d{4}-?\d\d-?\d\d.24", value):
+            raise ValueError(value)  # From 3.14 on, it also accepts the hour 24.
         datetime.fromisoformat(re.sub(r"\[[^\[\]]+\]$", "", value.upper()))
     return value
 
