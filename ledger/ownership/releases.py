@@ -1,9 +1,9 @@
-"""Released values: what a source has supplied and no longer mentions (ADR 0064).
+"""Released values: what a source has supplied and has let go of (ADR 0081).
 
-Suppose that a sheet has given sw1 the serial ``A`` and the tag ``leased``, and that its next export lacks the row. The
-sheet then claims and owns neither, so another source may write another serial. But nobody has said that sw1 has no
-serial and no such tag. Both are therefore remembered as *released* by the sheet, and no other source's blank or
-shorter list removes them.
+Suppose that a sheet has given sw1 the serial ``A`` and the tag ``leased``, and that both fields leave its mapping. The
+sheet then claims and owns neither, so another source may write any serial. But nobody has said that sw1 has no serial
+and no such tag. Both are therefore remembered as *released* by the sheet. Like the values that a source is silent
+about, they yield only to the blank of a source that has supplied them.
 
 A released value is remembered for as long as it is the baseline of its field, and its source does not claim that field
 again. It has the shape of a claim that has only values, links and peers.

@@ -4,6 +4,18 @@ A source *claims* the objects that it maps, with their values and links. Of the 
 it. A claimed value that differs from the owner's is a *conflict*. Conflicts are not stored: they follow from the claims
 and the owners. ``docs/concepts/several-sources.md`` describes the rules for users.
 
+A claim is what its source *last said*. If a row or a cell is missing, the source is *silent*: its values stay in the
+claim, but are *unstated*. A value that no source states is *unconfirmed* (ADR 0081). For example, a sheet owns the
+serial ``A``, NetBox has ``B``, and then the sheet falls silent:
+
+=======================  ==========================================================================
+NetBox repeats ``B``     Nothing changes. It is still a conflict.
+NetBox says ``C``        That is new, so it replaces the unconfirmed value. NetBox owns the field.
+NetBox has a blank       It takes back ``B``, and ``A`` stays.
+The sheet has a blank    It takes back ``A``, which is cleared. NetBox's next pass writes ``B``.
+The sheet lets go        ``A`` is released, and has no owner. NetBox's next pass writes ``B``.
+=======================  ==========================================================================
+
 Only an attribute, or a relationship of cardinality one, has an owner. The value of a relationship is a node id.
 
 Blank text is no value. The log can still have claims on it, which must fold as they always did. Whoever decides
@@ -13,7 +25,7 @@ something therefore reads the ownership ``without_blanks``, and the next plan th
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Collection, Container, Iterator, Mapping
+from collections.abc import Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
 
@@ -70,13 +82,13 @@ class ObjectOwnership(BaseModel):
 
     Attributes:
         claims: The current claim of each source.
-        owners: The owning source of each claimed field. The owner's claim always has a value for that field.
+        owners: The owning source of each field that has one. The owner's claim always has a value for that field.
         created_by: The source that created the object, or None if it was not created through this ledger.
         orphan_of: The last source that mapped the object, if none maps it now.
         dropped_rows: For each source that has stopped mapping the object, its last claim. It asserts nothing. A
             row that returns finds its node by it.
-        released: The values, links and peers that each source has supplied and no longer mentions. They have no
-            owner, but no other source may clear them. See ``releases``.
+        released: The values, links and peers that each source has supplied and has let go of. They have no
+            owner. See ``releases``.
         former_identities: The identities that sources have replaced with another one.
         former_ids: The node ids that the object had before it was deleted and a revert created it again.
         baseline_overrides: The baselines that differ from what is claimed. Read them with :meth:`get_baseline`.
@@ -128,18 +140,48 @@ class ObjectOwnership(BaseModel):
     ) -> WriteVerdict:
         """Decide whether ``source`` may set a field to ``value``. The planner and the writer both ask this.
 
-        ``force`` wins an open conflict, but does not go against the precedence.
+        ``force`` wins an open conflict, but does not go against the precedence. For a blank, also ask
+        :meth:`find_protector`.
         """
         if is_blank(value):
-            # A blank is never a conflict, but it does not clear a value that another source has too.
+            # A blank is never a conflict, but it does not clear a value that another source states.
             return WriteVerdict(may_write=not self.list_other_holders(source, field))
         conflict = self._find_conflict(source, field, value)
-        if conflict is None:
+        if conflict is None or self._replaces_unconfirmed(source, field, value):
             return WriteVerdict(may_write=True)
         status = conflict.get_status(self.kind, precedence)
         if status == "open" and force:
             return WriteVerdict(may_write=True, conflict="forced")
         return WriteVerdict(may_write=status == "prevails", conflict=status)
+
+    def find_protector(self, source: str, field: str) -> str | None:
+        """Return a source whose unstated value or single link the blank of ``source`` must not clear, if there is one.
+
+        A blank takes back only what its own source has said, and then no silent source has a veto. Only the
+        destination can tell whether a person has changed the field since.
+        """
+        said = self.get_last_said(source).get(field)
+        for supplier, unstated in self.collect_unstated().items():
+            if field in unstated.fields and not same_bytes(unstated.get(field), said):
+                return supplier
+        return None
+
+    def list_replaced(self, source: str, claim: Claim | None) -> list[str]:
+        """Return the fields that a new claim takes from their silent owners."""
+        if claim is None:
+            return []
+        contested = self.find_contested(source, claim)
+        return sorted(field for field in contested if self._replaces_unconfirmed(source, field, claim.get(field)))
+
+    def list_vacated(self, source: str, claim: Claim | None) -> list[str]:
+        """Return the fields that a source gives up with a new claim, and for which a rival has another value."""
+        disputed = {conflict.field for conflict in self.iter_conflicts() if conflict.owner == source}
+        return sorted(disputed.difference(claim.fields if claim else ()))
+
+    def _replaces_unconfirmed(self, source: str, field: str, value: Any) -> bool:
+        if self.list_other_holders(source, field):
+            return False
+        return not same_bytes(value, self.get_last_said(source).get(field))
 
     def get_value(self, field: str) -> Any:
         """Return the owner's value of an owned field."""
@@ -149,27 +191,35 @@ class ObjectOwnership(BaseModel):
         """Return the owner of an owned field together with its value, as a plan records them."""
         return OwnedValue(owner=self.owners[field], value=self.get_value(field))
 
-    def list_other_holders(self, source: str, field: str) -> list[str]:
-        """Return the sources other than ``source`` that claim the owner's value of a field."""
+    def list_holders(self, field: str) -> list[str]:
+        """Return the sources that state the owner's value of a field now."""
         if field not in self.owners:
             return []
-        others = sorted(self.claims.keys() - {source})
-        return [other for other in others if same_bytes(self.claims[other].get(field), self.get_value(field))]
+        holders = []
+        for source, claim in sorted(self.claims.items()):
+            if field not in claim.unstated and same_bytes(claim.get(field), self.get_value(field)):
+                holders.append(source)
+        return holders
+
+    def list_other_holders(self, source: str, field: str) -> list[str]:
+        """Return the sources other than ``source`` that state the owner's value of a field now."""
+        return [holder for holder in self.list_holders(field) if holder != source]
 
     def iter_conflicts(self) -> Iterator[Conflict]:
         """Yield the conflicts by field and source, including those that precedence decides."""
         if len(self.claims) < 2:
             return
         for field in sorted(self.owners):
-            for source in sorted(self.claims):
-                if conflict := self._find_conflict(source, field, self.claims[source].get(field)):
+            for source, claim in sorted(self.claims.items()):
+                conflict = self._find_conflict(source, field, claim.get(field))
+                if conflict is not None and field not in claim.unstated:
                     yield conflict
 
     def find_contested(self, source: str, claim: Claim | None) -> dict[str, OwnedValue]:
-        """Return the fields of a new claim that another source owns with a different value."""
+        """Return the stated fields of a new claim that another source owns with a different value."""
         if claim is None:
             return {}
-        claimed = [field for field in self.owners if not is_blank(claim.get(field))]
+        claimed = [field for field in self.owners if not is_blank(claim.get(field)) and field not in claim.unstated]
         contested = [field for field in claimed if self._find_conflict(source, field, claim.get(field))]
         return {field: self.get_owned_value(field) for field in contested}
 
@@ -190,27 +240,32 @@ class ObjectOwnership(BaseModel):
         return identity
 
     def list_linking_sources(self, field: str, peer: str) -> list[str]:
-        """Return the sources whose link to ``peer`` is in force on this end of a relationship."""
+        """Return the sources whose link to ``peer`` is stated and in force on this end of a relationship."""
         if field in self.owners and self.get_value(field) != peer:
             return []
-        return sorted(source for source, claim in self.claims.items() if claim.links_to(field, peer))
+        return sorted(source for source, claim in self.claims.items() if claim.stated.links_to(field, peer))
 
     def get_supplied(self, source: str) -> Claim:
-        """Return the values, links and peers that a source claims or has released."""
+        """Return the values, links and peers that a source claims, stated or not, or has released."""
         return add_values(self.released.get(source, Claim()), self.claims.get(source, Claim()))
 
-    def find_releaser(self, field: str, *, other_than: str, peer: str | None = None) -> str | None:
-        """Return a source that has released the value or single link of a field, or else its link to ``peer``.
+    def get_last_said(self, source: str) -> Claim:
+        """Return what :meth:`get_supplied` does and, if the source has dropped the object, the rest of its last row."""
+        supplied = self.get_supplied(source)
+        if source not in self.dropped_rows or self.claims.get(source, Claim()).has_row:
+            return supplied
+        return add_values(self.dropped_rows[source], supplied)
 
-        Only the destination can tell whether a person has changed the field since.
-        """
-        for source in sorted(self.released.keys() - {other_than}):
-            released = self.released[source]
-            if peer is None and field in released.fields:
-                return source
-            if peer is not None and released.links_to(field, peer):
-                return source
-        return None
+    def collect_unstated(self) -> dict[str, Claim]:
+        """Return, by source, the baselines that it has supplied and is now silent about or has released."""
+        by_source = dict(self.released)
+        for source, claim in self.claims.items():
+            if not claim.unstated:
+                continue
+            standing = select_standing(claim.select(claim.unstated), self.get_baseline())
+            if not standing.is_empty:
+                by_source[source] = add_values(by_source.get(source, Claim()), standing)
+        return dict(sorted(by_source.items()))
 
     def _find_conflict(self, source: str, field: str, value: Any) -> Conflict | None:
         owner = self.owners.get(field)
@@ -238,17 +293,28 @@ class ObjectOwnership(BaseModel):
                 still_released[source] = standing
         self.released = still_released
 
+    def drop_outdated_owners(self) -> None:
+        """End the ownership of each unconfirmed value that is no longer the baseline, as after a person removed it."""
+        for field, owner in list(self.owners.items()):
+            if field not in self.claims[owner].unstated or self.list_holders(field):
+                continue
+            overrides = self.baseline_overrides  # They have the baselines of all unconfirmed fields.
+            if not same_bytes(self.get_value(field), overrides.values.get(field, overrides.links.get(field))):
+                del self.owners[field]
+
     def combine_claims(self) -> Baseline:
-        """Return the fields as the sources want them: the value of each owner, and the peers of all lists."""
+        """Return the fields as the sources state them: the value of each owner, and the peers of all lists."""
         combined = Baseline()
         for field, owner in self.owners.items():
             claim = self.claims[owner]
+            if field in claim.unstated and not self.list_holders(field):
+                continue
             if field in claim.links:
                 combined.links[field] = claim.links[field]
             else:
                 combined.values[field] = claim.values.get(field)
         for claim in self.claims.values():
-            for field, peer_ids in claim.peers.items():
+            for field, peer_ids in claim.stated.peers.items():
                 combined.change_peers(field, added=peer_ids)
         return combined
 
@@ -263,12 +329,13 @@ class ObjectOwnership(BaseModel):
         *,
         protected: Collection[str] = (),
         retracted: Claim | None = None,
+        vacated: Collection[str] = (),
     ) -> None:
         """Replace the claim of a source, or release the object if ``claim`` is None.
 
-        The source becomes the owner of each claimed field that has none, is ``forced``, or is its own by precedence.
+        The source becomes the owner of each stated field that has none, is ``forced``, or is its own by precedence.
         It takes none of the ``protected`` fields from their owners. What it no longer claims is released, unless it
-        is ``retracted``.
+        is ``retracted``. A ``vacated`` field passes only to a source that states the same value.
 
         A plan claims a new value only if it has written or found it, so that becomes the baseline of a field which the
         source owns. All other baselines stay, even if their fields are released or pass to another source.
@@ -276,10 +343,10 @@ class ObjectOwnership(BaseModel):
         baseline = self.get_baseline()
         self._release_all(source, retracted or Claim())  # The new baseline takes out what is still claimed.
         previous = self.claims.pop(source, Claim())
-        claimed_fields = []
+        claimed_fields, unstated = [], []
         if claim is not None:
             self.claims[source] = claim
-            claimed_fields = claim.fields
+            claimed_fields, unstated = claim.fields, claim.unstated
             self._remember_rename(previous, claim)
         if source in self.claimants:
             self.dropped_rows.pop(source, None)
@@ -288,20 +355,21 @@ class ObjectOwnership(BaseModel):
 
         for field in claimed_fields:
             owner = self.owners.get(field)
-            may_take = owner is None or field in forced or precedence.outranks(source, owner, self.kind, field)
+            is_available = owner is None or precedence.outranks(source, owner, self.kind, field)
+            may_take = field in forced or (is_available and field not in unstated)
             if may_take and field not in protected:
                 self.owners[field] = source
         for field in previous.fields:
             # A field has no owner if only a null was claimed, which a plan from elsewhere can do.
             if field not in claimed_fields and self.owners.get(field) == source:
-                self._hand_over(field, previous, precedence)
+                self._hand_over(field, previous, precedence, must_agree=field in vacated)
 
         if self.claimants:
             self.orphan_of = None
         elif previous.identity is not None:
             self.orphan_of = source if claim is None or not claim.row_keys else self._choose_former_claimant(source)
 
-        self._advance_baseline(baseline, source, previous, forced)
+        self._advance_baseline(baseline, source, previous.stated, forced)
 
     def retire(self, source: str, precedence: Precedence) -> None:
         """End the claim of a source by a person's decision, so that the other sources may also clear its values."""
@@ -319,7 +387,11 @@ class ObjectOwnership(BaseModel):
         return others[0] if others else enriching
 
     def _advance_baseline(self, baseline: Baseline, source: str, previous: Claim, forced: Collection[str]) -> None:
-        if claim := self.claims.get(source):
+        if source in self.claims:
+            claim = self.claims[source].stated
+            # A value that had lost may only now get its field. That is empty until a write shows otherwise.
+            empty = Baseline(values=dict.fromkeys(claim.values), links=dict.fromkeys(claim.links))
+            baseline = empty.overlay(baseline)
             changed = [field for field in claim.fields if not same_bytes(claim.get(field), previous.get(field))]
             baseline = baseline.omit([field for field in (*changed, *forced) if self.owners.get(field) == source])
             baseline.add_new_peers(previous, claim)
@@ -338,6 +410,7 @@ class ObjectOwnership(BaseModel):
             values=_omit(previous.values, fields) | written.values,
             links=_omit(previous.links, fields) | written.links,
             peers=_omit(previous.peers, fields) | written.peers,
+            unstated=[field for field in previous.unstated if field not in fields],
         )
         # The destination has the new value, so the source owns each field that it overwrote.
         overwritten = [
@@ -367,6 +440,8 @@ class ObjectOwnership(BaseModel):
         elif was_claimant and source not in self.claimants:
             self._undo_mapping(source, earlier.orphan_of, earlier.dropped_by)
         if is_new:
+            for field in self.claims.get(source, Claim()).fields:  # They are unstated if the delete had to wait.
+                self.owners.setdefault(field, source)
             self.created_by, self.former_ids = earlier.created_by, earlier.former_ids
 
     def restore_released(self, source: str, supplied: Claim, recreated: Container[str], *, is_new: bool) -> None:
@@ -493,8 +568,8 @@ class ObjectOwnership(BaseModel):
         if previous.identity != claim.identity and previous.identity not in self.former_identities:
             self.former_identities.append(previous.identity)
 
-    def _hand_over(self, field: str, former: Claim, precedence: Precedence) -> None:
-        """Pass a field to another source that claims it: by precedence, then to one that agrees with ``former``.
+    def _hand_over(self, field: str, former: Claim, precedence: Precedence, *, must_agree: bool = False) -> None:
+        """Pass a field to another source that states it: by precedence, then to one that agrees with ``former``.
 
         ``former`` is the claim of the owner that lets go.
         """
@@ -504,11 +579,32 @@ class ObjectOwnership(BaseModel):
             disagrees = not same_bytes(self.claims[source].get(field), value)
             return precedence.rank(source, self.kind, field), disagrees, source
 
-        candidates = [source for source, claim in self.claims.items() if claim.get(field) is not None]
+        candidates = [source for source, claim in self.claims.items() if claim.stated.get(field) is not None]
+        if must_agree:
+            candidates = [source for source in candidates if same_bytes(self.claims[source].get(field), value)]
         if not candidates:
             del self.owners[field]
             return
         self.owners[field] = min(candidates, key=rank)
+
+
+def find_link_protector(source: str, ends: Sequence[tuple[ObjectOwnership | None, str, str]]) -> str | None:
+    """Return a source whose unstated link ``source`` must not remove, as :meth:`ObjectOwnership.find_protector` does.
+
+    Each end is the ownership of a node, its relationship and the peer. The first is the one that ``source`` writes.
+    """
+    suppliers = []
+    for index, (owned, field, peer) in enumerate(ends):
+        if owned is None:
+            continue
+        # A dropped row counts only if it returns. The row at the other end would take it back in every pass.
+        said = owned.get_last_said(source) if index == 0 else owned.get_supplied(source)
+        if said.links_to(field, peer):
+            return None
+        for supplier, unstated in owned.collect_unstated().items():
+            if unstated.links_to(field, peer):
+                suppliers.append(supplier)
+    return min(suppliers, default=None)
 
 
 def _remove_peers(claim: Claim, removed: Collection[str]) -> Claim:
@@ -518,7 +614,7 @@ def _remove_peers(claim: Claim, removed: Collection[str]) -> Claim:
         remaining = [node_id for node_id in node_ids if node_id not in removed]
         if remaining:
             peers[field] = remaining
-    return claim.model_copy(update={"links": links, "peers": peers})
+    return claim.model_copy(update={"links": links, "peers": peers}).with_unstated(claim.unstated)
 
 
 def _omit(values: Mapping[str, Any], fields: Collection[str]) -> dict[str, Any]:
@@ -527,8 +623,8 @@ def _omit(values: Mapping[str, Any], fields: Collection[str]) -> dict[str, Any]:
 
 def _merge_claims(old: Claim, new: Claim) -> Claim:
     mapped = old if new.identity is None else new
-    both = add_values(old, new)
-    return Claim(
+    both = add_values(old.stated, new.stated)
+    stated = Claim(
         identity=mapped.identity,
         rows=mapped.rows,
         issuer=mapped.issuer,
@@ -538,6 +634,7 @@ def _merge_claims(old: Claim, new: Claim) -> Claim:
         links=both.links,
         peers=both.peers,
     )
+    return stated.add_unstated(add_values(old, new))
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -25,7 +25,7 @@ from ledger.plan.model import KeyText, StrictModel, TargetIdText
 
 
 class Claim(StrictModel):
-    """Everything that one source asserts about one object, including values that lost a conflict.
+    """What one source last said about one object, including values that lost a conflict.
 
     Both ends of a relationship share one record. A link is therefore kept on each end that has cardinality one,
     whichever end the source maps. Only a link without such an end is kept in ``peers``.
@@ -40,6 +40,7 @@ class Claim(StrictModel):
         peers: The sorted peers of each cardinality-many relationship.
         update_only: Whether the source only enriches the object. Such a claim has no identity, and blocks no delete.
         row_keys: The canonical JSON of the identifiers by which each ``update_only`` row has found the object.
+        unstated: The sorted fields that the source is silent about. They have what it said before.
         unwritten: Ignored. Plans of version 0.3.0 can have it.
     """
 
@@ -51,12 +52,25 @@ class Claim(StrictModel):
     peers: dict[str, list[KeyText]] = Field(default_factory=dict)
     update_only: bool = False
     row_keys: list[str] = Field(default_factory=list)
+    unstated: list[str] = Field(default_factory=list)
     unwritten: list[str] = Field(default_factory=list)
 
     @property
     def fields(self) -> list[str]:
         """The names of the asserted fields that can have an owner."""
         return [*self.values, *self.links]
+
+    @property
+    def all_fields(self) -> list[str]:
+        """The names of all fields, including the lists of peers."""
+        return [*self.values, *self.links, *self.peers]
+
+    @property
+    def stated(self) -> Claim:
+        """The claim without the fields that its source is silent about."""
+        if not self.unstated:
+            return self
+        return self.select(set(self.all_fields).difference(self.unstated))
 
     @property
     def has_row(self) -> bool:
@@ -66,7 +80,7 @@ class Claim(StrictModel):
     @property
     def is_empty(self) -> bool:
         """Whether the claim says nothing about its object."""
-        return self == Claim(update_only=self.update_only)
+        return self == Claim(update_only=self.update_only, unstated=self.unstated)
 
     def get(self, field: str) -> Any:
         """Return the asserted value or peer of a field, or None."""
@@ -86,6 +100,34 @@ class Claim(StrictModel):
         links = {name: peer for name, peer in self.links.items() if name not in fields}
         return self.model_copy(update={"values": values, "links": links})
 
+    def select(self, fields: Container[str]) -> Claim:
+        """Return this claim with only some of its values, links and lists."""
+        return self.model_copy(
+            update={
+                "values": {name: value for name, value in self.values.items() if name in fields},
+                "links": {name: peer for name, peer in self.links.items() if name in fields},
+                "peers": {name: peers for name, peers in self.peers.items() if name in fields},
+                "unstated": [name for name in self.unstated if name in fields],
+            }
+        )
+
+    def with_unstated(self, fields: Iterable[str]) -> Claim:
+        """Return this claim with silence about exactly these fields, as far as it has them."""
+        unstated = sorted(set(fields).intersection(self.all_fields))
+        return self if unstated == self.unstated else self.model_copy(update={"unstated": unstated})
+
+    def add_unstated(self, earlier: Claim) -> Claim:
+        """Return this claim with the fields that only ``earlier`` has, as unstated ones."""
+        added = set(earlier.all_fields).difference(self.all_fields)
+        return self.model_copy(
+            update={
+                "values": earlier.values | self.values,
+                "links": earlier.links | self.links,
+                "peers": earlier.peers | self.peers,
+                "unstated": sorted(added.union(self.unstated)),
+            }
+        )
+
     def rename_fields(self, names: Mapping[str, str]) -> Claim:
         """Return this claim with new names for some fields. ``names`` has them by their old names."""
         return self.model_copy(
@@ -94,6 +136,7 @@ class Claim(StrictModel):
                 "values": rename_keys(self.values, names),
                 "links": rename_keys(self.links, names),
                 "peers": rename_keys(self.peers, names),
+                "unstated": sorted(rename_keys(dict.fromkeys(self.unstated), names)),
             }
         )
 
@@ -107,13 +150,14 @@ def rename_keys(values: Mapping[str, Any], names: Mapping[str, str]) -> dict[str
 def merge_claims(*, base: Claim, preferred: Claim, other: Claim) -> Claim:
     """Combine the changes that two claims have made to ``base``. If both changed a field, ``preferred`` wins."""
     values = _merge_fields(base.values, preferred.values, other.values)
-    row_claim = _choose_row_claim(base, preferred, other, has_values=bool(values))
+    unstated = _merge_unstated(base, preferred, other)
+    row_claim = _choose_row_claim(base, preferred, other, has_values=not unstated.issuperset(values))
     links = _merge_fields(base.links, preferred.links, other.links)
     peers = _merge_peers(base.peers, preferred.peers, other.peers)
     update_only = row_claim.update_only
-    if not row_claim.has_row:  # Only links are left, if anything.
-        update_only = bool(links or peers) and (preferred.update_only or other.update_only)
-    return Claim(
+    if not row_claim.has_row:  # Only links and unstated values are left, if anything.
+        update_only = bool(links or peers or unstated) and (preferred.update_only or other.update_only)
+    merged = Claim(
         identity=row_claim.identity,
         row_keys=row_claim.row_keys,
         update_only=update_only,
@@ -123,6 +167,21 @@ def merge_claims(*, base: Claim, preferred: Claim, other: Claim) -> Claim:
         links=links,
         peers=peers,
     )
+    return merged.with_unstated(unstated)
+
+
+def _merge_unstated(base: Claim, preferred: Claim, other: Claim) -> set[str]:
+    unstated = set()
+    for name in {*preferred.unstated, *other.unstated}:
+        is_unchanged = same_bytes(_describe_field(preferred, name), _describe_field(base, name))
+        latest = other if is_unchanged else preferred
+        if name in latest.unstated:
+            unstated.add(name)
+    return unstated
+
+
+def _describe_field(claim: Claim, name: str) -> list[Any]:
+    return [claim.get(name), claim.peers.get(name), name in claim.unstated]
 
 
 def _choose_row_claim(base: Claim, preferred: Claim, other: Claim, *, has_values: bool) -> Claim:
@@ -221,6 +280,10 @@ class ClaimChange(StrictModel):
         forced: The fields that are taken from their owners with ``--force-conflicts``.
         contested: The claimed fields that another source owned with a different value when the plan was made. The
             writer refuses the plan if it finds other conflicts than these. Every forced field is among them.
+        replaced: The contested fields that are taken over because the source's value is new, and no source states
+            that of the owner.
+        vacated: The fields that the source gives up while another one has a different value. Only a source with the
+            same value inherits them. Versions up to 0.6.0 list none, so that any source could.
         agreed: The fields that were found with their claimed values, although their baselines differ.
         releases_blanks: Whether the blank text that any source has claimed on the object is released first.
         retracted: The values, links and peers that the source has supplied and now denies, and that stay for another
@@ -235,6 +298,8 @@ class ClaimChange(StrictModel):
     claim: Claim | None = None
     forced: list[str] = Field(default_factory=list)
     contested: dict[str, OwnedValue] = Field(default_factory=dict)
+    replaced: list[str] = Field(default_factory=list)
+    vacated: list[str] = Field(default_factory=list)
     agreed: list[str] = Field(default_factory=list)
     releases_blanks: bool = False
     retracted: Claim | None = None

@@ -134,11 +134,12 @@ def record_writes(owned: ObjectOwnership, writes: NodeWrites, run: RunProgress, 
             baseline.links[name] = None
         elif name in in_force.links and not run.is_revert:
             baseline.links[name] = in_force.links[name]  # The planner knew this id. The row only infers it by name.
-        elif row.peer_ids[0] is not None:
-            baseline.links[name] = row.peer_ids[0]
+        elif row.peer_ids[0] is not None or name in in_force.unstated:  # An unstated link implies no baseline.
+            baseline.links[name] = row.peer_ids[0] or in_force.links.get(name)
         else:
             baseline.links.pop(name, None)
     owned.set_baseline(baseline)
+    owned.drop_outdated_owners()
 
 
 def _record_other_ends(
@@ -147,7 +148,8 @@ def _record_other_ends(
     """Follow the links that were written from the ends of other nodes."""
     for name, peer_id in baseline.links.items():
         is_owned_by_other = owned.owners.get(name, run.source) != run.source
-        if peer_id in writes.unlinked_by and planned.links.get(name) != peer_id and not is_owned_by_other:
+        is_kept_by_other = is_owned_by_other and bool(owned.list_other_holders(run.source, name))
+        if peer_id in writes.unlinked_by and planned.stated.links.get(name) != peer_id and not is_kept_by_other:
             baseline.links[name] = None
     for name, target in planned.links.items():
         if run.get_node_id(target) in writes.linked_by:
@@ -158,7 +160,7 @@ def _record_other_ends(
 
 
 def _collect_listed_peers(owned: ObjectOwnership, name: str, run: RunProgress, planned: Claim) -> set[str]:
-    """Return the peers that any source claims in a list once the whole plan is applied."""
+    """Return the peers that any source states in a list once the whole plan is applied."""
     claims = owned.claims | {run.source: planned}
-    targets = {target for claim in claims.values() for target in claim.peers.get(name, ())}
+    targets = {target for claim in claims.values() for target in claim.stated.peers.get(name, ())}
     return {run.get_node_id(target) or target for target in targets}

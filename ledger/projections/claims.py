@@ -256,11 +256,14 @@ class _RunEnd:
         if change.releases_blanks:
             owned.release_blanks(self._precedence)
         if change.restore is None:
-            owned.set_claim(self._run.source, claim, self._precedence, forced, retracted=change.retracted)
+            owned.set_claim(
+                self._run.source, claim, self._precedence, forced, retracted=change.retracted, vacated=change.vacated
+            )
             if change.agreed:
                 owned.set_baseline(owned.get_baseline().omit(change.agreed))
             if change.found:
                 owned.set_baseline(owned.get_baseline().overlay(Baseline(**dict(change.found))))
+            owned.drop_outdated_owners()
             return
         # A revert restores a claim even where it leaves the value alone, so only its writes change a baseline.
         # It takes a claim back as if it had never been made, which releases nothing.
@@ -360,7 +363,9 @@ def _replace_former_names(change: ClaimChange, history: FieldHistory) -> ClaimCh
     # A field that was removed has no new name.
     renames = {name: new_name for name, new_name in former_names.items() if new_name and name in claimed}
     forced = [renames.get(name, name) for name in change.forced]
-    return change.model_copy(update={"claim": change.claim.rename_fields(renames), "forced": forced})
+    replaced = [renames.get(name, name) for name in change.replaced]
+    claim = change.claim.rename_fields(renames)
+    return change.model_copy(update={"claim": claim, "forced": forced, "replaced": replaced})
 
 
 def _build_implicit_claim(operation: PlannedOperation, index: NodeIndex) -> Claim:

@@ -232,7 +232,7 @@ def _add_write(
 
 
 class ClaimInForce(NamedTuple):
-    """The claim that a source has now, or None if it has none, and the fields that it takes by force."""
+    """The claim that a source has now, or None if it has none, and the fields that it takes from their owners."""
 
     claim: Claim | None
     forced: list[str]
@@ -307,11 +307,12 @@ def build_claim(run: RunProgress, change: ClaimChange, previous: Claim) -> Claim
         links=_keep_previous(links, previous.links, waiting),
         peers=_keep_previous(_resolve_lists(run, planned), previous.peers, waiting),
     )
+    claim = claim.with_unstated((set(planned.unstated) - waiting) | (set(previous.unstated) & waiting))
     if waiting and claim.is_empty:  # All that it claims is waiting.
         return ClaimInForce(None, [])
 
     forced = []
-    for name in change.forced:
+    for name in (*change.forced, *change.replaced):
         if name not in waiting and _is_force_due(run, target, planned, name):
             forced.append(name)
     return ClaimInForce(claim, forced)

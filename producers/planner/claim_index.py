@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.precedence import resolve_precedence
-from ledger.ownership.rules import ObjectOwnership, Ownership
+from ledger.ownership.rules import ObjectOwnership, Ownership, find_link_protector
 from ledger.plan.canonical import Identity
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.values import same_value
@@ -49,7 +49,8 @@ class ClaimIndex:
         own: The nodes on which this source has a claim.
         shared: The nodes on which another source has a claim, whether or not this one has one too.
         released: The nodes on which this source has released a value.
-        released_by_others: The nodes on which another source has.
+        unstated_by_others: The nodes on which another source has released a value, or is silent about one.
+        shared_kinds: The kinds of the ``shared`` nodes.
         dropped: The nodes that this source no longer maps, but whose row ids are remembered.
         recreated: The nodes that a revert has created again with a row id of this source, if never renamed since.
         inherited: On a branch, the nodes whose claims are those of the default branch.
@@ -69,7 +70,8 @@ class ClaimIndex:
         self.own: set[str] = set()
         self.shared: set[str] = set()
         self.released: set[str] = set()
-        self.released_by_others: set[str] = set()
+        self.unstated_by_others: set[str] = set()
+        self.shared_kinds: set[str] = set()
         self.issuers: dict[str, str] = {}
         self.dropped: set[str] = set()
         self.recreated: set[str] = set()
@@ -182,10 +184,10 @@ class ClaimIndex:
         return any(not self.dropped.issuperset(node_ids) for node_ids in claimed)
 
     def has_own_link(self, node: NodeRecord, name: str, peer: PeerPointer) -> bool:
-        """Return whether this source claims the link from a field of a node to a peer, on either of its ends."""
+        """Return whether this source states the link from a field of a node to a peer, on either of its ends."""
         for node_id, field, peer_id in self._list_ends(node, name, peer):
             claim = self.get_own_claim(node_id)
-            if claim is not None and claim.links_to(field, peer_id):
+            if claim is not None and claim.stated.links_to(field, peer_id):
                 return True
         return False
 
@@ -223,7 +225,7 @@ class ClaimIndex:
     @property
     def has_other_sources(self) -> bool:
         """Whether another source claims or has released anything."""
-        return bool(self.shared or self.released_by_others)
+        return bool(self.shared or self.unstated_by_others)
 
     def get_shared(self, node_id: str) -> ObjectOwnership | None:
         """Return the ownership of a node if another source has a claim on it."""
@@ -258,7 +260,7 @@ class ClaimIndex:
         return self._other_peers.get((node_id, field), ())
 
     def is_claimed_by_others(self, node_id: str, field: str) -> bool:
-        """Return whether another source has the value of a field too, so that this source may not clear it."""
+        """Return whether another source states the value of a field, so that this source may not clear it."""
         self._index_on_demand(node_id)
         if node_id not in self.shared or field not in self._other_fields[node_id].claimed:
             return False
@@ -273,22 +275,28 @@ class ClaimIndex:
                 return True
         return False
 
-    def find_releaser(self, node_id: str, field: str, peer_id: str | None = None) -> str | None:
-        """Return another source that has released the value or single link of a field, or else its link to a peer."""
-        self._index_on_demand(node_id)
-        state = self.get(node_id) if node_id in self.released_by_others else None
-        return None if state is None else state.find_releaser(field, other_than=self.source, peer=peer_id)
+    def find_protector(self, node_id: str, field: str) -> str | None:
+        """Return another source whose unstated value or single link this one may not clear."""
+        state = self.get(node_id) if self._has_unstated(node_id) else None
+        return None if state is None else state.find_protector(self.source, field)
 
-    def has_released_value(self, node: NodeRecord, name: str) -> bool:
-        """Return whether an attribute still has a value that another source has released."""
-        if name not in node.values or self.find_releaser(node.id, name) is None:
+    def has_protected_value(self, node: NodeRecord, name: str) -> bool:
+        """Return whether an attribute still has an unstated value that only other sources have supplied."""
+        if name not in node.values or self.find_protector(node.id, name) is None:
             return False
         attribute = self._mapping.schema.kinds[node.kind].attributes[name]
         return same_value(attribute, node.values[name], self.get_baseline(node.id).values[name])
 
-    def has_released_link(self, node: NodeRecord, name: str, peer: PeerPointer) -> bool:
-        """Return whether another source has released a link, on either of its ends."""
-        return any(self.find_releaser(*end) for end in self._list_ends(node, name, peer))
+    def has_protected_link(self, node: NodeRecord, name: str, peer: PeerPointer) -> bool:
+        """Return whether a link is an unstated one that only other sources have supplied, on either of its ends."""
+        if not self._has_unstated(node.id) and not self._has_unstated(peer.id):
+            return False
+        ends = [(self.get(node_id), field, peer_id) for node_id, field, peer_id in self._list_ends(node, name, peer)]
+        return find_link_protector(self.source, ends) is not None
+
+    def _has_unstated(self, node_id: str) -> bool:
+        self._index_on_demand(node_id)
+        return node_id in self.unstated_by_others
 
     # Building the index
 
@@ -319,6 +327,7 @@ class ClaimIndex:
             else:
                 self._add_other_claim(source, node_id, claim)
         if node_id in self.shared:
+            self.shared_kinds.add(state.kind)
             self._add_other_fields(node_id, state)
         self._add_former_claims(node_id, state)
         if node_id in self.inherited and node_id not in self._destination.nodes and state.kind in self._mapping.kinds:
@@ -329,7 +338,7 @@ class ClaimIndex:
             if source == self.source:
                 self.released.add(node_id)
             else:
-                self.released_by_others.add(node_id)
+                self.unstated_by_others.add(node_id)
         if self.source in state.dropped_rows:
             self.dropped.add(node_id)
             self._add_row_ids(node_id, state.dropped_rows[self.source])
@@ -359,6 +368,8 @@ class ClaimIndex:
         self.shared.add(node_id)
         if not claim.update_only:
             self._kept.add(node_id)
+        if claim.unstated:
+            self.unstated_by_others.add(node_id)
         if _has_pending_rename(claim):
             self.pending_renames[node_id] = source
         nodes = self._destination.nodes
@@ -366,7 +377,7 @@ class ClaimIndex:
             for peer_id in peer_ids:
                 if not claim.update_only:
                     self._listing_sources[peer_id] = source
-                if node_id not in nodes or peer_id not in nodes:
+                if field in claim.unstated or node_id not in nodes or peer_id not in nodes:
                     continue
                 self._other_peers[node_id, field].append(peer_id)
                 if reverse := self._mapping.get_reverse(nodes[node_id].kind, field, nodes[peer_id].kind):

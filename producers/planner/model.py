@@ -238,6 +238,7 @@ class Matches:
         needs_second_pass: Whether a row refers to an object that Infrahub has yet to copy from a template.
         protected: The ids of the nodes that skipped rows of ``update_only`` entries may describe, and of those
             that a missing nested list may hold.
+        unlisted: The latter alone. The source is silent about them.
         unmatched_rows: The names of the ``update_only`` rows that have no object, by their position.
     """
 
@@ -254,6 +255,7 @@ class Matches:
     warnings: Sequence[str] = ()
     needs_second_pass: bool = False
     protected: Set[str] = frozenset()
+    unlisted: Set[str] = frozenset()
     unmatched_rows: Mapping[str, str] = field(default_factory=dict)
 
     def get_node(self, row: Row) -> NodeRecord | None:
@@ -428,7 +430,7 @@ class ComputedPlan:
         unwritable: The objects with a difference that Infrahub would accept and then ignore.
         kept_edits: The number of fields in which ``on_drift`` keeps a manual edit.
         edited_fields: The fields whose manual edits the plan undoes.
-        released_fields: The fields whose values the plan releases, by node id.
+        unstated_fields: The fields whose values the source stops stating, by node id.
         matches, drafts, problems: How the plan came about, for callers that add to it or explain it.
     """
 
@@ -445,7 +447,7 @@ class ComputedPlan:
     unwritable: Sequence[DesiredObject] = ()
     kept_edits: int = 0
     edited_fields: Sequence[EditedField] = ()
-    released_fields: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    unstated_fields: Mapping[str, Sequence[str]] = field(default_factory=dict)
     matches: Matches
     drafts: Sequence[Draft]
     problems: Problems

@@ -44,8 +44,8 @@ from producers.planner.order.needs import list_first_delete_needs, record_needs
 from producers.planner.order.template_order import order_after_templates
 from producers.planner.ownership.claims import build_claim_changes, warn_about_kept_objects, warn_about_unseen_nodes
 from producers.planner.ownership.drift import find_undone_edits, keep_edits
-from producers.planner.ownership.releases import ReleaseFinder, warn_about_released_values
 from producers.planner.ownership.resolution import Resolution, resolve_ownership
+from producers.planner.ownership.silence import SilenceFinder, warn_about_unstated_values
 from producers.planner.problem_report import list_problems, require_no_conflicts, require_valid_rows
 from producers.planner.problems import Problems
 from producers.planner.request import PlanRequest, ProgressReporter
@@ -194,7 +194,7 @@ def _warn_about_safe_releases(context: PlanningContext, computed: ComputedPlan, 
     warnings = []
     for part in parts:
         if not part.holds:  # A release that waits has not happened, and its hold says what is at stake.
-            warnings += warn_about_released_values(context, computed.released_fields, part.content.changes)
+            warnings += warn_about_unstated_values(context, computed.unstated_fields, part.content.changes)
     return warnings
 
 
@@ -247,7 +247,9 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
         needs += list_first_delete_needs(context, diff, ordered.drafts, extracted.deleted_first)
     else:
         needs_second_pass |= may_copy_unlisted(context, ordered.drafts, context.mapping.kinds)
-    claims = build_claim_changes(context, resolution, ordered.untouched, problems)
+    undeleted = {*ordered.delete_plan.postponed, *ordered.delete_plan.blocked}
+    silence = SilenceFinder(context, resolution, problems, untouched=ordered.untouched, undeleted=undeleted)
+    claims = build_claim_changes(context, resolution, silence, ordered.untouched, problems)
     if context.is_sync:
         claims = update_ids_of_skipped_rows(context, diff.matches, claims, problems)
         claims = claim_doubted_keys(context, diff.matches, claims, problems)
@@ -274,7 +276,7 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
         unwritable=[item for item in resolution.written.values() if item.unwritable],
         kept_edits=sum(len(item.kept_edits) for item in resolution.written.values()),
         edited_fields=undone.fields,
-        released_fields=ReleaseFinder(context, resolution.claimed, problems).list_released_fields(claims),
+        unstated_fields=silence.list_unstated_fields(claims),
         matches=diff.matches,
         drafts=ordered.drafts,
         problems=problems,

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 
 from ledger.infrahub.cascades import Link
 from ledger.infrahub.nodes import PeerPointer, is_readable
+from ledger.ownership.rules import find_link_protector
 from producers.planner.declared import DeclaredObject
 from producers.revert.model import ChangedRelationship, Note, RevertConflict, RevertContext, build_conflict, list_ends
 
@@ -194,10 +195,12 @@ def _find_link_claimants(context: RevertContext, relationship: ChangedRelationsh
             if relationship.dropped and name in owned.owners:
                 continue
             sources.update(owned.list_linking_sources(name, peer.id))
-            # A released link on a single end may be replaced, which is decided there too.
-            releaser = owned.find_releaser(name, other_than=context.history.source, peer=peer.id)
-            if releaser is not None and name in owned.released[releaser].peers:
-                sources.add(releaser)
+        # An unstated link on a single end may be replaced, which is decided there too.
+        ends = [(context.history.get(node), name, peer.id) for node, name, peer in link.list_ends(context.schema)]
+        has_single_end = any(name in owned.get_baseline().links for owned, name, _ in ends)
+        protector = find_link_protector(context.history.source, ends)
+        if protector is not None and not has_single_end:
+            sources.add(protector)
         sources.discard(context.history.source)
         if sources:
             claimants[link] = min(sources)

@@ -158,7 +158,7 @@ class OwnershipHistory:
         """Return the source whose claim keeps a revert from writing a value or a peer's id, if there is one."""
         owned = self.get(node)
         if owned.decide_write(self.source, name, value, self.now.precedence).may_write:
-            return owned.find_releaser(name, other_than=self.source) if is_blank(value) else None
+            return owned.find_protector(self.source, name) if is_blank(value) else None
         if not is_blank(value) and self.find_owners_to_restore(node).get(name) == self.source:
             return None  # The run gave the field away, and the revert takes it back.
         others = [source for source, claim in owned.claims.items() if source != self.source and name in claim.fields]

@@ -253,6 +253,7 @@ class History:
             self._note_ordinary_rows(source, nodes)
         for node, cells in self._iter_possible_rows(source, nodes):
             self.supplies.note_row(source, node, cells)
+        self.supplies.note_gaps(source, {node.id: cells for node, cells in self._iter_certain_rows(source, nodes)})
 
     def _note_sheet_rows(self, nodes: Nodes) -> None:
         self.sheet.note_rows(nodes)
@@ -494,6 +495,10 @@ class History:
         value = node.values[field]
         is_inherited = self._has_said_of(source, self._predecessors[node.id], node, field, value)
         return is_inherited or self.has_said(source, node, field, value)
+
+    def may_take_back(self, source: str, node: Node, field: str) -> bool:
+        """Return whether a field's value may be the last thing that a source has said about it."""
+        return self._may_have_supplied(source, node, field) and not self.supplies.has_taken_back(source, node, field)
 
     def list_leftovers(self, nodes: Nodes) -> list[tuple[Node, str]]:
         """Return the fields that should be empty, but have a value which may be from a source that no longer has a row.

@@ -124,8 +124,8 @@ def a_field_stays_with_its_owner(history: History, writes: Writes) -> Violations
             yield f"{writes.source} set the {field} of {node} to {value}, although {owner} owns it."
 
 
-def no_supplied_value_is_erased(history: History, writes: Writes) -> Violations:
-    """A value, link or list member is erased only if all its suppliers have denied it. A gap is no denial.
+def a_blank_takes_back_only_its_own_value(history: History, writes: Writes) -> Violations:
+    """A value, link or list member is erased only by a source that has said it, and only if no other states it now.
 
     People's edits and reverts are not among these writes. A proposal is judged when it is opened, because a source
     may find one of its old values before the merge.
@@ -133,10 +133,18 @@ def no_supplied_value_is_erased(history: History, writes: Writes) -> Violations:
     if writes.is_merge:
         return
     for node, field, value in writes.list_values():
-        if value is None:
-            old = writes.before[node.id]
-            for source in sorted(history.supplies.list_suppliers(old, field)):
-                yield f"{writes.source} erased the {field} {old.values[field]} of {old}, which {source} has supplied."
+        if value is not None:
+            continue
+        old = writes.before[node.id]
+        erased = f"{writes.source} erased the {field} {old.values[field]} of {old}"
+        holders = history.supplies.list_holders(old, field)
+        for source in sorted(history.supplies.list_suppliers(old, field)):
+            if source in holders:
+                yield f"{erased}, which {source} states."
+            elif source == writes.source:
+                yield f"{erased}, although it has had no blank for that."
+            elif not history.may_take_back(writes.source, old, field):
+                yield f"{erased}, which only {source} has supplied."
 
 
 def the_sheet_only_updates(history: History, writes: Writes) -> Violations:
@@ -183,7 +191,7 @@ ON_WRITES = (
     what_people_make_stays,
     a_protected_edit_stays,
     a_field_stays_with_its_owner,
-    no_supplied_value_is_erased,
+    a_blank_takes_back_only_its_own_value,
     the_sheet_only_updates,
     a_blank_of_the_sheet_clears_only_its_own_value,
     duplicate_rows_write_nothing,

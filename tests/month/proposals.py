@@ -11,7 +11,7 @@ from ledger.lifecycle.proposals import BRANCH_PREFIX
 from scripts.servers.sandbox.store.proposed_changes import ProposedChange
 from tests.month.delivery import PassReport
 from tests.month.history import Writes
-from tests.month.invariants import no_supplied_value_is_erased, require
+from tests.month.invariants import a_blank_takes_back_only_its_own_value, require
 from tests.month.model import SOURCES
 from tests.month.nodes import Nodes
 from tests.month.person import Held, describe_change
@@ -185,7 +185,7 @@ class MonthWithProposals(Month):
                 self.log.append(f"    opened {change.name}")
                 self.log_changes(before, proposed)
                 assert proposed != before, f"{change.name} has no changes."
-                require([no_supplied_value_is_erased], self.history, Writes(source, before, proposed))
+                require([a_blank_takes_back_only_its_own_value], self.history, Writes(source, before, proposed))
         self._check_writes(replace(writes, is_complete=not changes))
 
     async def _check_endings(self) -> None:

@@ -3,11 +3,12 @@
 Suppose that the sheet gives sw1 a description, and that its next export lacks the row or the column:
 
 1. The sheet *supplies* the description once it has written it, or has found it in a pass that ends ``in_sync``.
-2. The gap changes nothing about that. Neither does a new name for the sheet's sync.
-3. The sheet *denies* the description when it serves a blank or another value in a row that may describe sw1.
+2. In the gap it is *silent*, but still a supplier. A new name for its sync changes nothing.
+3. The sheet *denies* the description when it serves a blank or another value in a row that may describe sw1. Once a
+   pass with the blank ends ``in_sync``, it has *taken it back*, and has nothing left to erase.
 4. The supply ends when the field changes, when a person edits it, or when she reverts a run of the sheet.
 
-Where it is in doubt which node a row describes, the row supplies nothing, and may deny anything.
+Where it is in doubt which node a row describes, the row supplies and states nothing, and may deny anything.
 """
 
 from __future__ import annotations
@@ -28,11 +29,13 @@ Cells = Mapping[str, Any]
 
 @dataclass
 class _Supply:
-    """A value, or the id of a peer, with the sources that have supplied it and those that have denied it since."""
+    """A value, or the id of a peer, with the sources that have supplied it and what they have done since."""
 
     value: Any
     sources: set[str] = field(default_factory=set)
     denying: set[str] = field(default_factory=set)
+    silent: set[str] = field(default_factory=set)
+    taken_back: set[str] = field(default_factory=set)
 
 
 class SupplyHistory:
@@ -44,11 +47,15 @@ class SupplyHistory:
     def note_values(self, source: str, node: Node, cells: Cells, names: Iterable[str]) -> None:
         """Note that a source has written or found some fields of a node, for which its row has ``cells``."""
         for name in set(names).intersection(OPTIONAL_FIELDS):
+            supply = self._find(node, name)
+            if supply is not None and name in cells and cells[name] is None:
+                supply.taken_back.add(source)
             if cells.get(name) is None or cells[name] != node.values[name]:
                 continue
-            supply = self._find(node, name) or _Supply(node.stored[name])
+            supply = supply or _Supply(node.stored[name])
             supply.sources.add(source)
             supply.denying.discard(source)
+            supply.silent.discard(source)
             self._supplies[node.id, name] = supply
 
     def note_row(self, source: str, node: Node, cells: Cells) -> None:
@@ -57,6 +64,14 @@ class SupplyHistory:
             supply = self._find(node, name)
             if supply is not None and value != node.values[name]:
                 supply.denying.add(source)
+            elif supply is not None:
+                supply.taken_back.discard(source)
+
+    def note_gaps(self, source: str, rows: Mapping[str, Cells]) -> None:
+        """Note that a source may be silent about all but some cells, which are given by node id."""
+        for (node_id, name), supply in self._supplies.items():
+            if name not in rows.get(node_id, {}):
+                supply.silent.add(source)
 
     def note_nodes(self, nodes: Nodes) -> None:
         """End the supplies whose fields have changed, or whose nodes are gone."""
@@ -71,11 +86,22 @@ class SupplyHistory:
         """Note the revert of one of a source's runs, which may be the one that found any of its values."""
         for supply in self._supplies.values():
             supply.sources.discard(source)
+            supply.taken_back.discard(source)
 
     def list_suppliers(self, node: Node, name: str) -> set[str]:
         """Return the sources that have supplied the value of a field, and have not denied it."""
         supply = self._find(node, name)
         return set() if supply is None else supply.sources - supply.denying
+
+    def list_holders(self, node: Node, name: str) -> set[str]:
+        """Return those of them that still state the value."""
+        supply = self._find(node, name)
+        return set() if supply is None else supply.sources - supply.denying - supply.silent
+
+    def has_taken_back(self, source: str, node: Node, name: str) -> bool:
+        """Return whether the last thing that a source has said about a field, before this pass, is a blank."""
+        supply = self._find(node, name)
+        return supply is not None and source in supply.taken_back
 
     def has_supplied(self, source: str, node: Node, name: str) -> bool:
         """Return whether a source has supplied the value of a field, even if it denies that value now."""

@@ -47,15 +47,17 @@ class Model:
         }
 
     def is_released_by_others(self, source: str, cell: Cell) -> bool:
+        """Return whether a cell has a released value that a source has not supplied itself."""
         others = [cells.get(cell) for name, cells in self.released.items() if name != source]
-        return cell in self.values and self.values[cell] in others
+        said = self.claims[source].get(cell, self.released[source].get(cell))
+        return cell in self.values and self.values[cell] in others and self.values[cell] != said
 
     def sync(self, source: str, stated: Cells, forced: Collection[Cell]) -> None:
         """Apply everything that a source maps, and release the rest."""
         for cell in stated.keys() | self.claims[source].keys():
             others = {name: claim[cell] for name, claim in self.claims.items() if name != source and cell in claim}
             value, owner = stated.get(cell), self.owners.get(cell, source)
-            owned = self.claims[owner].get(cell)
+            owned = self.claims[owner].get(cell) if cell in self.owners else None
             is_released = self.is_released_by_others(source, cell)
             if cell not in stated and self.claims[source][cell] == self.values.get(cell) and cell not in self.edited:
                 self.released[source][cell] = self.values[cell]
@@ -64,7 +66,7 @@ class Model:
             elif value is None:
                 is_written = cell in stated and owned not in others.values() and not is_released
                 if owner == source:
-                    heirs = sorted((self.rank(name), other != owned, name) for name, other in others.items())
+                    heirs = sorted((self.rank(name), name) for name, other in others.items() if other == owned)
                     put(self.owners, cell, heirs[0][-1] if heirs else None)
             else:
                 if owner == source or cell in forced or self.rank(source) < self.rank(owner):

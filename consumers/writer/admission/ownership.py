@@ -2,7 +2,7 @@
 
 Say NetBox owns the MTU of ``sw1 / eth0``, with the value 1500. A plan of another source that sets it to 9000 is
 refused, unless precedence favours that source or the review showed the conflict as forced. So is a plan that removes a
-link or an object which NetBox claims, or clears a value which it has released. A plan is judged by what its
+link or an object which NetBox claims, or clears a value which only it supplied. A plan is judged by what its
 operations would write, and is never trimmed (G1).
 
 An attribute has one owner. So has a *single end* of a relationship, such as the site of a device, whose value is the
@@ -24,7 +24,8 @@ from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.nodes import NodeKey, PeerPointer
-from ledger.ownership.rules import ObjectOwnership, Ownership
+from ledger.ownership.rules import ObjectOwnership, Ownership, find_link_protector
+from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import ClaimChange, OwnedValue
 from ledger.plan.describe import SecretFields, format_field, format_object
 from ledger.plan.errors import OwnershipConflictError
@@ -189,6 +190,7 @@ class _Rules:
         A claimed field is *disputed* if another source owns it with another value. The first matching line decides:
 
         - The owner or its value is not the one that the plan recorded for its review, or it recorded none: refused.
+        - The plan replaces the value as an unconfirmed one, and may not: refused.
         - The plan does not force the field: the claim stands beside the owner's, as an open conflict.
         - Precedence favours the owner: refused.
         - Otherwise: granted. Every review shows the field as forced, because it reads the same claims.
@@ -206,6 +208,8 @@ class _Rules:
                 reviewed = change.contested.get(name)
                 if state.get_owned_value(name) != reviewed:
                     refused[claimed] = _build_violation(claimed, state, owner, value, reviewed)
+                elif name in change.replaced and not self._may_replace(state, name, value):
+                    refused[claimed] = _build_violation(claimed, state, owner, value)
                 elif name not in change.forced:
                     continue  # A claim may disagree with the owner. Writing its value is another matter.
                 elif self._precedence.outranks(owner, self._source, state.kind, name):
@@ -214,17 +218,24 @@ class _Rules:
                     granted.add(claimed)
         return refused, granted
 
+    def _may_replace(self, state: ObjectOwnership, name: str, value: Any) -> bool:
+        """Return whether a source may replace the owner's value without force. It cannot replace it with the same."""
+        if is_blank(value) or same_bytes(value, state.get_value(name)):
+            return False
+        return state.decide_write(self._source, name, value, self._precedence).may_write
+
     def _find_disputed_values(self, change: ClaimChange, node: str, state: ObjectOwnership) -> dict[str, Any]:
-        """Return the claimed values, by field, that differ from those of a rival or are forced on one."""
+        """Return the claimed values, by field, that differ from those of a rival or are taken from one."""
         if change.claim is None:
             return {}
         # A claim names a new peer by its create, but that node may exist by now.
         links = {name: self._effects.get_node(peer) for name, peer in change.claim.links.items()}
         claim = change.claim.model_copy(update={"links": links})
-        if self._history.started and not change.forced and state.claims.get(self._source) == claim:
+        taken = [*change.forced, *change.replaced]
+        if self._history.started and not taken and state.claims.get(self._source) == claim:
             return {}  # An earlier attempt of this run has put it in force.
         conflicts_now = state.find_contested(self._source, claim)
-        disputed = [name for name in claim.fields if name in conflicts_now or name in change.forced]
+        disputed = [name for name in claim.fields if name in conflicts_now or name in taken]
         return {name: claim.get(name) for name in disputed if self._has_rival(NodeField(node, name), state)}
 
     def _has_rival(self, claimed: NodeField, state: ObjectOwnership) -> bool:
@@ -254,19 +265,19 @@ class _Rules:
             yield _build_violation(written, state, rival, value)
 
     def _check_blanks(self) -> Iterator[_Violation]:
-        """Refuse each blank over a value that another source has released, unless a person has replaced that."""
+        """Refuse each blank over a value that only other sources have supplied, unless a person has replaced that."""
         observed = self._artifact.observed or {}
         for written, value in self._effects.values.items():
             state = self._get_ownership(written.node) if is_blank(value) else None
             if state is None:
                 continue
-            rival = state.find_releaser(written.name, other_than=self._source)
+            rival = state.find_protector(self._source, written.name)
             if rival is None:
                 continue
-            released = state.released[rival].get(written.name)
-            old = observed.get(written.node, {}).get(written.name, released)  # Freshness checks this statement.
-            if self._is_same_value(state.kind, written.name, old, released):
-                yield _Violation(written, state.kind, is_link=False, rival=rival, theirs=released, ours=value)
+            supplied = state.get_supplied(rival).get(written.name)
+            old = observed.get(written.node, {}).get(written.name, supplied)  # Freshness checks this statement.
+            if self._is_same_value(state.kind, written.name, old, supplied):
+                yield _Violation(written, state.kind, is_link=False, rival=rival, theirs=supplied, ours=value)
 
     def _is_same_value(self, kind: str, name: str, left: Any, right: Any) -> bool:
         """Compare two values as the server stores them, because other tools do not normalise their plans."""
@@ -296,15 +307,10 @@ class _Rules:
                 return other
             if not any(self._precedence.outranks(self._source, other, end.kind, end.field.name) for end in replaced):
                 return other
-        return None if replaced else self._find_releaser(ends)
-
-    def _find_releaser(self, ends: Sequence[_LinkEnd]) -> str | None:
-        for end in ends:
-            state = self._get_ownership(end.field.node)
-            releaser = state and state.find_releaser(end.field.name, other_than=self._source, peer=end.peer)
-            if releaser:
-                return releaser
-        return None
+        if replaced:
+            return None
+        owned_ends = [(self._get_ownership(end.field.node), end.field.name, end.peer) for end in ends]
+        return find_link_protector(self._source, owned_ends)
 
     def _has_owner(self, written: NodeField) -> bool:
         state = self._get_ownership(written.node)

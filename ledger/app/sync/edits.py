@@ -29,7 +29,7 @@ from ledger.plan.values import normal_form, same_value
 from ledger.store.ledger import Ledger
 from producers.planner.result import Footprint
 
-_FIELDS_OF_A_CLAIM = {"values", "links", "peers"}
+_FIELDS_OF_A_CLAIM = {"values", "links", "peers", "unstated"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,9 +114,9 @@ class EditRules:
         if not same_bytes(_describe_object(before), _describe_object(after)):
             return False
         if is_own:
-            # The plan has foreseen its own values. But it announces a release, which must not be said twice. And if it
+            # The plan has foreseen its own values. But it announces a gap, which must not be said twice. And if it
             # lets go of a field in a conflict, that field gets another owner and another value.
-            return before.released == after.released and not any(before.iter_conflicts())
+            return before.collect_unstated() == after.collect_unstated() and not any(before.iter_conflicts())
         names = self._list_read_fields(before.kind)
         return same_bytes(_describe_fields(before, names), _describe_fields(after, names))
 
@@ -180,6 +180,7 @@ def _list_records(owned: ObjectOwnership) -> dict[str, Claim | Baseline]:
     records: dict[str, Claim | Baseline] = {"baseline": owned.baseline_overrides}
     for source in sorted(owned.claims):
         records[f"claimed by {source}"] = owned.claims[source]
+        records[f"stated by {source}"] = owned.claims[source].stated
     for source in sorted(owned.released):
         records[f"released by {source}"] = owned.released[source]
     return records

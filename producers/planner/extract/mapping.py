@@ -154,6 +154,11 @@ class EntryMapping:
         """The fields that only a create sets. They are never claimed, so they never conflict."""
         return frozenset(field.name for field in self.fields if field.create_only)
 
+    @cached_property
+    def claimed_fields(self) -> frozenset[str]:
+        """The fields that its rows claim."""
+        return frozenset(field.name for field in self.fields) - self.create_only_fields - self.unwritten_fields
+
     def get_field(self, name: str) -> FieldMapping:
         """Return a field that the entry maps."""
         return next(field for field in self.fields if field.name == name)

@@ -6,7 +6,8 @@ Suppose that a poll gives these devices, and that entries map ``ports`` and the 
     {"name": "sw2", "ports": []}
 
 The ports that link to sw1 are *protected*, like the nodes of skipped rows: they are not released, deleted or counted as
-missed. So are the addresses that link to those ports. The ports of sw2 are dropped.
+missed. So are the addresses that link to those ports. The source is silent about their values, as about any missing
+cell. The ports of sw2 are dropped.
 
 If no link tells whose items the nodes of an entry are, all that have no row are protected.
 """
@@ -55,7 +56,8 @@ def protect_missing_lists(
             _skip_merged_rows(context, matches, entry, parents, problems)
         if claimed := node_ids & context.claims.own:
             warnings.append(_describe_protection(lists, len(claimed)))
-    return replace(matches, protected=matches.protected | protected, warnings=[*matches.warnings, *warnings])
+    warnings = [*matches.warnings, *warnings]
+    return replace(matches, protected=matches.protected | protected, unlisted=protected, warnings=warnings)
 
 
 class _ParentFinder:

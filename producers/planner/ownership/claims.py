@@ -3,7 +3,7 @@
 This runs last, because a skipped row must neither claim nor release anything. The writer records the result when it
 applies the plan.
 
-Each claim is built anew from the planned rows, so a value or an object that the source has dropped is released. A row
+Each claim is built anew from the planned rows, and ``silence`` adds what the source only fails to repeat. A row
 can add to the claim on its peer: a site that lists device sw1 claims the ``site`` of sw1.
 
 A problem is no evidence that the source has dropped something, so two things are claimed again:
@@ -33,13 +33,13 @@ from producers.planner.extract.records import ObjectRef
 from producers.planner.match.row_ids import choose_issuers
 from producers.planner.model import DesiredObject, ObjectId, PlanningContext
 from producers.planner.ownership.edits import EditFinder
-from producers.planner.ownership.releases import ReleaseFinder
 from producers.planner.ownership.resolution import Resolution
+from producers.planner.ownership.silence import SilenceFinder
 from producers.planner.problems import Problems
 
 
 def build_claim_changes(
-    context: PlanningContext, resolution: Resolution, untouched: Set[str], problems: Problems
+    context: PlanningContext, resolution: Resolution, silence: SilenceFinder, untouched: Set[str], problems: Problems
 ) -> list[ClaimChange]:
     """Return the claims that are new, different or released, or that take over a field.
 
@@ -47,8 +47,7 @@ def build_claim_changes(
     """
     claims = context.claims
     planned = _PlannedClaims(context, resolution, problems)
-    releases = ReleaseFinder(context, resolution.claimed, problems)
-    builder = _ChangeBuilder(context, resolution, planned, releases, untouched)
+    builder = _ChangeBuilder(context, resolution, planned, silence, untouched)
     unseen = _find_unseen_nodes(context)  # The merge of this branch must not release them.
     objects = dict.fromkeys([*planned.list_objects(), *claims.own])
     changes = []
@@ -61,7 +60,7 @@ def build_claim_changes(
 
     # The row of a peer can deny a link that the source has released on an object without a claim.
     for node_id in sorted(claims.released.difference(objects, untouched)):
-        retracted = releases.find_retracted(node_id, claim=None)
+        retracted = silence.find_retracted(node_id, claim=None)
         if retracted is not None:
             kind = context.destination.nodes[node_id].kind
             changes.append(ClaimChange(kind=kind, node=TargetId(node_id), retracted=retracted))
@@ -132,13 +131,13 @@ class _ChangeBuilder:
         context: PlanningContext,
         resolution: Resolution,
         planned: _PlannedClaims,
-        releases: ReleaseFinder,
+        silence: SilenceFinder,
         untouched: Set[str],
     ) -> None:
         self._context = context
         self._forced = resolution.forced
         self._planned = planned
-        self._releases = releases
+        self._silence = silence
         self._untouched = untouched
         self._edits = EditFinder(context, resolution.matches)
         self._with_blanks = _find_blanks_to_release(context)
@@ -147,27 +146,32 @@ class _ChangeBuilder:
         """Return the new claim on an object, or None if there is no need to record it."""
         context = self._context
         previous = context.claims.get_own_claim(object_id)
-        claim = self._planned.build_claim(object_id)
-        asserted = claim.fields if claim else []  # Only the planned rows can take over a field.
+        claim = stated = self._planned.build_claim(object_id)
+        asserted = stated.fields if stated else []  # Only the planned rows can take over a field.
         if previous is not None and self._untouched:
-            claim = _carry_over(context, object_id, previous, claim, self._untouched)
+            claim = _carry_over(context, object_id, previous, stated, self._untouched)
+        claim = self._silence.keep_unstated(object_id, claim, stated)
 
         # A field changes its owner only when a claim is recorded, so a takeover records even an unchanged claim.
+        state, node = context.claims.get(object_id), context.destination.nodes.get(object_id)
         forced = [name for name in self._forced.get(object_id, ()) if name in asserted]
-        takes_over = bool(forced) or _outranks_an_owner(context, object_id, asserted)
+        has_free_field = state is not None and any(name not in state.owners for name in asserted)
+        takes_over = bool(forced) or has_free_field or _outranks_an_owner(context, object_id, asserted)
         is_changed = takes_over or not _is_same(claim, previous)
 
-        state, node = context.claims.get(object_id), context.destination.nodes.get(object_id)
+        replaced, vacated = [], []
+        if state is not None and is_changed:
+            replaced, vacated = state.list_replaced(context.source, claim), state.list_vacated(context.source, claim)
         agreed, found, retracted = [], None, None
         if state is not None and node is not None and object_id not in self._untouched:
             if is_changed or object_id in context.claims.released:
-                retracted = self._releases.find_retracted(object_id, claim)
+                retracted = self._silence.find_retracted(object_id, claim)
             after = state
             if is_changed:
                 after = state.model_copy(update={name: copy(value) for name, value in state})
-                after.set_claim(context.source, claim, context.claims.precedence, forced)
+                after.set_claim(context.source, claim, context.claims.precedence, forced + replaced, vacated=vacated)
             if after.baseline_overrides.fields:
-                protected = self._releases.find_protected_fields(node, after)
+                protected = self._silence.find_protected_fields(node, after)
                 agreed = self._edits.list_agreed_fields(node, after, ignored=protected)
                 found = self._edits.find_agreed_lists(node, after, ignored=protected)
 
@@ -179,6 +183,8 @@ class _ChangeBuilder:
             node=self._planned.get_target(object_id),
             claim=claim,
             forced=sorted(forced),
+            replaced=replaced,
+            vacated=vacated,
             agreed=agreed,
             found=found,
             retracted=retracted,
@@ -340,11 +346,15 @@ def _carry_over(
         links.update(planned.links)
 
     # Everything else comes from the node's own row.
-    if node_id in untouched and previous.has_row:
-        return previous.model_copy(update={"links": links})
-    if planned is not None:
-        return planned.model_copy(update={"links": links})
-    return Claim(links=links, update_only=previous.update_only) if links else None
+    if node_id in untouched and (previous.has_row or previous.unstated):
+        claim = previous.model_copy(update={"links": links})
+    elif planned is not None:
+        claim = planned.model_copy(update={"links": links})
+    elif links:
+        claim = Claim(links=links, update_only=previous.update_only)
+    else:
+        return None
+    return claim.with_unstated(set(previous.unstated).difference(planned.all_fields if planned else ()))
 
 
 def _list_possible_setters(context: PlanningContext, node_id: str, name: str, peer_id: str) -> list[str]:

@@ -6,7 +6,8 @@ precedence or forces it. A lost value is skipped, and the rest of its object is 
 A link is owned on each of its single ends, and is lost if it loses on either. A site that lists device sw1 therefore
 conflicts with a source that gives sw1 another site. A link without a single end, like a tag, never conflicts.
 
-A null or a blank is never a conflict, but it does not clear a value that another source has too, or has released.
+A null or a blank is never a conflict, but it does not clear a value that another source states, or that only other
+sources have supplied.
 """
 
 from __future__ import annotations
@@ -186,15 +187,15 @@ def _skip_nulls_over_other_sources(context: PlanningContext, item: DesiredObject
     for name in list_writable(item, item.values):
         if not is_blank(item.values[name]):
             continue
-        if claims.is_claimed_by_others(node.id, name) or claims.has_released_value(node, name):
+        if claims.is_claimed_by_others(node.id, name) or claims.has_protected_value(node, name):
             item = _leave_unchanged(item, name)
     for name in list_writable(item, item.peers):
         if item.peers[name] or item.kind.relationships[name].cardinality == "many":
             continue
         is_claimed = claims.is_claimed_by_others(node.id, name) or claims.get_other_peers(node.id, name)
         peer = node.one.get(name)
-        is_released = peer is not None and claims.has_released_link(node, name, peer)
-        if is_claimed or is_released:
+        is_protected = peer is not None and claims.has_protected_link(node, name, peer)
+        if is_claimed or is_protected:
             item = _leave_unchanged(item, name)
     return item
 

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema
 from ledger.plan.canonical import same_bytes
+from ledger.plan.claims import Claim
 from ledger.plan.values import is_blank, same_instant
 from producers.planner.model import DesiredObject, End, Matches, ObjectId, PlanningContext, Row
 
@@ -55,7 +56,10 @@ def _drop_foreign_blanks(context: PlanningContext, item: DesiredObject) -> Desir
     if not item.record.entry.update_only:
         return item
     state = context.claims.get(item.id)
-    supplied = state.get_supplied(context.source).fields if state else []
+    supplied = []
+    if state is not None:  # An unstated value that has been cleared since is not the source's to clear again.
+        supplied += state.claims.get(context.source, Claim()).stated.fields
+        supplied += state.collect_unstated().get(context.source, Claim()).fields
     for name, value in item.values.items():
         is_accepted = value is not None or item.kind.attributes[name].optional  # Mandatory text accepts its blank.
         if is_blank(value) and not (name in supplied and is_accepted):

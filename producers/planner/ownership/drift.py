@@ -270,8 +270,9 @@ class DriftJudge:
                 if name in state.owners:
                     owners.add(state.owners[name])
                 claimants.update((source, f"{node.kind}.{name}") for source in state.claimants)
-                if releaser := self._context.claims.find_releaser(node.id, name):
-                    claimants.add((releaser, f"{node.kind}.{name}"))
+                for supplier, unstated in state.collect_unstated().items():
+                    if name in unstated.fields:
+                        claimants.add((supplier, f"{node.kind}.{name}"))
         paths = [f"{node.kind}.{name}" for node, name in ends]  # An owner may map either end.
         return _list_other_policies(self._context, product(owners, paths) if owners else claimants)
 

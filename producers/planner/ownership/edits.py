@@ -76,7 +76,7 @@ class EditFinder:
             return Edit.NONE
         if name not in baseline and self._is_adopted(node, name):
             return Edit.ERASE if is_blank(wanted) else Edit.NONE
-        if is_blank(wanted) and self._claims.find_releaser(node.id, name):
+        if is_blank(wanted) and self._claims.find_protector(node.id, name):
             return Edit.REPAIR  # The baseline is another source's value, so the blank is nothing new.
         attribute = self._context.schema.kinds[node.kind].attributes[name]
         return Edit.REPAIR if same_value(attribute, wanted, expected) else Edit.REPLACE
@@ -118,18 +118,18 @@ class EditFinder:
         return sorted(agreed)
 
     def find_agreed_lists(self, node: NodeRecord, state: ObjectOwnership, *, ignored: Set[str]) -> FoundValues | None:
-        """Return the new baseline of each list from which a person has removed some released peers, but not all.
+        """Return the new baseline of each list from which a person has removed some unstated peers, but not all.
 
         Such a list never equals the claims of ``state``, so :meth:`list_agreed_fields` cannot settle it.
         """
-        released: dict[str, set[str]] = defaultdict(set)
-        for claim in state.released.values():
+        unstated: dict[str, set[str]] = defaultdict(set)
+        for claim in state.collect_unstated().values():
             for name, peer_ids in claim.peers.items():
-                released[name].update(peer_ids)
+                unstated[name].update(peer_ids)
         baseline, claimed = state.get_baseline(), state.combine_claims()
         lists = {}
-        for name in (released.keys() & node.many.keys()) - ignored:
-            unclaimed_ids = released[name].difference(claimed.peers.get(name, ()))
+        for name in (unstated.keys() & node.many.keys()) - ignored:
+            unclaimed_ids = unstated[name].difference(claimed.peers.get(name, ()))
             removed_ids = unclaimed_ids - {peer.id for peer in node.many[name]}
             if removed_ids and removed_ids != unclaimed_ids:
                 lists[name] = sorted(set(baseline.peers[name]) - removed_ids)
@@ -198,7 +198,7 @@ class EditFinder:
             return Edit.NONE
         if is_adopted:  # Another row may give the end a peer.
             return Edit.NONE if end in self._wanted_peers else Edit.ERASE
-        if end not in self._wanted_peers and self._claims.find_releaser(*end):
+        if end not in self._wanted_peers and self._claims.find_protector(*end):
             return Edit.REPAIR  # The baseline is another source's link, so the null is nothing new.
         return Edit.REPAIR if self._wanted_peers.get(end) == expected_id else Edit.REPLACE
 

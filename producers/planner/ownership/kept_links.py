@@ -2,7 +2,7 @@
 
 A write replaces a whole list of peers, so it must also name each peer that is not this source's to remove:
 
-1. Another source claims the link or has released it, as when it gives a device another tag.
+1. Another source states the link, or only others have supplied it, as with another tag on a device.
 2. The mapping fills the field only with peers of other kinds, and the peer's own row does not remove the link.
 3. The row has a bad link in the field, which may have meant this peer.
 4. The entry is ``update_only``, and the link is not one that this source has supplied.
@@ -55,7 +55,7 @@ class _Moves:
         ends = self._context.find_single_ends(item.row.kind, (item.id, name), peer)
         for (object_id, field), new_peer in ends.items():
             is_far_end_of_one_to_one = len(ends) == 2 and (object_id, field) != (item.id, name)
-            if object_id in claims.shared or object_id in claims.released_by_others or is_far_end_of_one_to_one:
+            if object_id in claims.shared or object_id in claims.unstated_by_others or is_far_end_of_one_to_one:
                 self.new_peers[object_id, field] = new_peer
 
     def takes_away(self, peer_end: End | None, node: NodeRecord) -> bool:
@@ -144,7 +144,7 @@ class LinkAdjuster:
             return False
         if peer.id in listed_by_others or (peer_end is not None and claims.is_claimed_by_others(*peer_end)):
             return True
-        if claims.has_released_link(node, name, peer):
+        if claims.has_protected_link(node, name, peer):
             return True
         if item.record.entry.update_only and not claims.has_supplied_link(node, name, peer):
             return True

@@ -1,14 +1,14 @@
 """The guard against mass loss: a source that loses most of a kind has probably made a bad export (ADR 0036).
 
 Suppose that a source maps eight devices. It *loses* a device if the plan deletes or releases it, and it loses a field
-of one if the plan clears the field or stops claiming it. If six devices are lost, or the serials of six, every change
+of one if the plan clears the field or stops stating it. If six devices are lost, or the serials of six, every change
 that causes one of those losses is held. Three lost serials and three lost descriptions are not added up.
 
 A field is measured against the objects that had a value in it: if only six devices have a serial, five are most of
 them. A loss can also come in parts. Those that wait for a decision are still in the plan, but the ledger has already
 recorded those that wait for a grace period, so they are added here.
 
-A release writes nothing, but passes the fields to any other source that claims them, which then overwrites them.
+A release writes nothing, but frees the fields for any other source that claims them, which then overwrites them.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def find_losses(context: PlanningContext, computed: ComputedPlan, content: PlanC
     losses: dict[TargetId, set[Loss]] = defaultdict(set)
     for change in content.changes:
         if change.target not in removed:
-            losses[change.target].update(_iter_dropped_claims(context, change))
+            losses[change.target].update(_iter_dropped_claims(context, change, computed.matches.unlisted))
         elif context.is_sync:  # A document spells out what it deletes.
             members = [item for item in change.cascade if item.id in context.destination.nodes]
             losses[change.target].update(Loss(item.kind, item.id) for item in members)
@@ -67,7 +67,9 @@ def find_losses(context: PlanningContext, computed: ComputedPlan, content: PlanC
     return {target: lost for target, lost in losses.items() if lost}
 
 
-def _iter_dropped_claims(context: PlanningContext, change: Change) -> Iterator[Loss]:
+def _iter_dropped_claims(context: PlanningContext, change: Change, unlisted: Set[str]) -> Iterator[Loss]:
+    if change.target in unlisted:  # A host that does not answer loses nothing.
+        return
     previous = context.claims.get_own_claim(change.target)
     if change.claim is None or previous is None or _is_gone(context, change.kind, change.target):
         return
@@ -75,7 +77,7 @@ def _iter_dropped_claims(context: PlanningContext, change: Change) -> Iterator[L
         yield Loss(change.kind, change.target)
         return
     kind = context.schema.kinds[change.kind]
-    claim = change.claim.claim or Claim()
+    previous, claim = previous.stated, (change.claim.claim or Claim()).stated
     if claim.row_keys and previous.identity:  # The entry has become ``update_only``, and so lets go of its identifiers.
         previous = previous.omit(previous.identity)
     for name, value in previous.values.items():
@@ -84,7 +86,7 @@ def _iter_dropped_claims(context: PlanningContext, change: Change) -> Iterator[L
     previous_peers = previous.peers | {name: [peer_id] for name, peer_id in previous.links.items()}
     for name, peer_ids in previous_peers.items():
         is_dropped = name not in claim.links and not claim.peers.get(name)
-        if is_dropped and any(peer_id in context.destination.nodes for peer_id in peer_ids):
+        if is_dropped and any(peer_id in context.destination.nodes for peer_id in set(peer_ids) - unlisted):
             yield Loss(change.kind, change.target, name)
 
 
@@ -233,8 +235,9 @@ def _find_filled_nodes(
         if node.kind != kind:
             continue
         claim, row = context.claims.get_own_claim(node.id), matches.get_row(node.id)
+        stated = (claim or Claim()).stated
         for name in fields:
-            is_claimed = claim is not None and not _is_empty(claim.peers.get(name, claim.get(name)))
+            is_claimed = not _is_empty(stated.peers.get(name, stated.get(name)))
             if is_claimed or (row is not None and _keeps_value(row, node, name)):
                 filled[name].add(node.id)
     return filled

@@ -18,6 +18,7 @@ from ledger.plan.split import find_dependants, split_at_holds
 from producers.planner.match.row_ids import claim_new_row_ids, find_nodes_with_distrusted_ids
 from producers.planner.model import PlanningContext
 from producers.planner.ownership.drift import collect_drift_policies
+from producers.planner.ownership.silence import silence_waiting_deletes
 from producers.planner.triage.decisions import EarlierChanges, find_withdrawals
 from producers.planner.triage.fingerprints import select_fingerprints
 from producers.planner.triage.proposals import QueueReport
@@ -60,6 +61,9 @@ def divide_changes(
     withdrawals = find_withdrawals(wanted, withdrawable, safe_content, held_content, repeated_run)
     if queue.backlog.proposal is None and queue.backlog.approved_run is None:  # Nothing may overtake those.
         safe_content = _replace_distrusted_ids(context, safe_content, held_content)
+        if context.is_sync and not context.options.only:
+            silent = silence_waiting_deletes(context, wanted.content, safe_content)
+            safe_content = replace(safe_content, changes=[*safe_content.changes, *silent])
 
     safe = PlanPart(
         safe_content,

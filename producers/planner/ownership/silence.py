@@ -1,0 +1,282 @@
+"""Silence: tell what a source fails to repeat from what it takes back or lets go of (ADR 0081).
+
+Suppose that a sheet has supplied the serial of sw1, and that its next export does not state it:
+
+==========================================================  =====================================================
+The cell is blank.                                          It *takes the value back*.
+The cell is missing, or has a marker such as N/A.           It is *silent*.
+An ``update_only`` entry has no row.                        It is silent.
+The row would be in a nested list that is missing.          It is silent.
+An ordinary entry has no row, and the delete must wait.     It is silent.
+An ordinary entry has no row, and the object is to stay.    It *lets go*.
+The field has left the mapping.                             It lets go.
+==========================================================  =====================================================
+
+Silence keeps the value in the claim, as an unstated one. In the other cases it leaves the claim, and the ledger takes
+it for released if it stays in Infrahub. So if another source states a value that is taken back, the plan *retracts* it.
+Otherwise the same blank would take it back again as soon as that source is silent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence, Set
+from functools import cached_property
+
+from ledger.core.text import format_count
+from ledger.infrahub.nodes import PeerPointer
+from ledger.ownership.releases import select_standing, subtract_values
+from ledger.ownership.rules import ObjectOwnership
+from ledger.plan.changes import Change, PlanContent
+from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.describe import format_object
+from ledger.plan.model import collect_removed
+from ledger.plan.report import MAX_EXAMPLES
+from producers.planner.extract.records import NodeRecord, ObjectRef
+from producers.planner.model import PlanningContext
+from producers.planner.ownership.resolution import Resolution
+from producers.planner.problems import Problems
+
+
+class SilenceFinder:
+    """Sorts what a source no longer states. It changes nothing.
+
+    Args:
+        untouched: The nodes whose claims are carried over, because their rows are skipped or in a missing list.
+        undeleted: The dropped nodes whose delete is blocked, or waits for a grace period.
+    """
+
+    def __init__(
+        self,
+        context: PlanningContext,
+        resolution: Resolution,
+        problems: Problems,
+        *,
+        untouched: Set[str],
+        undeleted: Set[str],
+    ) -> None:
+        self._context = context
+        self._claims = context.claims
+        self._nodes = context.destination.nodes
+        self._claimed = resolution.claimed
+        self._problems = problems
+        self._unlisted = resolution.matches.unlisted
+        self._untouched = untouched
+        # Without a rival, letting go has the same effect, and leaves less to remember.
+        self._undeleted = undeleted & context.claims.shared
+
+    def keep_unstated(self, node_id: str, claim: Claim | None, stated: Claim | None) -> Claim | None:
+        """Return the new claim on a node, completed by what the source has said before and is silent about now.
+
+        ``stated`` is the part of ``claim`` that comes from the planned rows.
+        """
+        node = self._nodes.get(node_id)
+        previous = self._get_previous_claim(node_id, claim)
+        if node is None or previous is None or not self._context.is_sync:  # A document lets go of what it omits.
+            return claim
+        missing = set(previous.all_fields).difference(stated.all_fields if stated else ())
+        silent = [name for name in missing if self._is_silent_about(node, name, previous)]
+        if not silent:
+            return claim
+
+        if claim is None:  # What is left keeps nobody from deleting the object.
+            claim = Claim(update_only=True if previous.identity else previous.update_only)
+        if not claim.has_row:  # A row that returns finds its object again, unless it has found another by now.
+            row_keys = [key for key in previous.row_keys if (node.kind, key) not in self._planned_row_keys]
+            claim = claim.model_copy(update={"row_keys": row_keys})
+        claim = claim.add_unstated(previous.select(silent))
+        return claim.with_unstated([*claim.unstated, *silent])
+
+    def _get_previous_claim(self, node_id: str, claim: Claim | None) -> Claim | None:
+        has_ordinary_row = claim is not None and claim.identity is not None
+        previous = self._claims.get_own_claim(node_id)
+        if previous is None and has_ordinary_row:  # A dropped row may have returned with gaps.
+            return self._claims.get_last_claim(node_id)
+        return previous
+
+    @cached_property
+    def _planned_row_keys(self) -> set[tuple[str, str]]:
+        keys = set()
+        for item in self._claimed.values():
+            if not self._problems.is_skipped(item.record):
+                keys.update({(item.row.kind, key.text) for key in item.record.row_keys})
+        return keys
+
+    def _is_silent_about(self, node: NodeRecord, name: str, previous: Claim) -> bool:
+        """Return whether the source is silent about a field of its previous claim that no planned row states."""
+        if name in previous.values:
+            return self._lacks_cell(node.id, name)
+        peers = [peer for _, peer in self._list_links(previous.select([name]))]
+        if not peers or any(self._has_link_cell(node, name, peer) for peer in peers):
+            return False
+        if self._lacks_cell(node.id, name):
+            return True
+        # A single link may have come from the row of its peer.
+        reverse = self._claims.find_reverse_name(node, name, peers[0])
+        return name in previous.links and reverse is not None and self._lacks_cell(peers[0].id, reverse)
+
+    def _lacks_cell(self, node_id: str, name: str) -> bool:
+        """Return whether the source still maps a field of a node, but does not say what it is."""
+        mapped = self._context.mapping.kinds.get(self._nodes[node_id].kind)
+        if mapped is None or not any(name in entry.claimed_fields for entry in mapped.entries):
+            return False
+        if node_id in self._unlisted:
+            return True
+        if node_id in self._untouched:  # A problem leaves the claim as it is.
+            return False
+        item = self._claimed.get(node_id)
+        if item is None:
+            return mapped.update_only or node_id in self._undeleted
+
+        record = item.record
+        if not mapped.update_only and name not in record.entry.claimed_fields:  # The row has moved to another entry.
+            return False
+        is_in_row = name in record.values or name in record.references or name in record.null_references
+        return not is_in_row or name in self._problems.get_incomplete_fields(record)
+
+    def find_retracted(self, node_id: str, claim: Claim | None) -> Claim | None:
+        """Return what the source has supplied and now denies, but must leave in place for another source.
+
+        ``claim`` is its new claim on the node. The result is None if there is nothing of the sort.
+        """
+        node, state = self._nodes.get(node_id), self._claims.get(node_id)
+        if node is None or state is None or not self._claims.has_other_sources:
+            return None
+        supplied = state.get_supplied(self._context.source)
+        dropped = subtract_values(supplied, claim or Claim())
+
+        retracted = Claim()
+        for name, value in dropped.values.items():
+            if self._claims.is_claimed_by_others(node.id, name) and self._has_cell(node.id, name):
+                retracted.values[name] = value
+        for name, peer in self._list_links(dropped):
+            if not self._claims.has_other_link(node, name, peer) or not self._has_link_cell(node, name, peer):
+                continue
+            if name in dropped.links:
+                retracted.links[name] = peer.id
+            else:
+                retracted.peers.setdefault(name, []).append(peer.id)
+        return None if retracted.is_empty else retracted
+
+    def list_unstated_fields(self, changes: Sequence[ClaimChange]) -> dict[str, list[str]]:
+        """Return the fields whose values the source stops stating without taking them back, by node id.
+
+        An object that is dropped or in a missing list is left out, with the links to it. The pass reports it already.
+        """
+        dropped_objects = {change.node for change in changes if self._claims.is_release(change)} | self._unlisted
+        unstated = {}
+        for change in changes:
+            node, previous = self._nodes.get(change.node), self._claims.get_own_claim(change.node)
+            if node is None or previous is None or node.id in dropped_objects:
+                continue
+            dropped = subtract_values(previous.stated, (change.claim or Claim()).stated)
+            standing = select_standing(dropped, self._claims.get_baseline(node.id))
+            names = set()
+            for name in standing.values:
+                if not self._has_cell(node.id, name):
+                    names.add(name)
+            for name, peer in self._list_links(standing):
+                if peer.id not in dropped_objects and not self._has_link_cell(node, name, peer):
+                    names.add(name)
+            if names:
+                unstated[node.id] = sorted(names)
+        return unstated
+
+    def find_protected_fields(self, node: NodeRecord, state: ObjectOwnership) -> set[str]:
+        """Return the fields in which the removal of an unstated value stays a manual edit, as its ``on_drift`` asks.
+
+        Their baselines must stay. Otherwise a row that returns would find no edit, and write the value again.
+        """
+        names = set()
+        for source, unstated in state.collect_unstated().items():
+            is_own = source == self._context.source
+            for name in unstated.values:
+                is_denied = is_own and self._has_cell(node.id, name)
+                if not is_denied and self._protects_edits(source, node.kind, name):
+                    names.add(name)
+            for name, peer in self._list_links(unstated):
+                is_denied = is_own and self._has_link_cell(node, name, peer)
+                if is_denied or peer in node.many.get(name, ()):
+                    continue
+                reverse = self._claims.find_reverse_name(node, name, peer)
+                is_protected_on_peer = reverse is not None and self._protects_edits(source, peer.kind, reverse)
+                if is_protected_on_peer or self._protects_edits(source, node.kind, name):
+                    names.add(name)
+        return {name for name in names if not state.list_holders(name)}  # A stated field follows its owner.
+
+    def _protects_edits(self, source: str, kind: str, name: str) -> bool:
+        policies = self._claims.drift_policies.get(source, {})
+        return policies.get(f"{kind}.{name}", "overwrite") != "overwrite"
+
+    def _list_links(self, claim: Claim) -> list[tuple[str, PeerPointer]]:
+        """Return the relationship and the peer of each link and list member whose peer still exists."""
+        pairs = list(claim.links.items())
+        for name, peer_ids in claim.peers.items():
+            pairs += [(name, peer_id) for peer_id in peer_ids]
+        links = []
+        for name, peer_id in pairs:
+            if peer_id in self._nodes:
+                links.append((name, PeerPointer(self._nodes[peer_id].kind, peer_id)))
+        return links
+
+    def _has_cell(self, node_id: str, name: str) -> bool:
+        """Return whether the source has a usable row for a node that says what a field is, if only a blank."""
+        item = self._claimed.get(node_id)
+        if item is None or self._problems.is_skipped(item.record):
+            return False
+        if name in item.record.entry.create_only_fields or name in self._problems.get_incomplete_fields(item.record):
+            return False
+        return name in item.values or name in item.peers
+
+    def _has_link_cell(self, node: NodeRecord, name: str, peer: PeerPointer) -> bool:
+        """Return whether the row at either end of a link says what its end is."""
+        if self._has_cell(node.id, name):
+            return True
+        reverse = self._claims.find_reverse_name(node, name, peer)
+        return reverse is not None and self._has_cell(peer.id, reverse)
+
+
+def silence_waiting_deletes(context: PlanningContext, wanted: PlanContent, safe: PlanContent) -> list[Change]:
+    """Return a change that records the source's silence, for each object whose delete is not in the safe plan.
+
+    The source keeps such an object until it is deleted. Only a rival needs to know that it has no row, so this
+    leaves out the kinds that no other source has.
+    """
+    settled = {*safe.targets, *collect_removed(safe.deletes)}
+    removed = collect_removed(wanted.deletes)
+    changes = []
+    for change in wanted.changes:
+        is_dropped = change.target in removed or change.starts_grace_period
+        if not is_dropped or change.target in settled or change.kind not in context.claims.shared_kinds:
+            continue
+        previous = context.claims.get_own_claim(change.target)
+        if previous is not None and previous.stated.all_fields:
+            claim = previous.with_unstated(previous.all_fields)
+            record = ClaimChange(kind=change.kind, node=change.target, claim=claim)
+            changes.append(Change(change.target, change.kind, claim=record))
+    return changes
+
+
+def warn_about_unstated_values(
+    context: PlanningContext, unstated: Mapping[str, Sequence[str]], changes: Iterable[Change]
+) -> list[str]:
+    """Return a warning that counts the values which some changes stop stating, and names their first objects.
+
+    ``unstated`` has the fields by node id.
+    """
+    objects: list[tuple[ObjectRef, Sequence[str]]] = []
+    for change in changes:
+        ref = context.destination.get_ref(change.target)
+        if ref is not None and change.claim is not None and change.target in unstated:
+            objects.append((ref, unstated[change.target]))
+    if not objects:
+        return []
+
+    objects.sort(key=lambda item: (item[0].parents_first_key, item[0]))  # A device says more than three of its ports.
+    examples = []
+    for ref, names in objects[:MAX_EXAMPLES]:
+        examples.append(f"{format_object(ref.kind, ref.identity)} ({', '.join(names)})")
+    if len(objects) > MAX_EXAMPLES:
+        examples.append(f"and {format_count(len(objects) - MAX_EXAMPLES, 'more object')}")
+    count = sum(len(names) for _, names in objects)
+    values = format_count(count, "value")
+    return [f"{context.source} no longer states {values}, and erases none: {'; '.join(examples)}."]
