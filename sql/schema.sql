@@ -2133,8 +2133,10 @@ create table ledger.ownership (
     is_empty boolean not null,
     -- The baselines that differ from the claims: the last values that the ledger wrote or saw in agreement.
     baseline_overrides json not null default '{}',
-    -- The values that each source has supplied and no longer mentions.
+    -- The values that each source has supplied and has let go of.
     released json not null default '{}',
+    -- The fields with a value or a peer that no source states any more, each with the sources that supplied it.
+    unconfirmed json not null default '{}',
     primary key (binding_id, node_id, from_position)
 );
 create unique index ownership_present on ledger.ownership (binding_id, node_id) where to_position is null;
@@ -2143,6 +2145,8 @@ create index ownership_by_end on ledger.ownership (binding_id, to_position) wher
 create index ownership_by_peer on ledger.ownership using gin (peer_ids) where to_position is null;
 create index ownership_restored on ledger.ownership (binding_id) where to_position is null and former_ids <> '{}';
 create index ownership_in_conflict on ledger.ownership (binding_id) where to_position is null and has_conflict;
+create index ownership_unconfirmed on ledger.ownership (binding_id)
+    where to_position is null and unconfirmed::text <> '{}';
 -- The search for a claimed value. The index has only hashes.
 create index ownership_by_value on ledger.ownership
     using gin ((lower(jsonb_path_query_array(claims::jsonb, '$.*.values.*')::text collate "C")::jsonb) jsonb_path_ops);

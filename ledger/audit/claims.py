@@ -13,6 +13,7 @@ their names, and the values of fields that are named like secrets are masked, as
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from datetime import datetime
 from typing import Any, Literal
 
 from pydantic import Field
@@ -20,17 +21,19 @@ from pydantic import Field
 from ledger.core.models import View
 from ledger.events.catalog import Precedence
 from ledger.ownership.rules import ConflictStatus, ObjectOwnership
+from ledger.plan.claims import Claim
 from ledger.plan.describe import mask_value
 from ledger.store.history import END_OF_LOG, Node
 from ledger.store.ledger import Ledger
 
-ClaimStatus = Literal["owner", "agrees", "merged"] | ConflictStatus
+ClaimStatus = Literal["owner", "agrees", "merged", "silent"] | ConflictStatus
 OwnerReason = Literal["first", "precedence", "taken"]
 
 STATUS_LABELS: Mapping[ClaimStatus, str] = {
     "owner": "owner",
     "agrees": "agrees",
     "merged": "merged",
+    "silent": "silent",
     "open": "open conflict",
     "overruled": "overruled",
     "prevails": "prevails on its next run",
@@ -40,6 +43,7 @@ REASON_LABELS: Mapping[OwnerReason, str] = {
     "precedence": "owner by precedence",
     "taken": "owner, took it over",
 }
+UNCONFIRMED_ADVICE = "To clear one, remove it in Infrahub, or give its source a row with a blank in that field."
 
 
 class FieldClaim(View):
@@ -49,9 +53,39 @@ class FieldClaim(View):
     value: Any = Field(description="It is masked if the field is named like a secret.")
     peer_ids: list[str] | None = Field(description="The node ID of each peer in `value`.")
     status: ClaimStatus = Field(
-        description="`merged` is for a list of peers, which has no owner. The last three are those of a conflict."
+        description="`merged` is for a list of peers, which has no owner. A `silent` source has stopped stating its"
+        " value. The last three are those of a conflict."
     )
     update_only: bool = Field(description="Whether the source only enriches the object.")
+
+
+class UnconfirmedValue(View):
+    """A value, a link or some peers of a list that no source states any more."""
+
+    field: str
+    source: str = Field(description="The source that supplied it.")
+    value: Any = Field(description="It is masked if the field is named like a secret.")
+    peer_ids: list[str] | None = Field(description="The node ID of each peer in `value`.")
+    since: datetime | None = Field(description="Null if a branch inherits the value.")
+
+
+async def describe_unconfirmed(
+    ledger: Ledger, binding_id: int, objects: Mapping[str, ObjectOwnership], nodes: Mapping[str, Node], at: int
+) -> dict[str, list[UnconfirmedValue]]:
+    """Return the unconfirmed values of some objects at a position, by node id. ``nodes`` has their peers by id."""
+    times = await ledger.read_unconfirmed_times(binding_id, objects.keys(), at)
+    described = {}
+    for node_id, owned in objects.items():
+        values = []
+        for source, claim in owned.collect_unconfirmed().items():
+            for field in claim.all_fields:
+                value, peer_ids = _describe_value(claim, field, nodes)
+                masked, since = mask_value(field, value), times.get((node_id, field))
+                values.append(
+                    UnconfirmedValue(field=field, source=source, value=masked, peer_ids=peer_ids, since=since)
+                )
+        described[node_id] = sorted(values, key=lambda item: item.field)
+    return described
 
 
 def describe_claims(
@@ -61,20 +95,19 @@ def describe_claims(
     conflicts = {conflict.source: conflict for conflict in owned.iter_conflicts() if conflict.field == field}
     described = []
     for source, claim in sorted(owned.claims.items()):
-        value, peer_ids = claim.get(field), None
-        if field in claim.links:
-            value, peer_ids = _describe_peer(value, nodes), [value]
-        elif field in claim.peers:
-            peer_ids = claim.peers[field]
-            value = [_describe_peer(peer_id, nodes) for peer_id in peer_ids]
+        value, peer_ids = _describe_value(claim, field, nodes)
         if value is None:
             continue
 
         status: ClaimStatus
-        if field in claim.peers:
-            status = "merged"
-        elif source == owned.owners.get(field):
+        if source == owned.owners.get(field):
             status = "owner"
+        elif field in claim.unstated:
+            status = "silent"
+        elif field in claim.peers:
+            status = "merged"
+        elif field not in owned.owners:  # Its owner has let go.
+            status = "prevails"
         elif source in conflicts:
             status = conflicts[source].get_status(owned.kind, precedence)
         else:
@@ -84,6 +117,15 @@ def describe_claims(
             FieldClaim(source=source, value=masked, peer_ids=peer_ids, status=status, update_only=claim.update_only)
         )
     return sorted(described, key=lambda item: item.status != "owner")
+
+
+def _describe_value(claim: Claim, field: str, nodes: Mapping[str, Node]) -> tuple[Any, list[str] | None]:
+    """Return the value of a field with the names of its peers, and their node ids if it is a relationship."""
+    if field in claim.links:
+        return _describe_peer(claim.links[field], nodes), [claim.links[field]]
+    if field in claim.peers:
+        return [_describe_peer(peer_id, nodes) for peer_id in claim.peers[field]], claim.peers[field]
+    return claim.get(field), None
 
 
 def _describe_peer(node_id: str, nodes: Mapping[str, Node]) -> Any:
@@ -126,6 +168,6 @@ async def read_claimed_nodes(
 def _list_peers(objects: Iterable[ObjectOwnership]) -> list[str]:
     peer_ids = []
     for owned in objects:
-        for claim in owned.claims.values():
+        for claim in (*owned.claims.values(), *owned.released.values()):
             peer_ids += claim.list_peers()
     return peer_ids

@@ -14,7 +14,15 @@ from typing import Any
 
 from pydantic import Field
 
-from ledger.audit.claims import FieldClaim, OwnerReason, describe_claims, explain_owner, read_claimed_nodes
+from ledger.audit.claims import (
+    FieldClaim,
+    OwnerReason,
+    UnconfirmedValue,
+    describe_claims,
+    describe_unconfirmed,
+    explain_owner,
+    read_claimed_nodes,
+)
 from ledger.audit.field_names import read_field_names
 from ledger.audit.state import ObjectState, find_outcomes_by_name, get_state
 from ledger.core.models import Position, View
@@ -133,7 +141,7 @@ class FieldBlame(View):
         description="Why the owner has won, if another source has a value too. `taken`: it took the field from its"
         " previous owner, as with `--force-conflicts`.",
     )
-    claims: list[FieldClaim] = Field(default=[], description="What each source says now, starting with the owner.")
+    claims: list[FieldClaim] = Field(default=[], description="What each source last said, starting with the owner.")
     last_change: HistoryEntry | None = Field(description="Null if no write of the field is confirmed.")
     in_doubt: list[HistoryEntry] = Field(description="The later attempts with an unknown outcome, newest first.")
     former_name: str | None = Field(None, description="The name under which it was last written, if renamed since.")
@@ -150,6 +158,7 @@ class Blame(View):
     fields: list[FieldBlame]
     claimed_by: list[str] = Field(description="The sources that map the object.")
     enriched_by: list[str] = Field(description="The sources that only add values to it, with `update_only`.")
+    unconfirmed: list[UnconfirmedValue] = Field(default=[], description="The values that no source states any more.")
     deletion: HistoryEntry | None = Field(description="The delete that removed the object or, if `unknown`, may have.")
     recorded_delete: HistoryEntry | None = Field(description="The last delete that was recorded but not executed.")
 
@@ -243,14 +252,22 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
                 is_removed=field_names.is_removed(node.kind, name),
             )
         )
+    nodes = await read_claimed_nodes(ledger, node.binding_id, {node.key: owned})
+    unconfirmed = await describe_unconfirmed(ledger, node.binding_id, {node.key: owned}, nodes, at)
     return Blame(
         node=node,
-        fields=await _add_claims(ledger, node, owned, fields, at),
+        fields=await _add_claims(ledger, node, owned, fields, nodes, at),
+        unconfirmed=unconfirmed[node.key],
         claimed_by=owned.claimants,
-        enriched_by=sorted(source for source, claim in owned.claims.items() if claim.update_only),
+        enriched_by=_list_enriching_sources(owned),
         deletion=entries.get(state.deletion.order) if state.deletion else None,
         recorded_delete=entries.get(Order(state.recorded_delete)) if state.recorded_delete else None,
     )
+
+
+def _list_enriching_sources(owned: ObjectOwnership) -> list[str]:
+    """Leave out a source of which only unstated values remain, as in the grace period of an object that it dropped."""
+    return sorted(source for source, claim in owned.claims.items() if claim.update_only and not claim.stated.is_empty)
 
 
 def _list_shared_lists(owned: ObjectOwnership) -> list[str]:
@@ -260,10 +277,9 @@ def _list_shared_lists(owned: ObjectOwnership) -> list[str]:
 
 
 async def _add_claims(
-    ledger: Ledger, node: Node, owned: ObjectOwnership, fields: Sequence[FieldBlame], at: int
+    ledger: Ledger, node: Node, owned: ObjectOwnership, fields: Sequence[FieldBlame], nodes: Mapping[str, Node], at: int
 ) -> list[FieldBlame]:
     precedence = await ledger.read_precedence(node.binding_id, at)
-    nodes = await read_claimed_nodes(ledger, node.binding_id, {node.key: owned})
     taken_fields = await ledger.find_taken_fields(node.binding_id, node.key, at) if len(owned.claims) > 1 else set()
     completed = []
     for item in fields:

@@ -18,7 +18,7 @@ from ledger.app.reports import history as queries
 from ledger.app.reports.history import HistoryReader
 from ledger.audit.bounds import parse_bound
 from ledger.audit.changes import ChangeFilter, FieldChange, label_equal_values, stream_csv
-from ledger.audit.claims import label_claim
+from ledger.audit.claims import UNCONFIRMED_ADVICE, UnconfirmedValue, label_claim
 from ledger.audit.history import Blame, FieldBlame, History, HistoryEntry, ValueChange
 from ledger.audit.lookup import AmbiguousNameError
 from ledger.audit.reasons import parse_reason
@@ -416,6 +416,17 @@ def _print_blame(item: Blame) -> None:
     _print_approvals(entries)
     _print_merges(entries)
     _print_claims([field for field in item.fields if len(field.claims) > 1])
+    _print_unconfirmed(item.unconfirmed)
+
+
+def _print_unconfirmed(values: Sequence[UnconfirmedValue]) -> None:
+    if not values:
+        return
+    rows = [dict(item, value=format_value(item.value), since=item.since and format_time(item.since)) for item in values]
+    print_line("")
+    print_line(f"{format_count(len(values), 'unconfirmed value')}, which no source states any more:")
+    print_table(rows, ("field", "value", "source", "since"), folded=("value",))
+    print_line(UNCONFIRMED_ADVICE)
 
 
 def _print_fields(fields: Sequence[FieldBlame]) -> None:

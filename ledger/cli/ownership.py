@@ -12,6 +12,7 @@ import typer
 from ledger.app.admin.transfer import Transfer, transfer_ownership
 from ledger.app.reports.conflicts import ConflictView
 from ledger.app.reports.drift import DriftView
+from ledger.audit.claims import UNCONFIRMED_ADVICE
 from ledger.cli.invocation import call_app, call_daily, get_settings
 from ledger.cli.options import (
     ActorOption,
@@ -24,9 +25,10 @@ from ledger.cli.options import (
     require_terminal,
     with_option_groups,
 )
-from ledger.cli.output import OutputFormat, print_line, print_table, stderr, write_result, write_rows
+from ledger.cli.output import OutputFormat, format_time, print_line, print_table, stderr, write_result, write_rows
 from ledger.cli.targets import DestinationAndFileOptions
 from ledger.core.exit_codes import ExitCode
+from ledger.core.text import format_count
 from ledger.plan.describe import format_object, format_value
 
 _CONFLICT_COLUMNS = ("object", "source", "value", "status")
@@ -188,18 +190,38 @@ def drift(
     """Read the destination and list what differs from the values that the ledger last wrote.
 
     The list names the Infrahub account that made each edit, where Infrahub tells. It includes deleted objects.
+    A second list has the unconfirmed values, which no source states any more.
     """
     found = call_daily(context, lambda backend: backend.check_drift(target, kind))
     if output is not OutputFormat.TABLE:
         write_rows([item.model_dump() for item in found], output, stream="drift")
-    elif found:
-        # An entry without a field is a deleted object, which has no values to show.
-        rows = [_build_row(item, "written", "current") if item.field else _build_row(item) for item in found]
-        print_table(rows, _DRIFT_COLUMNS, spare=("run_id", "source"), folded=_FOLDED)
     else:
-        stderr.print("There is no drift.")
+        _print_differences([item for item in found if item.status != "unconfirmed"])
+        _print_unconfirmed([item for item in found if item.status == "unconfirmed"])
     for unknown in sorted({item.kind for item in found if item.status == "unknown_kind"}):
         stderr.print(f"The schema no longer has the kind {unknown}. Correct the sources that map it, and sync them.")
+
+
+def _print_differences(found: Sequence[DriftView]) -> None:
+    if not found:
+        stderr.print("There is no drift.")
+        return
+    # An entry without a field is a deleted object, which has no values to show.
+    rows = [_build_row(item, "written", "current") if item.field else _build_row(item) for item in found]
+    print_table(rows, _DRIFT_COLUMNS, spare=("run_id", "source"), folded=_FOLDED)
+
+
+def _print_unconfirmed(found: Sequence[DriftView]) -> None:
+    if not found:
+        return
+    rows = []
+    for item in found:
+        since = item.since and format_time(item.since)
+        rows.append(_build_row(item) | {"value": format_value(item.current), "since": since})
+    print_line("")
+    print_line(f"{format_count(len(found), 'unconfirmed value')}, which no source states any more:", "bold")
+    print_table(rows, ("object", "field", "value", "source", "since"), folded=_FOLDED)
+    print_line(UNCONFIRMED_ADVICE)
 
 
 def _build_row(item: DriftView, *value_columns: str) -> dict[str, object]:

@@ -161,6 +161,9 @@ def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
         notes.append("Infrahub may lack some changes. The next `sync` applies them, or says what they wait for.")
     if status.kept_edits:
         notes.append(f"Left alone: {format_count(status.kept_edits, 'manual edit')}. See `apply-ledger drift`.")
+    if status.unconfirmed_values:
+        values = format_count(status.unconfirmed_values, "unconfirmed value")
+        notes.append(f"{values}, which no source states any more. See `apply-ledger drift`.")
     if status.unmatched_rows:
         rows = format_count(status.unmatched_rows, "row")
         # Only the run directory lists these rows, and it is on the host that made the pass.

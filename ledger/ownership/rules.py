@@ -240,10 +240,20 @@ class ObjectOwnership(BaseModel):
         return identity
 
     def list_linking_sources(self, field: str, peer: str) -> list[str]:
-        """Return the sources whose link to ``peer`` is stated and in force on this end of a relationship."""
+        """Return the sources whose link to ``peer`` is in force on this end of a relationship, even if unstated."""
         if field in self.owners and self.get_value(field) != peer:
             return []
-        return sorted(source for source, claim in self.claims.items() if claim.stated.links_to(field, peer))
+        sources = []
+        for source, claim in sorted(self.claims.items()):
+            is_from_dropped_row = field in claim.unstated and source in self.dropped_rows and not claim.has_row
+            if claim.links_to(field, peer) and not is_from_dropped_row:
+                sources.append(source)
+        return sources
+
+    def list_link_holders(self, field: str, peer: str) -> list[str]:
+        """Return those of them that state the link now."""
+        sources = self.list_linking_sources(field, peer)
+        return [source for source in sources if field not in self.claims[source].unstated]
 
     def get_supplied(self, source: str) -> Claim:
         """Return the values, links and peers that a source claims, stated or not, or has released."""
@@ -266,6 +276,25 @@ class ObjectOwnership(BaseModel):
             if not standing.is_empty:
                 by_source[source] = add_values(by_source.get(source, Claim()), standing)
         return dict(sorted(by_source.items()))
+
+    def collect_unconfirmed(self) -> dict[str, Claim]:
+        """Return the values, links and peers that no source states now, each under one source that supplied it.
+
+        An orphan has none, because it is reported as a whole. Neither do the identifiers of a silent row count.
+        """
+        unstated = {} if self.orphan_of else self.collect_unstated()
+        if not unstated:
+            return {}
+        covered = Claim(**dict(self.combine_claims()))
+        by_source = {}
+        for source, supplied in unstated.items():
+            identifiers = self.claims.get(source, Claim()).identity or {}
+            owned_by_others = [field for field, owner in self.owners.items() if owner != source]
+            unconfirmed = subtract_values(supplied, covered).omit([*identifiers, *owned_by_others])
+            if not unconfirmed.is_empty:
+                by_source[source] = unconfirmed
+                covered = add_values(covered, unconfirmed)
+        return by_source
 
     def _find_conflict(self, source: str, field: str, value: Any) -> Conflict | None:
         owner = self.owners.get(field)

@@ -117,6 +117,7 @@ class _Row(NamedTuple):
     is_empty: bool
     baseline_overrides: str
     released: str
+    unconfirmed: str
 
 
 class OwnershipBatch:
@@ -197,8 +198,17 @@ class OwnershipBatch:
             is_empty=owned.is_empty,
             baseline_overrides=canonical_json_text(owned.baseline_overrides.model_dump(exclude_defaults=True)),
             released=_encode_claims(owned.released),
+            unconfirmed=_encode_unconfirmed(owned),
         )
 
 
 def _encode_claims(claims: Mapping[str, Claim]) -> str:
     return canonical_json_text({source: claim.model_dump(exclude_defaults=True) for source, claim in claims.items()})
+
+
+def _encode_unconfirmed(owned: ObjectOwnership) -> str:
+    sources_by_field: dict[str, list[str]] = {}
+    for source, unconfirmed in owned.collect_unconfirmed().items():
+        for field in unconfirmed.all_fields:
+            sources_by_field.setdefault(field, []).append(source)
+    return canonical_json_text(sources_by_field)

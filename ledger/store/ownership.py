@@ -186,6 +186,17 @@ class OwnershipQueries(Projector, BindingQueries):
             counts[DestinationBinding(url=url, branch=branch)] = sum(item.status == "open" for item in conflicts)
         return counts
 
+    async def list_unconfirmed_node_ids(self, binding_id: int) -> list[str]:
+        """Return the nodes with a value that no source states, apart from those that a branch inherits."""
+        return [row["node_id"] for row in await self._session.fetch_all("nodes_with_unconfirmed_values", binding_id)]
+
+    async def read_unconfirmed_times(
+        self, binding_id: int, node_ids: Collection[str], position: int
+    ) -> dict[tuple[str, str], datetime]:
+        """Return when the fields of some nodes last became unconfirmed up to a position, by node id and field."""
+        rows = await self._session.fetch_all("unconfirmed_times", binding_id, list(node_ids), position)
+        return {(row["node_id"], row["field"]): row["since"] for row in rows}
+
     async def list_binding_ids_with_claims(self) -> set[int]:
         """Return the bindings in which a source claims something, without the branches that are merged or deleted."""
         await self.catch_up()

@@ -145,6 +145,7 @@ class SyncStatus(BaseModel):
     rejected_since: datetime | None = Field(default=None, description="The time of the oldest of these rejections.")
     kept_edits: int = Field(default=0, description="The fields in which `on_drift` keeps a manual edit.")
     unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")
+    unconfirmed_values: int = Field(default=0, description="The values that it supplied, and no source states now.")
     grace: GraceSummary = Field(default=GraceSummary(), description="The objects that wait for `prune_after`.")
     last_plan: SafeText | None = Field(default=None, description="The plan of the last pass, committed or not.")
     error: SafeText | None = None
@@ -215,6 +216,8 @@ class SyncQueries(RunQueries, ProposalQueries):
                 sources[row["binding_id"]].add(row["source"])
 
         runs = {binding_id: await self._find_notable_runs(binding_id, names) for binding_id, names in sources.items()}
+        counts = await self._session.fetch_all("count_unconfirmed_values", list(sources))
+        unconfirmed = {(binding_id, source): number for binding_id, source, number in counts}
         statuses = []
         for row in rows:
             summary = _parse_summary(row["summary"])
@@ -223,6 +226,7 @@ class SyncQueries(RunQueries, ProposalQueries):
                 "problems": _parse_problems(row["problems"]),
                 "kept_edits": summary.kept_edits,
                 "unmatched_rows": summary.unmatched_rows,
+                "unconfirmed_values": unconfirmed.get((row["binding_id"], row["source"]), 0),
                 "grace": summary.grace,
                 "last_plan": summary.plan,
                 "last_duration": summary.duration,

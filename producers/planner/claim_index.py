@@ -271,7 +271,7 @@ class ClaimIndex:
         """Return whether a claim of another source on a link is in force, on either of its ends."""
         for node_id, field, peer_id in self._list_ends(node, name, peer):
             state = self.get_shared(node_id)
-            if state is not None and set(state.list_linking_sources(field, peer_id)) - {self.source}:
+            if state is not None and set(state.list_link_holders(field, peer_id)) - {self.source}:
                 return True
         return False
 

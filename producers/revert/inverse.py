@@ -194,7 +194,7 @@ def _find_link_claimants(context: RevertContext, relationship: ChangedRelationsh
             # be changed back, and ``freeze_edited_or_claimed_single`` asks for it.
             if relationship.dropped and name in owned.owners:
                 continue
-            sources.update(owned.list_linking_sources(name, peer.id))
+            sources.update(owned.list_link_holders(name, peer.id))
         # An unstated link on a single end may be replaced, which is decided there too.
         ends = [(context.history.get(node), name, peer.id) for node, name, peer in link.list_ends(context.schema)]
         has_single_end = any(name in owned.get_baseline().links for owned, name, _ in ends)

@@ -172,6 +172,7 @@ unowned as materialized (
     cross join (values ('values'), ('links')) part (name)
     cross join json_each(c.value -> part.name) v
     where o.owners ->> v.key <> c.key and json_typeof(v.value) <> 'null'
+      and ((c.value -> 'unstated')::jsonb ? v.key) is not true
 )
 select o.kind, f.key as field, f.value as owner, f.value as source, false as differs, sum(o.objects)::bigint as number
 -- The objects of a kind have few different sets of owners, so each set is taken apart only once.
@@ -204,6 +205,7 @@ where o.binding_id = $1 and o.to_position is null and (o.has_conflict or not $7:
                  (o.claims -> wanted.owner -> part.name -> wanted.field)::text as owner_value
       ) claimed
       where claimed.value <> 'null' and (claimed.value <> claimed.owner_value) = $7
+        and ((o.claims -> wanted.source -> 'unstated')::jsonb ? wanted.field) is not true
         and not ($7 and exists (
             select from ledger.ownership base
             where base.binding_id = $2 and base.node_id = o.node_id and base.to_position is null
@@ -229,6 +231,35 @@ last_change as (
     order by f.key, v.number desc
 )
 select field from last_change where coalesce(loser -> 'values' -> field, loser -> 'links' -> field) is not null;
+
+-- name: count_unconfirmed_values
+-- The number of fields with an unconfirmed value in the bindings $1, by binding and source.
+select o.binding_id, s.source, count(*) as number
+from ledger.ownership o
+cross join json_each(o.unconfirmed) f
+cross join json_array_elements_text(f.value) s (source)
+where o.binding_id = any($1::bigint[]) and o.to_position is null and o.unconfirmed::text <> '{}'
+group by 1, 2;
+
+-- name: nodes_with_unconfirmed_values
+select node_id from ledger.ownership
+where binding_id = $1 and to_position is null and unconfirmed::text <> '{}';
+
+-- name: unconfirmed_times
+-- When each field of the nodes $2 last became unconfirmed, up to position $3.
+select wanted.node_id, began.field,
+       (select recorded_at from ledger.event where binding_id = $1 and position = began.position) as since
+from unnest($2::text[]) as wanted (node_id)
+cross join lateral (
+    select f.field, max(v.from_position) as position
+    from (
+        select from_position, unconfirmed, lag(unconfirmed) over (order by from_position) as previous
+        from ledger.ownership where binding_id = $1 and node_id = wanted.node_id and from_position <= $3
+    ) v
+    cross join json_object_keys(v.unconfirmed) f (field)
+    where v.previous -> f.field is null
+    group by f.field
+) began;
 
 -- name: release_times
 -- The nodes of binding $1 that no source maps any more, with the last one that did and the time of their release.

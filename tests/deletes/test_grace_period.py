@@ -403,3 +403,29 @@ async def test_lists_have_a_line_for_each_date_and_kind(net: Network, private_ds
 def test_unclear_period_is_refused(tmp_path: Path, keys: dict[str, Any]) -> None:
     with pytest.raises(PlanRefusedError, match="prune_after"):
         write_config(tmp_path, {}, [SITES], **keys)
+
+
+@pytest.mark.parametrize("fate", ["grace period", "waiting", "rejected"])
+async def test_source_is_only_silent_until_its_delete_is_applied(net: Network, fate: str) -> None:
+    async def sync_sheet(serial: str) -> str:
+        enriching = entry("LabDevice", "d", ["name"], mapped("name"), mapped("serial"), update_only=True)
+        await net.sync("d1", PlanOptions(), name="sheet", mapping=[enriching], columns={"d1": {"serial": serial}})
+        return str(net.cli.sandbox.store.branches["main"].nodes[net.read()["d1"]].values["serial"])
+
+    keys: dict[str, Any] = {} if fate == "grace period" else {"prune_after": None}
+    options = PRUNE if fate == "grace period" else GUARDED
+    await net.sync("d1 d2 d3", **keys)
+    await sync_sheet("typo")
+    request = (await net.sync("d3", options, **keys)).held_run
+    if fate == "rejected":
+        assert request is not None
+        await net.app.reject(request.run_id, reason="They stay.")
+    await net.sync("d3", options, **keys)
+
+    assert await sync_sheet("typo") == "d1"
+    assert await sync_sheet("new") == "new"
+
+    last = await net.sync("d3", options, after=8, **keys)
+    if fate == "waiting":
+        await net.approve(last)
+    assert ("d1" in net.read()) == (fate == "rejected")

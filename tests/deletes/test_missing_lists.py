@@ -59,6 +59,9 @@ class Poller:
         self.keys["source"] = {"name": "json", "settings": {"directory": "."}}
         return await self.sync(options=options)
 
+    async def list_unconfirmed(self) -> list[str]:
+        return [f"{item.name}.{item.field}" for item in await self.app.drift() if item.status == "unconfirmed"]
+
     @property
     def names(self) -> str:
         return " ".join(sorted(node.values["name"] for node in self.cli.sandbox.store.branches["main"].nodes.values()))
@@ -99,14 +102,18 @@ async def test_only_a_missing_list_keeps_its_objects(poller: Poller, nested: Row
     assert poller.names == "a a1 a2 b c c1"
     (warning,) = result.plan.warnings
     assert "leaves 3 objects alone, because the list is missing in hosts row 1" in warning
-    assert is_settled((await poller.sync(host("a", "a1 a2"), host("b", ""), host("c", "c1"))).plan)
+    assert await poller.list_unconfirmed() == ["a1.host", "a2.host", "c1.host"]
+
+    plan = (await poller.sync(host("a", "a1 a2"), host("b", ""), host("c", "c1"))).plan
+    assert (plan.counts["create"], plan.counts["update"], await poller.list_unconfirmed()) == (0, 0, [])
 
 
 @pytest.mark.main_scenario
-async def test_list_that_no_row_has_changes_nothing(poller: Poller) -> None:
-    await poller.sync(host("a", "a1"), host("b", "b1"))
-    plan = (await poller.sync(host("a"), host("b"))).plan
-    assert (poller.names, is_settled(plan), plan.held_part) == ("a a1 b b1", True, None)
+async def test_list_that_no_row_has_is_no_mass_loss(poller: Poller) -> None:
+    await poller.sync(host("a", "a1 a2 a3"), host("b", "b1 b2"))
+    plan = (await poller.sync(host("a"), host("b"), options=PlanOptions(prune=True))).plan
+    assert (poller.names, plan.counts["update"], plan.held_part) == ("a a1 a2 a3 b b1 b2", 0, None)
+    assert is_settled((await poller.sync(host("a"), host("b"))).plan)
 
 
 async def test_lists_inside_a_missing_list_are_missing_too(poller: Poller) -> None:
@@ -180,7 +187,7 @@ async def test_merged_object_keeps_its_link_to_the_parent_of_a_missing_list(poll
 
 
 @pytest.mark.parametrize("by_name", [False, True])
-async def test_enriching_rows_of_a_missing_list_keep_their_claims(poller: Poller, by_name: bool) -> None:
+async def test_enriching_rows_of_a_missing_list_are_silent(poller: Poller, by_name: bool) -> None:
     await poller.sync(host("a", "a1"), host("b", "b1"))
     by_hostname = {"match": "hostname"}
     hosts = entry("LabHost", "hosts", ["name"], mapped("name") | by_hostname, update_only=True)
@@ -190,8 +197,8 @@ async def test_enriching_rows_of_a_missing_list_keep_their_claims(poller: Poller
     poller.keys = {"name": "second"}
     await poller.sync(host("A.example", "a1"), host("B.example", "b1"))
 
-    assert is_settled((await poller.sync(host("A.example"), host("B.example", "b1"), host("printer"))).plan)
-    assert not is_settled((await poller.sync(host("A.example"), host("B.example", ""))).plan)
+    await poller.sync(host("A.example"), host("B.example", "b1"), host("printer"))
+    assert await poller.list_unconfirmed() == ["a1.note"]
 
 
 @pytest.mark.parametrize("failure", [None, "timeout", {"failed": True}, {"failed": True, "error": {"code": 1}}])

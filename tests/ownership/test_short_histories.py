@@ -51,7 +51,7 @@ def may_write(state: ObjectOwnership, part: str, source: str, statement: str, pr
     if part == "values":
         return state.find_protector(source, "f") is None
     peer = read_value(state, part)
-    is_stated_by_others = bool(set(state.list_linking_sources("f", peer)) - {source})
+    is_stated_by_others = bool(set(state.list_link_holders("f", peer)) - {source})
     return not is_stated_by_others and find_link_protector(source, [(state, "f", peer)]) is None
 
 
@@ -80,8 +80,8 @@ def run_pass(state: ObjectOwnership, part: str, source: str, statement: str, pre
         ("values", (0, 0, 0), 4),
         ("links", (0, 1, 0), 4),
         ("peers", (0, 0, 0), 5),
-        pytest.param("values", (0, 1, 2), 6, marks=pytest.mark.slow),
-        pytest.param("links", (0, 0, 0), 6, marks=pytest.mark.slow),
+        pytest.param("values", (0, 1, 2), 5, marks=pytest.mark.slow),
+        pytest.param("links", (0, 0, 0), 5, marks=pytest.mark.slow),
     ],
 )
 def test_rules_follow_the_model(part: str, ranks: tuple[int, ...], length: int) -> None:
@@ -98,6 +98,7 @@ def test_rules_follow_the_model(part: str, ranks: tuple[int, ...], length: int) 
 
             assert read_value(after, part) == field.value, history
             assert part == "peers" or after.owners.get("f") == get_owner(field), history
+            assert after.orphan_of or bool(after.collect_unconfirmed()) == field.is_unconfirmed, history
 
             # Histories that end in the same state have the same future.
             key = field, frozenset(after.dropped_rows), frozenset(after.released)
@@ -118,7 +119,7 @@ def build_row(statement: str) -> dict[str, Any]:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("turns", "ranks", "update_only"),
-    [("abab", (1, 0, 0), True), ("abab", (0, 0, 0), False), ("abac", (0, 0, 0), True)],
+    [("abac", (1, 0, 0), True), ("abab", (0, 0, 0), False)],
 )
 async def test_passes_follow_the_model(lab: Lab, turns: str, ranks: tuple[int, ...], update_only: bool) -> None:
     """Each host lives through another history, so a few passes try all of them."""

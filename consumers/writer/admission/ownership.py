@@ -321,7 +321,7 @@ class _Rules:
         for end in ends:
             state = self._get_ownership(end.field.node)
             if state is not None:
-                sources += state.list_linking_sources(end.field.name, end.peer)
+                sources += state.list_link_holders(end.field.name, end.peer)
         return [source for source in sources if source != self._source]
 
 

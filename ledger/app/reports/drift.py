@@ -21,6 +21,7 @@ from collections import defaultdict
 from collections.abc import Container, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from datetime import datetime
 from typing import Any, Literal, NamedTuple
 
 from pydantic import Field
@@ -31,6 +32,7 @@ from ledger.app.lookup import parse_url_option, require_kind, select_binding
 from ledger.app.reports.conflicts import NodeView
 from ledger.app.runs.branches import try_noticing_endings
 from ledger.app.settings import DestinationSettings
+from ledger.audit.claims import describe_unconfirmed, read_claimed_nodes
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.core.models import Position
 from ledger.core.schema import DestinationSchema, Kind
@@ -51,7 +53,7 @@ from ledger.plan.coverage import EditAuthor
 from ledger.plan.derived import is_query_membership
 from ledger.plan.kinds import KindRenames
 from ledger.plan.values import is_blank
-from ledger.store.history import FieldWrite, Node, Order
+from ledger.store.history import END_OF_LOG, FieldWrite, Node, Order
 from ledger.store.ledger import Ledger
 
 _BATCH_SIZE = 2000
@@ -60,7 +62,7 @@ _RECENT_EVENTS = 200
 
 
 class DriftView(NodeView):
-    """A field that lacks the last value which the ledger wrote or saw in agreement."""
+    """A field that lacks the last value which the ledger wrote or saw in agreement, or has an unconfirmed one."""
 
     field: str | None = Field(description="Null if the entry is about the whole object.")
     written: Any = Field(description="That value.")
@@ -68,13 +70,15 @@ class DriftView(NodeView):
     run_id: str | None = Field(description="The last run that wrote the field. Null if none had to.")
     position: Position | None
     repeats: int = Field(description="The number of consecutive runs of the source that wrote this same value.")
-    status: Literal["changed", "deleted", "unknown_kind"] = Field(
+    status: Literal["changed", "deleted", "unknown_kind", "unconfirmed"] = Field(
         description="With `unknown_kind`, the object cannot be compared, because the schema no longer has its kind."
+        " With `unconfirmed`, the value is unchanged, but no source states it any more. Such an entry names no run."
     )
     current: Any = Field(description="The destination's value.")
     edit_author: EditAuthor | None = Field(
         default=None, description="Who set it. Infrahub does not tell who has removed a link or an object."
     )
+    since: datetime | None = Field(default=None, description="Since when the value is unconfirmed.")
 
 
 async def check_drift(context: Context, target: Target = Target(), *, kind: str | None = None) -> list[DriftView]:
@@ -123,7 +127,7 @@ async def _find_destination(context: Context, ledger: Ledger, row: BindingRow, t
 
 
 async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, kind: str | None) -> list[DriftView]:
-    """Return the changed values and deleted objects, of all kinds or of one."""
+    """Return the changed values, the deleted objects and the unconfirmed values, of all kinds or of one."""
     schema = await reader.schema()
     require_kind(kind, schema.kinds, scope="the destination's schema")
     start = (await ledger.get_binding(row.binding) or row).head_position
@@ -143,9 +147,42 @@ async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, ki
         found += await comparison.compare(batch)
     if kind is None:
         found += _list_unknown_kinds(objects.values(), schema)
+    kinds = schema.kinds if kind is None else schema.concrete_kinds(kind)
+    selected = {item.id for item in objects.values() if item.kind in kinds}
+    found += await _list_unconfirmed(ledger, row, selected, found)
 
     await _require_no_write(ledger, row, after=start)
     return sorted(found, key=NodeView.get_sort_key)
+
+
+async def _list_unconfirmed(
+    ledger: Ledger, row: BindingRow, selected: Set[str], drifted: Sequence[DriftView]
+) -> list[DriftView]:
+    """Return the unconfirmed values of some nodes, except those that a person has replaced or deleted."""
+    edited = {(item.node_id, item.field) for item in drifted}
+    node_ids = [node_id for node_id in await ledger.list_unconfirmed_node_ids(row.id) if node_id in selected]
+    found = []
+    for batch in iter_batches(node_ids, _BATCH_SIZE):
+        objects = dict((await ledger.read_ownership(row.id, batch)).objects)
+        nodes = await read_claimed_nodes(ledger, row.id, objects)
+        for node_id, values in (await describe_unconfirmed(ledger, row.id, objects, nodes, END_OF_LOG)).items():
+            for item in values:
+                if (node_id, item.field) in edited or (node_id, None) in edited:
+                    continue
+                view = DriftView(
+                    **NodeView.describe_claimed(row, node_id, objects[node_id].kind, nodes),
+                    field=item.field,
+                    written=item.value,
+                    current=item.value,
+                    source=item.source,
+                    run_id=None,
+                    position=None,
+                    repeats=0,
+                    status="unconfirmed",
+                    since=item.since,
+                )
+                found.append(view)
+    return found
 
 
 async def _require_no_write(ledger: Ledger, row: BindingRow, *, after: int) -> None:

@@ -119,6 +119,7 @@ METRICS = {
     "relay_position": MetricType("gauge", _BINDING, "Last event that all topics include. Absent without a relay."),
     "open_conflicts": MetricType("gauge", _BINDING, "Values on which a source disagrees with the field's owner."),
     "sync_state": MetricType("gauge", (*_BINDING, "sync", "state"), "1 for the current state of a sync."),
+    "sync_unconfirmed_values": MetricType("gauge", (*_BINDING, "sync"), "Values of a sync that no source states now."),
     "sync_problems": MetricType("gauge", (*_BINDING, "sync"), "Open problems of a sync, by root cause."),
     "sync_kept_edits": MetricType("gauge", (*_BINDING, "sync"), "Fields in which a sync keeps a manual edit."),
     "sync_last_success_timestamp_seconds": MetricType(
@@ -262,6 +263,7 @@ async def _add_syncs(scrape: _Scrape, ledger: Ledger) -> None:
             scrape.add("sync_last_success_timestamp_seconds", last_success, *labels)
         scrape.add("sync_problems", len(sync.problems), *labels)
         scrape.add("sync_kept_edits", sync.kept_edits, *labels)
+        scrape.add("sync_unconfirmed_values", sync.unconfirmed_values, *labels)
         for state in get_args(SyncState):
             scrape.add("sync_state", state == sync.state, *labels, state)
 

@@ -49,7 +49,9 @@ def build_claim_changes(
     planned = _PlannedClaims(context, resolution, problems)
     builder = _ChangeBuilder(context, resolution, planned, silence, untouched)
     unseen = _find_unseen_nodes(context)  # The merge of this branch must not release them.
-    objects = dict.fromkeys([*planned.list_objects(), *claims.own])
+    # A person may have removed a released value, in a field that no other source reads.
+    released = sorted((claims.released - claims.dropped) & context.destination.nodes.keys())
+    objects = dict.fromkeys([*planned.list_objects(), *claims.own, *released])
     changes = []
     for object_id in objects:
         if object_id in unseen:
@@ -58,7 +60,7 @@ def build_claim_changes(
         if change is not None:
             changes.append(change)
 
-    # The row of a peer can deny a link that the source has released on an object without a claim.
+    # The row of a peer can deny a link that the source has released on an object that it has dropped.
     for node_id in sorted(claims.released.difference(objects, untouched)):
         retracted = silence.find_retracted(node_id, claim=None)
         if retracted is not None:
@@ -141,6 +143,7 @@ class _ChangeBuilder:
         self._untouched = untouched
         self._edits = EditFinder(context, resolution.matches)
         self._with_blanks = _find_blanks_to_release(context)
+        self._enriched_kinds = {kind for kind, mapped in context.mapping.kinds.items() if mapped.update_only}
 
     def build_change(self, object_id: ObjectId) -> ClaimChange | None:
         """Return the new claim on an object, or None if there is no need to record it."""
@@ -174,6 +177,8 @@ class _ChangeBuilder:
                 protected = self._silence.find_protected_fields(node, after)
                 agreed = self._edits.list_agreed_fields(node, after, ignored=protected)
                 found = self._edits.find_agreed_lists(node, after, ignored=protected)
+        elif state is not None and node is None and state.kind in self._enriched_kinds:
+            retracted = state.get_supplied(context.source)  # A person has deleted the object, so nothing stays.
 
         releases_blanks = object_id in self._with_blanks
         if not (is_changed or agreed or found or retracted or releases_blanks):

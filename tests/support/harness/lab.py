@@ -104,11 +104,13 @@ class Lab:
         assert is_settled(await self.plan(source, inventory, **options))
         return run
 
-    async def list_drift(self) -> list[tuple[str, str | None]]:
+    async def list_drift(self, *, unconfirmed: bool = False) -> list[tuple[str, str | None]]:
+        """Return the object and the field of each difference, or else of each unconfirmed value."""
         async with self.pipeline.open_reader() as reader, self.pipeline.open_ledger() as ledger:
             row = await ledger.get_binding(self.pipeline.binding)
             assert row is not None
-            return [(item.name, item.field) for item in await find_drift(ledger, row, reader, None)]
+            found = await find_drift(ledger, row, reader, None)
+        return [(item.name, item.field) for item in found if (item.status == "unconfirmed") == unconfirmed]
 
     def find(self, name: str) -> Any:
         nodes = self.pipeline.sandbox.store.branches[self.pipeline.branch].nodes

@@ -1,4 +1,4 @@
-"""What a source has supplied and no longer mentions stays, whatever blanks the other sources have."""
+"""What a source has supplied and no longer mentions stays, until a new value or a supplier's blank ends it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import Precedence
 from ledger.ownership.rules import ObjectOwnership
-from ledger.plan.claims import Claim
+from ledger.plan.claims import Claim, merge_claims
 from ledger.plan.errors import OwnershipConflictError
 from producers.planner.result import Plan
 from tests.support.harness.lab import Inventory, Lab, is_settled
@@ -36,7 +36,7 @@ async def sync_sheet(lab: Lab, row: dict[str, Any] | None, name: str = "sheet", 
     return await lab.sync(name, build_inventory(**rows), **(ENRICHES | options))
 
 
-async def release_values(lab: Lab, **options: Any) -> Plan:
+async def fall_silent(lab: Lab, **options: Any) -> Plan:
     await sync_netbox(lab)
     await sync_sheet(lab, FILLED, **options)
     return await sync_sheet(lab, None, **options)
@@ -49,7 +49,7 @@ def read_host(lab: Lab) -> tuple[Any, set[str], set[str]]:
 @pytest.mark.slow
 @pytest.mark.parametrize("row", [None, {}], ids=["missing row", "missing columns"])
 @pytest.mark.parametrize("entries", [ENRICHES["entries"], {}], ids=["update_only", "ordinary"])
-async def test_released_values_stay_until_their_supplier_returns_with_blanks(
+async def test_unconfirmed_values_stay_until_their_supplier_returns_with_blanks(
     lab: Lab, row: dict[str, Any] | None, entries: dict[str, Any]
 ) -> None:
     await sync_netbox(lab)
@@ -62,7 +62,7 @@ async def test_released_values_stay_until_their_supplier_returns_with_blanks(
 
     await sync_sheet(lab, BLANK, entries=entries)
     assert read_host(lab) == CLEARED
-    assert (await lab.get_state("sw1")).released == {}
+    assert (await lab.get_state("sw1")).collect_unstated() == {}
 
 
 @pytest.mark.slow
@@ -79,8 +79,8 @@ async def test_adopted_values_stay_even_against_precedence(lab: Lab) -> None:
 
 
 @pytest.mark.slow
-async def test_another_source_replaces_released_values_and_can_then_clear_its_own(lab: Lab) -> None:
-    await release_values(lab)
+async def test_another_source_replaces_unconfirmed_values_and_can_then_clear_its_own(lab: Lab) -> None:
+    await fall_silent(lab)
 
     await sync_netbox(lab, {"note": "N1", "place": "fra", "tags": ["core"]})
     assert read_host(lab) == ("N1", {"fra"}, {"core", "leased"})
@@ -90,12 +90,12 @@ async def test_another_source_replaces_released_values_and_can_then_clear_its_ow
 
 
 @pytest.mark.slow
-async def test_lists_at_the_other_end_keep_a_released_link_but_can_move_it(lab: Lab) -> None:
+async def test_lists_at_the_other_end_keep_an_unconfirmed_link_but_can_move_it(lab: Lab) -> None:
     def list_hosts(*, in_fra: list[str]) -> Inventory:
         campuses: dict[str, dict[str, Any]] = {"ams": {"hosts": []}, "fra": {"hosts": in_fra}}
         return {"Campus": campuses, "Tag": {"core": {"hosts": []}, "leased": {"hosts": []}}, "Host": {"sw1": {}}}
 
-    await release_values(lab)
+    await fall_silent(lab)
 
     await lab.sync("cmdb", list_hosts(in_fra=[]))
     assert read_host(lab) == KEPT
@@ -105,19 +105,51 @@ async def test_lists_at_the_other_end_keep_a_released_link_but_can_move_it(lab: 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_released_first", [False, True])
-async def test_values_of_two_suppliers_go_with_the_second_blank(lab: Lab, is_released_first: bool) -> None:
+async def test_blank_takes_a_value_back_only_once(lab: Lab) -> None:
+    await sync_netbox(lab, FILLED)
+    await sync_sheet(lab, FILLED)
     await sync_netbox(lab)
-    for row in [FILLED, None] if is_released_first else [FILLED]:
-        await sync_sheet(lab, row)
-        await sync_sheet(lab, row, "discovery")
+    await sync_sheet(lab, None)
 
-    await sync_sheet(lab, BLANK)
-    await sync_netbox(lab)
+    assert is_settled(await sync_netbox(lab))
     assert read_host(lab) == KEPT
 
-    await sync_sheet(lab, BLANK, "discovery")
-    assert read_host(lab) == CLEARED
+
+async def test_value_that_has_lost_does_not_win_in_a_gap(lab: Lab) -> None:
+    mistyped = BLANK | {"note": "TYPO", "place": "fra"}
+    await sync_netbox(lab)
+    await sync_sheet(lab, FILLED)
+    await sync_netbox(lab, mistyped)
+    await sync_sheet(lab, None)
+
+    assert (await sync_netbox(lab, mistyped)).conflicts["open"] == 2
+    assert read_host(lab) == KEPT
+    assert await lab.list_drift(unconfirmed=True) == [("sw1", "note"), ("sw1", "place"), ("sw1", "tags")]
+
+
+@pytest.mark.slow
+async def test_writer_refuses_a_replacement_once_the_owner_is_back(lab: Lab) -> None:
+    await fall_silent(lab)
+    run = await lab.plan("netbox", build_inventory(sw1=BLANK | {"note": "N1"}, sw2=BLANK))
+    await sync_sheet(lab, FILLED)
+
+    assert await lab.apply(run) is ExitCode.STALE
+    assert read_host(lab) == KEPT
+
+
+@pytest.mark.slow
+async def test_list_at_the_other_end_takes_back_a_link_of_a_silent_owner(lab: Lab) -> None:
+    def list_hosts(*hosts: str) -> Inventory:
+        return {"Campus": {"ams": {"hosts": hosts}}, "Tag": {"leased": {"hosts": hosts}}, "Host": {"sw1": {}}}
+
+    await fall_silent(lab)
+    await lab.sync("cmdb", list_hosts("sw1"))
+
+    await lab.sync("cmdb", list_hosts())
+
+    assert read_host(lab) == ("F1", set(), set())
+    assert await lab.list_drift() == []
+    assert await lab.list_drift(unconfirmed=True) == [("sw1", "note")]
 
 
 @pytest.mark.slow
@@ -125,10 +157,10 @@ async def test_values_of_two_suppliers_go_with_the_second_blank(lab: Lab, is_rel
     ("netbox", "sheet", "expected"),
     [("overwrite", "overwrite", None), ("keep", "overwrite", "mine"), ("overwrite", "keep", "mine")],
 )
-async def test_edit_of_a_released_value_is_a_manual_edit(
+async def test_edit_of_an_unconfirmed_value_is_a_manual_edit(
     lab: Lab, netbox: str, sheet: str, expected: str | None
 ) -> None:
-    await release_values(lab, config={"on_drift": sheet})
+    await fall_silent(lab, config={"on_drift": sheet})
     lab.edit("sw1", note="mine", place=lab.find("fra").id)
 
     run = await sync_netbox(lab, config={"on_drift": netbox})
@@ -138,7 +170,7 @@ async def test_edit_of_a_released_value_is_a_manual_edit(
 
 
 @pytest.mark.slow
-async def test_released_values_that_a_person_removes_are_forgotten(lab: Lab) -> None:
+async def test_unconfirmed_values_that_a_person_removes_are_forgotten(lab: Lab) -> None:
     await sync_netbox(lab)
     await sync_sheet(lab, FILLED | {"tags": ["core", "leased"]})
     await sync_sheet(lab, None)
@@ -146,7 +178,7 @@ async def test_released_values_that_a_person_removes_are_forgotten(lab: Lab) -> 
 
     await sync_netbox(lab, config={"on_drift": "keep"})
 
-    assert (await lab.get_state("sw1")).released == {"sheet": Claim(peers={"tags": [lab.find("leased").id]})}
+    assert (await lab.get_state("sw1")).collect_unstated() == {"sheet": Claim(peers={"tags": [lab.find("leased").id]})}
     assert await lab.list_drift() == []
 
 
@@ -164,12 +196,12 @@ async def test_kept_removal_outlasts_a_gap_and_ends_when_its_source_agrees(lab: 
     assert read_host(lab) == (None, set(), {"core"})
 
     await sync_sheet(lab, BLANK, config=keeps)
-    assert (await lab.get_state("sw1")).released == {}
+    assert (await lab.get_state("sw1")).collect_unstated() == {}
     assert await lab.list_drift() == []
 
 
 @pytest.mark.slow
-async def test_pass_names_three_objects_whose_values_it_releases(lab: Lab) -> None:
+async def test_pass_names_three_objects_whose_values_it_stops_stating(lab: Lab) -> None:
     hosts = {f"sw{number}": {"note": "F"} for number in range(1, 10)}
     await lab.sync("netbox", {"Host": {name: {"note": ""} for name in hosts}})
     await lab.sync("sheet", {"Host": hosts}, **ENRICHES)
@@ -178,7 +210,7 @@ async def test_pass_names_three_objects_whose_values_it_releases(lab: Lab) -> No
     run = await lab.sync("sheet", {"Host": remaining | {"sw9": {"note": "G"}}}, **ENRICHES)
 
     assert list(run.warnings) == [
-        "sheet releases 4 values that it no longer has, and erases none: "
+        "sheet no longer states 4 values, and erases none: "
         "LabHost 'sw1' (note); LabHost 'sw2' (note); LabHost 'sw3' (note); and 1 more object."
     ]
     assert not (await lab.sync("sheet", {"Host": remaining | {"sw9": {"note": ""}}}, **ENRICHES)).warnings
@@ -197,10 +229,11 @@ async def test_release_that_is_held_is_not_announced(lab: Lab) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("field", BLANK)
-async def test_writer_refuses_to_clear_a_released_value(lab: Lab, field: str) -> None:
-    await release_values(lab)
+async def test_writer_refuses_to_clear_an_unconfirmed_value(lab: Lab, field: str) -> None:
+    await fall_silent(lab)
     recorded = await lab.read_ownership()
-    unaware = {node: state.model_copy(update={"released": {}}) for node, state in recorded.objects.items()}
+    unaware = dict(recorded.objects)
+    unaware[lab.find("sw1").id].retire("sheet", Precedence())
     run = await lab.plan(
         "netbox", build_inventory(sw1={field: BLANK[field]}, sw2={}), ownership=replace(recorded, objects=unaware)
     )
@@ -209,34 +242,39 @@ async def test_writer_refuses_to_clear_a_released_value(lab: Lab, field: str) ->
     assert OwnershipConflictError.code in str(lab.pipeline.body("plan.refused"))
 
 
-def build_released_state() -> ObjectOwnership:
+@pytest.fixture(params=["silent", "released"])
+def state(request: pytest.FixtureRequest) -> ObjectOwnership:
     state = ObjectOwnership(kind="LabHost")
-    state.set_claim("sheet", Claim(update_only=True, values={"note": "F1"}, peers={"tags": ["t"]}), Precedence())
-    state.set_claim("sheet", None, Precedence())
+    claim = Claim(update_only=True, values={"note": "F1"}, peers={"tags": ["t"]})
+    state.set_claim("sheet", claim, Precedence())
+    state.set_claim("sheet", claim.with_unstated(claim.all_fields) if request.param == "silent" else None, Precedence())
     return state
 
 
-def test_released_values_follow_a_renamed_source_and_a_renamed_field() -> None:
-    state = build_released_state()
-
+def test_unconfirmed_values_follow_a_renamed_source_and_a_renamed_field(state: ObjectOwnership) -> None:
     state.transfer("sheet", "assets")
     state.rename_fields({"note": "serial"})
 
-    assert state.released == {"assets": Claim(values={"serial": "F1"}, peers={"tags": ["t"]})}
+    assert state.collect_unconfirmed() == {"assets": Claim(values={"serial": "F1"}, peers={"tags": ["t"]})}
     assert not state.is_empty
 
 
-def test_retired_source_has_no_released_values() -> None:
-    state = build_released_state()
-
+def test_retired_source_has_no_unconfirmed_values(state: ObjectOwnership) -> None:
     state.retire("sheet", Precedence())
 
     assert state.is_empty
 
 
-def test_released_link_ends_with_its_peer() -> None:
-    state = build_released_state()
-
+def test_unconfirmed_link_ends_with_its_peer(state: ObjectOwnership) -> None:
     state.unlink({"t"}, Precedence())
 
-    assert state.released == {"sheet": Claim(values={"note": "F1"})}
+    assert state.collect_unconfirmed() == {"sheet": Claim(values={"note": "F1"})}
+
+
+def test_merge_keeps_the_silence_and_the_new_values_of_both_sides() -> None:
+    base = Claim(update_only=True, row_keys=["sw1"], values={"note": "F1", "mtu": 1500})
+    changed = base.model_copy(update={"values": {"note": "F2", "mtu": 1500}})
+
+    merged = merge_claims(base=base, preferred=changed, other=base.with_unstated(["note", "mtu"]))
+
+    assert merged == changed.with_unstated(["mtu"])
