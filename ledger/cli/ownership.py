@@ -194,7 +194,7 @@ def drift(
     """
     found = call_daily(context, lambda backend: backend.check_drift(target, kind))
     if output is not OutputFormat.TABLE:
-        write_rows([item.model_dump() for item in found], output, stream="drift")
+        write_rows([item.model_dump(mode="json") for item in found], output, stream="drift")
     else:
         _print_differences([item for item in found if item.status != "unconfirmed"])
         _print_unconfirmed([item for item in found if item.status == "unconfirmed"])

@@ -412,7 +412,7 @@ async def test_source_is_only_silent_until_its_delete_is_applied(net: Network, f
         await net.sync("d1", PlanOptions(), name="sheet", mapping=[enriching], columns={"d1": {"serial": serial}})
         return str(net.cli.sandbox.store.branches["main"].nodes[net.read()["d1"]].values["serial"])
 
-    keys: dict[str, Any] = {} if fate == "grace period" else {"prune_after": None}
+    keys: dict[str, Any] = {} if fate == "grace period" else {"prune_after": "0s"}
     options = PRUNE if fate == "grace period" else GUARDED
     await net.sync("d1 d2 d3", **keys)
     await sync_sheet("typo")

@@ -4,13 +4,23 @@ from __future__ import annotations
 
 import re
 
+import httpx
 import pytest
 
 from ledger import Application
+from ledger.app.context import Context
 from ledger.app.tokens import Role
+from ledger.app.worker.monitoring import Monitor
 from tests.support.harness.cli import SYNC, CommandLine
 from tests.support.web.api import served
 from tests.support.web.visitors import visitor
+
+
+async def scrape_metrics() -> str:
+    async with Context.open() as context:
+        transport = httpx.ASGITransport(Monitor(context.get_ledger, []).build_app())
+        async with httpx.AsyncClient(transport=transport) as client:
+            return (await client.get("http://worker/metrics")).text
 
 
 @pytest.mark.slow
@@ -27,6 +37,7 @@ async def test_value_is_listed_and_counted_until_a_blank_clears_it(
     [status] = cli.read(0, "status")
     assert (status["state"], status["unconfirmed_values"]) == ("in_sync", 1)
     assert "tags: 1 unconfirmed value" in cli.expect(0, "status")
+    assert re.search(r'apply_ledger_sync_unconfirmed_values{.*"tags".*} 1\b', await scrape_metrics())
     for command in (["drift"], ["blame", "a"]):
         output = cli.expect(0, *command, "--branch", cli.branch)
         assert re.search(r'description +"stale" +tags +\d{4}-\d\d-\d\dT', output)
