@@ -171,7 +171,9 @@ class OwnershipHistory:
         owners = {}
         for name, old_owner in versions.before.owners.items():
             new_owner = versions.after.owners.get(name)
-            if new_owner is None or new_owner == old_owner or _has_changed_since(versions, name):
+            if new_owner is None and old_owner == self.source:  # A rival gets a vacated field only with its next run.
+                new_owner = versions.now.owners.get(name)
+            if new_owner is None or new_owner == old_owner or _has_changed_since(versions, name, new_owner):
                 continue
             # The source can always give a field back, but it cannot take one from a source that outranks it.
             gives_back = new_owner == self.source
@@ -182,8 +184,9 @@ class OwnershipHistory:
         return owners
 
 
-def _has_changed_since(versions: Versions, name: str) -> bool:
-    """Return whether a field that had an owner after the run has another owner or value now."""
-    if versions.now.owners.get(name) != versions.after.owners[name]:
+def _has_changed_since(versions: Versions, name: str, owner: str) -> bool:
+    """Return whether a field has another owner now, or another value than ``owner`` claimed after the run."""
+    claim = versions.after.claims.get(owner)
+    if claim is None or versions.now.owners.get(name) != owner:
         return True
-    return not same_bytes(versions.after.get_value(name), versions.now.get_value(name))
+    return not same_bytes(claim.get(name), versions.now.get_value(name))

@@ -140,9 +140,9 @@ async def test_claim_on_a_field_that_a_source_reads_makes_it_plan(sources: Sourc
     await sources.settle("notes", "sheet", "net")
 
     del sources.rows["notes"]["sw1"]["note"]
-    released = await sources.sync("notes")
+    silent = await sources.sync("notes")
 
-    assert (released.plan.has_changes, released.plan.claims_count) == (False, 1)
+    assert (silent.plan.has_changes, silent.plan.claims_count) == (False, 1)
     assert await sources.list_planning("sheet", "net") == ["net"]
 
 

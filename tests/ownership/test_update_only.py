@@ -291,7 +291,7 @@ async def test_row_keeps_its_node_after_a_rename_until_another_object_matches(te
     await team.sync_sheet(host("SW1", "third", note="third"), mapping=mapping)
     for kind_name in ("LabHost", "LabPort"):
         assert team.read("note", kind_name) == {"core1": "second", "sw1": "third", "sw2": None, "sw3": None}
-    assert "sheet" not in (await team.get_state("core1")).claims
+    assert (await team.get_state("core1")).claims["sheet"].stated.is_empty
 
 
 async def test_row_with_the_new_name_comes_before_the_one_with_the_old(team: AssetTeam) -> None:

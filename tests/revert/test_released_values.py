@@ -1,4 +1,4 @@
-"""A revert neither erases a value that another source has released, nor ends its protection."""
+"""A revert neither erases a value that only a silent source has supplied, nor ends its protection."""
 
 from __future__ import annotations
 
@@ -42,15 +42,26 @@ async def test_released_values_that_a_revert_brings_back_are_protected_again(
     assert is_settled(await lab.plan("netbox", build_inventory(h=BLANK)))
 
 
-async def test_revert_leaves_values_that_another_source_has_supplied_too_and_released(lab: RevertLab) -> None:
+async def test_silent_source_has_no_veto_on_the_revert_of_values_that_it_supplied_too(lab: RevertLab) -> None:
     await lab.load("netbox", build_inventory(h=BLANK))
     run = await lab.load("netbox", build_inventory(h=FILLED))
     await supply_and_release(lab)
 
-    revert = await lab.revert(run)
+    await lab.revert(run)
 
-    assert revert.conflicts["changed"] >= 3
-    assert read_host(lab) == ("F1", {"north"}, {"red"})
+    assert read_host(lab) == (None, set(), set())
+
+
+async def test_revert_takes_back_a_field_that_its_run_left_to_a_rival(lab: RevertLab) -> None:
+    mistyped = build_inventory(h=BLANK | {"note": "TYPO"})
+    await lab.load("netbox", build_inventory(h=FILLED))
+    await lab.load("cmdb", mistyped)
+    run = await lab.load("netbox", build_inventory())
+    await lab.load("cmdb", mistyped)
+
+    await lab.revert(run)
+
+    assert (await lab.get_state("h")).owners["note"] == "netbox"
 
 
 @pytest.mark.parametrize("source", ["sheet", "netbox"])
