@@ -269,7 +269,7 @@ MUTANTS = (
     Mutant(
         "objects in use count toward a mass delete",
         "producers/planner/triage/losses.py",
-        "losses[change.target].update(_iter_dropped_claims(context, change))",
+        "losses[change.target].update(_iter_dropped_claims(context, change, computed.matches.unlisted))",
         "pass",
         "tests/deletes/test_prune.py::test_objects_in_use_count_toward_a_mass_delete",
     ),

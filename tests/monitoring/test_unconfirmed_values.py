@@ -4,28 +4,19 @@ from __future__ import annotations
 
 import re
 
-import httpx
 import pytest
 
-from ledger import Application
-from ledger.app.context import Context
 from ledger.app.tokens import Role
-from ledger.app.worker.monitoring import Monitor
 from tests.support.harness.cli import SYNC, CommandLine
+from tests.support.harness.installation import Installation
+from tests.support.harness.metrics import read_metric
 from tests.support.web.api import served
 from tests.support.web.visitors import visitor
 
 
-async def scrape_metrics() -> str:
-    async with Context.open() as context:
-        transport = httpx.ASGITransport(Monitor(context.get_ledger, []).build_app())
-        async with httpx.AsyncClient(transport=transport) as client:
-            return (await client.get("http://worker/metrics")).text
-
-
 @pytest.mark.slow
 async def test_value_is_listed_and_counted_until_a_blank_clears_it(
-    app: Application, cli: CommandLine, private_dsns: dict[str, str]
+    site: Installation, cli: CommandLine, private_dsns: dict[str, str]
 ) -> None:
     def sync(name: str = "tags", **cells: str) -> None:
         cli.source({"name": "a", **cells}, {"name": "b", "description": "kept"}, name=name)
@@ -34,10 +25,10 @@ async def test_value_is_listed_and_counted_until_a_blank_clears_it(
     sync(description="stale")
     sync()
 
-    [status] = cli.read(0, "status")
+    status = cli.read(0, "syncs", "tags")
     assert (status["state"], status["unconfirmed_values"]) == ("in_sync", 1)
     assert "tags: 1 unconfirmed value" in cli.expect(0, "status")
-    assert re.search(r'apply_ledger_sync_unconfirmed_values{.*"tags".*} 1\b', await scrape_metrics())
+    assert await read_metric(site, "sync_unconfirmed_values", by="sync") == {"tags": 1}
     for command in (["drift"], ["blame", "a"]):
         output = cli.expect(0, *command, "--branch", cli.branch)
         assert re.search(r'description +"stale" +tags +\d{4}-\d\d-\d\dT', output)
