@@ -119,6 +119,19 @@ class HeldChange:
             return False
         return self.change.action == "update" and not (self.is_doubted_rename and self.is_rejected)
 
+    def list_spared_nodes(self) -> Sequence[TargetId]:
+        """Return the targets that no plan may delete while this change is rejected.
+
+        A person who picks out the update of a cable and rejects it also spares the switch whose delete it needs.
+        """
+        if self.change.action == "delete":
+            return [self.target]
+        rejection = self.approval.rejection
+        is_picked_out = rejection is not None and bool(rejection.targets)
+        if self.change.action == "update" and is_picked_out and not self.is_doubted_rename:
+            return self.change.needs
+        return []
+
     def overlaps(self, later: Change) -> bool:
         """Return whether both create the object, both delete it, or both give some field the same new value."""
         if later.action != self.change.action:
@@ -170,12 +183,14 @@ def split_rejections(rejected: Sequence[HeldItem]) -> tuple[list[HeldChange], li
     """Return the rejected writes that later plans must not repeat, and the doubted renames, which forbid nothing.
 
     To reject a doubted rename is to say that its row must be matched by key. The writes that waited only for such a
-    rename may then well be right, so they are listed with it. A rejected delete is always forbidden.
+    rename may then well be right, so they are listed with it. A rejected delete is always forbidden. The result of
+    :func:`list_rejected_unlinks` is in neither list.
     """
+    unlinks = {(change.approval.run_id, change.target) for change in list_rejected_unlinks(rejected)}
     runs_with_doubted_renames = {change.approval.run_id for change in rejected if change.is_doubted_rename}
     forbidden, doubted_renames = [], []
     for change in rejected:
-        if isinstance(change, HeldClaim):
+        if isinstance(change, HeldClaim) or (change.approval.run_id, change.target) in unlinks:
             continue
         may_have_waited_for_rename = change.hold is None and change.approval.run_id in runs_with_doubted_renames
         if change.is_doubted_rename or (may_have_waited_for_rename and change.operation.action != "delete"):
@@ -183,6 +198,44 @@ def split_rejections(rejected: Sequence[HeldItem]) -> tuple[list[HeldChange], li
         else:
             forbidden.append(change)
     return forbidden, doubted_renames
+
+
+def list_rejected_unlinks(rejected: Sequence[HeldItem]) -> list[HeldChange]:
+    """Return the updates that were in a rejected request only because they give up a link to what it deletes.
+
+    The rejection of the delete keeps that link. Their other values would have been applied without anybody's decision.
+    """
+    deletes = {(item.approval.run_id, item.recorded_target): item.change for item in rejected if item.change.cascade}
+    needed_by_deletes = {(run_id, needed) for (run_id, _), delete in deletes.items() for needed in delete.needs}
+    unlinks = []
+    for item in rejected:
+        run_id = item.approval.run_id
+        if isinstance(item, HeldClaim) or (run_id, item.recorded_target) not in needed_by_deletes:
+            continue
+        deleted_ids: set[str] = set()
+        for needed in item.change.needs:
+            if delete := deletes.get((run_id, needed)):
+                deleted_ids.update(member.id for member in delete.cascade)
+        if item.change.action == "update" and deleted_ids and not _is_rejected_for_itself(item, deleted_ids):
+            unlinks.append(item)
+    return unlinks
+
+
+def _is_rejected_for_itself(update: HeldChange, deleted_ids: Set[str]) -> bool:
+    holds, line = update.approval.request.holds, update.change.line
+    is_closed_proposal = not holds
+    if is_closed_proposal or line is None or update.list_spared_nodes():
+        return True
+    if update.hold is None:
+        return False
+    if update.hold.cause != "mass_delete":
+        return True
+    # To delete a tag can empty most lists of tags. That loss is the unlink itself.
+    for hold in holds:
+        is_lost = hold.kind == update.change.kind and hold.field in line.differences
+        if is_lost and deleted_ids.isdisjoint(line.peer_ids.get(hold.field or "", ())):
+            return True
+    return False
 
 
 @dataclass(frozen=True, slots=True)

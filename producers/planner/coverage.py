@@ -92,6 +92,8 @@ def _explain_remaining_difference(item: DesiredObject, problems: Problems) -> st
     """Return why an object will still differ from its row after the plan, if it will."""
     reasons = [*item.unwritable, *item.kept, *problems.explain_incomplete_fields(item.record)]
     reasons += [f"the new {name} was {note}" for name, note in item.rejected.items()]
+    # One reason for each field is enough, even if a list keeps a hundred peers.
+    reasons += {skipped.unlink.field: skipped.reason for skipped in item.skipped_unlinks}.values()
     for conflict in item.conflicts:
         if conflict.is_lost:
             field = f"{conflict.field} of a peer" if conflict.peer else conflict.field
@@ -101,6 +103,7 @@ def _explain_remaining_difference(item: DesiredObject, problems: Problems) -> st
 
 def _classify_remaining_difference(item: DesiredObject, problems: Problems) -> Disposition | None:
     dispositions = problems.list_link_dispositions(item.record)
+    dispositions += [skipped.disposition for skipped in item.skipped_unlinks]
     if item.unwritable:
         dispositions.append("problem")
     if item.kept:

@@ -27,6 +27,7 @@ from ledger.infrahub.nodes import NodeKey, PeerPointer
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine, FieldConflict, Providers, UnchangedLine
+from ledger.plan.dispositions import Disposition
 from ledger.plan.holds import Hold
 from ledger.plan.ids import OperationId, TargetId
 from ledger.plan.keys import is_usable
@@ -218,6 +219,22 @@ class StageHolds:
         return StageHolds({**later.writes, **self.writes}, {**later.deletes, **self.deletes})
 
 
+class Unlink(NamedTuple):
+    """That a field of a node loses a peer which is to be deleted or, if it is an identifier, the peer's name."""
+
+    node: PeerPointer
+    field: str
+    peer: PeerPointer
+
+
+class SkippedUnlink(NamedTuple):
+    """An unlink that a plan leaves out, because it does not make the delete. It has the disposition of that delete."""
+
+    unlink: Unlink
+    reason: str
+    disposition: Disposition
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Matches:
     """The result of matching: which row describes which node.
@@ -233,6 +250,7 @@ class Matches:
         displaced: The ids of those unmatched nodes whose key a renamed row takes. They must be deleted first.
         referenced: The nodes that rows refer to without describing them, each with a referring ``Kind.field``.
         holds: Those of the new keys that look accidental.
+        skipped_unlinks: The links and names that rows keep, as earlier rounds of planning have found.
         warnings: One for each former name by which the source still refers to a node, and those about what merged
             duplicates lose.
         needs_second_pass: Whether a row refers to an object that Infrahub has yet to copy from a template.
@@ -251,6 +269,7 @@ class Matches:
     displaced: Set[str] = frozenset()
     referenced: Mapping[str, str] = field(default_factory=dict)
     holds: StageHolds = field(default_factory=StageHolds)
+    skipped_unlinks: Sequence[SkippedUnlink] = ()
     warnings: Sequence[str] = ()
     needs_second_pass: bool = False
     protected: Set[str] = frozenset()
@@ -322,6 +341,7 @@ class DesiredObject:
         kept_edits: The fields among those in which ``on_drift`` keeps a manual edit.
         conflicts: The values of the row that differ from those of their owners.
         rejected: Who rejected each value of the row that is skipped in this update, by field.
+        skipped_unlinks: The links and names that stay until a peer is deleted.
     """
 
     row: Row
@@ -335,6 +355,7 @@ class DesiredObject:
     kept_edits: frozenset[str] = frozenset()
     conflicts: tuple[FieldConflict, ...] = ()
     rejected: Mapping[str, str] = field(default_factory=dict)
+    skipped_unlinks: tuple[SkippedUnlink, ...] = ()
 
     @property
     def record(self) -> SourceRecord:
@@ -352,6 +373,12 @@ class DesiredObject:
         if name in self.kind.attributes:
             return replace(self, values={**self.values, name: value})
         return replace(self, peers={**self.peers, name: value})
+
+    def with_peer(self, name: str, peer: ObjectRef) -> DesiredObject:
+        """Return a copy that also has a peer in a relationship, unless it leaves that relationship as it is."""
+        if name not in self.peers or peer in self.peers[name]:
+            return self
+        return self.with_field(name, (*self.peers[name], peer))
 
     def with_identifier(self, name: str) -> DesiredObject:
         """Return a copy in which an identifier has the value that it has in the object's name, ``row.ref``."""
@@ -425,6 +452,7 @@ class ComputedPlan:
         holds: Those that the stages have found. Triage adds the holds of guards and approval rules.
         needs_second_pass: Whether some of the source can be planned only after Infrahub has copied a template.
         blockers: What is in the way of each blocked delete of a sync. See ``DeletePlan``.
+        unlinks: What its updates give up because of its deletes.
         unwritable: The objects with a difference that Infrahub would accept and then ignore.
         kept_edits: The number of fields in which ``on_drift`` keeps a manual edit.
         edited_fields: The fields whose manual edits the plan undoes.
@@ -442,6 +470,7 @@ class ComputedPlan:
     holds: StageHolds
     needs_second_pass: bool
     blockers: Mapping[str, Set[str]] = field(default_factory=dict)
+    unlinks: Sequence[Unlink] = ()
     unwritable: Sequence[DesiredObject] = ()
     kept_edits: int = 0
     edited_fields: Sequence[EditedField] = ()

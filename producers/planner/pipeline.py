@@ -38,7 +38,7 @@ from producers.planner.match.qualified_names import qualify_names
 from producers.planner.match.references import resolve_references
 from producers.planner.match.renames import claim_doubted_keys, list_doubted_ancestor_needs
 from producers.planner.match.row_ids import update_ids_of_skipped_rows
-from producers.planner.model import ComputedPlan, Matches, PlanningContext
+from producers.planner.model import ComputedPlan, Matches, PlanningContext, Unlink
 from producers.planner.order.changes import order_changes
 from producers.planner.order.needs import list_first_delete_needs, record_needs
 from producers.planner.order.template_order import order_after_templates
@@ -56,6 +56,7 @@ from producers.planner.triage.parts import PlanPart
 from producers.planner.triage.rejected_values import drop_rejected_values
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.selection_report import explain_selection
+from producers.planner.unlinks import find_unlinks, keep_unlinked_peers, skip_unlinks
 
 _TEMPLATE_WARNING = (
     "This plan needs a second pass for what Infrahub copies from templates. "
@@ -83,6 +84,7 @@ class DecidedPlan:
         wants_changes: Whether the source asks for any change, even one that triage has skipped.
         waits_for: The run of the standing request, if some changes wait in it or behind it.
         records: The row behind each create and update.
+        unlinks: What the updates give up because of deletes.
     """
 
     parts: Sequence[PlanPart]
@@ -96,6 +98,7 @@ class DecidedPlan:
     wants_changes: bool
     waits_for: str | None
     records: Mapping[TargetId, SourceRecord]
+    unlinks: Sequence[Unlink]
 
 
 async def decide_plan(
@@ -187,6 +190,7 @@ async def decide_plan(
         wants_changes=bool(wanted.changes),
         waits_for=triage.standing.run_id if triage.standing else None,
         records={draft.operation.target: draft.record for draft in computed.drafts},
+        unlinks=computed.unlinks,
     )
 
 
@@ -214,7 +218,8 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
     Objects that cannot be planned are skipped, with everything that needs them. Check the plan's ``findings``.
 
     Which rows are skipped is known only after ordering. If a tag is among them, a device must be planned again without
-    its optional link to that tag. Each further round has fewer links than the one before, so the loop ends.
+    its optional link to that tag. Likewise, only ordering shows which deletes are not made, and so which links must
+    stay. Each further round changes fewer links than the one before, so the loop ends.
     """
     problems = Problems()
 
@@ -236,13 +241,18 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
 
         # ``diff.matches`` will not do for this: there, a row that may not change its key has the name of its node.
         reduced = drop_unreachable_peers(context, source_matches, problems)
-        if reduced is None:
+        if reduced is not None:
+            source_matches = reduced
+            continue
+        unlinks = find_unlinks(context, diff.matches, ordered, problems)  # What only follows from a delete?
+        if not unlinks.skipped:
             break
-        source_matches = reduced
+        source_matches = skip_unlinks(source_matches, unlinks.skipped)
     problems.freeze()
 
     undone = find_undone_edits(context, diff.matches, ordered.drafts)
     needs = [*ordered.needs, *undone.needs, *list_doubted_ancestor_needs(diff.matches, ordered.drafts)]
+    needs += unlinks.list_needs()
     if isinstance(extracted, Declaration):
         needs += list_first_delete_needs(context, diff, ordered.drafts, extracted.deleted_first)
     else:
@@ -271,6 +281,7 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
         holds=holds.merge(undone.holds),
         needs_second_pass=needs_second_pass,
         blockers=ordered.delete_plan.blockers,
+        unlinks=unlinks.planned,
         unwritable=[item for item in resolution.written.values() if item.unwritable],
         kept_edits=sum(len(item.kept_edits) for item in resolution.written.values()),
         edited_fields=undone.fields,
@@ -283,6 +294,7 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
 
 def _find_differences(context: PlanningContext, matches: Matches, problems: Problems) -> tuple[Resolution, Diff]:
     allowed = resolve_ownership(context, matches, problems)  # Which values of a row may this source write?
+    allowed = keep_unlinked_peers(context, allowed)
     diff = compute_diff(context, allowed, problems)  # Which of those differ from the destination?
 
     resolution = allowed

@@ -17,6 +17,7 @@ This runs after triage, so the entries cannot influence what is applied, held or
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -91,6 +92,7 @@ async def mark_source_edits(
         return decided
     read_times = await run.request.find_read_times([origin.node_key for origin in origins])
     found = await run.reporter.run_in_thread(_read_edits, context, source, origins, read_times)
+    found = await run.reporter.run_in_thread(_credit_unlinks, decided, found)
     parts = await run.reporter.run_in_thread(_mark_parts, context, decided.parts, found)
     return replace(decided, parts=parts)
 
@@ -236,6 +238,26 @@ def _list_affected_fields(origin: _Origin, edit: RowEdit) -> list[str]:
         return []
     written = change.observed if change.action == "update" else origin.columns.by_field
     return [name for name in sorted(written) if edit.changes_any(origin.columns.by_field.get(name, ()))]
+
+
+def _credit_unlinks(
+    decided: DecidedPlan, found: Mapping[TargetId, list[SourceEdit]]
+) -> dict[TargetId, list[SourceEdit]]:
+    """Add the entries of each delete to the updates that follow from it. The log has none for their own rows."""
+    deleted_by: dict[str, TargetId] = {}
+    for part in decided.parts:
+        for change in part.content.changes:
+            deleted_by.update((member.id, change.target) for member in change.cascade)
+    fields: dict[tuple[TargetId, TargetId], set[str]] = defaultdict(set)
+    for unlink in decided.unlinks:
+        if unlink.peer.id in deleted_by:
+            fields[TargetId(unlink.node.id), deleted_by[unlink.peer.id]].add(unlink.field)
+
+    credited = dict(found)
+    for (update, delete), names in fields.items():
+        inherited = [edit.model_copy(update={"fields": sorted(names)}) for edit in found.get(delete, ())]
+        credited[update] = [*inherited, *credited.get(update, ())]
+    return credited
 
 
 def _mark_parts(

@@ -136,6 +136,7 @@ async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, ki
     unclaimed = _UnclaimedWrites(await ledger.find_runs_without_claims(row.id), lookup)
     await unclaimed.resolve_peers(objects.values())
     links = await asyncio.to_thread(_collect_links, objects, unclaimed, schema)
+    await _excuse_removed_links(ledger, row.id, objects, links)
     comparison = _Comparison(reader, lookup, links)
 
     found: list[DriftView] = []
@@ -357,6 +358,17 @@ class _Links:
         self._schema = schema
         self._peers: dict[_End, dict[str, _Peer]] = defaultdict(dict)  # By the peer's node id.
         self._peers_without_id: dict[_End, list[Mapping[str, Any]]] = defaultdict(list)
+        self._excused: dict[_End, set[str]] = defaultdict(set)
+
+    def get_peers(self, end: _End) -> Mapping[str, _Peer]:
+        """Return the expected peers of an end, by node id."""
+        return self._peers.get(end, {})
+
+    def excuse(self, end: _End, peer_id: str) -> None:
+        """Allow an expected link to be missing, at both of its ends."""
+        self._excused[end].add(peer_id)
+        if reverse := self._peers[end][peer_id].reverse:
+            self._excused[_End(peer_id, reverse)].add(end.node_id)
 
     def clear(self, end: _End) -> None:
         """Remove all links of an end."""
@@ -396,7 +408,7 @@ class _Links:
     def matches(self, end: _End, peer_ids: set[str]) -> bool:
         """Return whether these are the expected peers. One without an id may have been renamed, so any will do."""
         expected = self._peers[end].keys()
-        if not peer_ids.issuperset(expected):
+        if not peer_ids.issuperset(expected - self._excused.get(end, set())):
             return False
         other_peers = peer_ids - expected
         return len(other_peers) == len(self._peers_without_id[end])
@@ -422,6 +434,40 @@ def _collect_links(
                 reference = {"identity": {"id": peer_id}, "peer_kind": peer_kind}
             links.add(item, name, peer_id, reference)
     return links
+
+
+async def _excuse_removed_links(
+    ledger: Ledger, binding_id: int, objects: Mapping[str, _KnownObject], links: _Links
+) -> None:
+    """Excuse the links that a run has taken out of a list, although their other ends still have them as baselines.
+
+    If a cable moves away from a port whose delete waits, the claim on that port waits too, and still names the cable.
+    """
+    omitted = await asyncio.to_thread(_find_omitted_peers, objects, links)
+    for ends in iter_batches(omitted, _BATCH_SIZE):
+        for write in await ledger.list_link_writes(binding_id, ends):
+            end = _End(write.node_id, write.field)
+            for peer in omitted[end]:
+                if peer.id in (write.peer_ids or ()) or peer.reference in list_peers(write.old):
+                    links.excuse(end, peer.id)
+
+
+def _find_omitted_peers(objects: Mapping[str, _KnownObject], links: _Links) -> dict[_End, list[_KnownObject]]:
+    """Return the expected peers that the last write of each list lacks, unless their own ends were written since."""
+    omitted = defaultdict(list)
+    for item in objects.values():
+        for name, write in item.writes.items():
+            if write.peer_ids is None or not isinstance(write.new, list):
+                continue
+            end, written_ids = _End(item.id, name), set(write.peer_ids)
+            for peer_id, peer in links.get_peers(end).items():
+                if peer_id in written_ids or peer_id not in objects or peer.reverse is None:
+                    continue
+                peer_write = objects[peer_id].writes.get(peer.reverse)
+                is_linked_since = peer_write is not None and peer_write.order > write.order
+                if not is_linked_since and peer.reference not in write.new:
+                    omitted[end].append(objects[peer_id])
+    return omitted
 
 
 def _list_ends_in_write_order(objects: Iterable[_KnownObject]) -> list[_End]:

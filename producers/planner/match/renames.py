@@ -22,6 +22,7 @@ from ledger.plan.holds import Hold
 from ledger.plan.ids import NodeId, get_node_target
 from producers.errors import PlanningError
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
+from producers.planner.match.derived_names import DerivedNames
 from producers.planner.match.missed_nodes import find_missed_nodes
 from producers.planner.match.row_ids import IssuedIds, choose_issuers, find_former_addresses, restate_claim
 from producers.planner.match.similar_keys import hold_other_spellings, hold_similar_keys
@@ -219,7 +220,13 @@ def _has_new_key(context: PlanningContext, rename: Rename) -> bool:
 def _explain_mass_rename(context: PlanningContext, matches: Matches, renames: Sequence[Rename]) -> str | None:
     """Return the sign that the source was rebuilt, if there is one. It casts doubt on the renames of all kinds."""
     tracked = Counter(row.kind for row in matches.rows if context.get_tracked_nodes(row.record))
-    renamed = Counter(rename.row.kind for rename in renames)
+    # To retire a switch can rename most cables. To reject that must not say that their ids are wrong.
+    names = DerivedNames(matches)
+    renamed: Counter[str] = Counter()
+    for rename in renames:
+        is_derived = any(names.find_followed(rename.row, rename.node, name) for name in rename.row.ref.identity)
+        if not is_derived or rename.taker or rename.holders:
+            renamed[rename.row.kind] += 1
     passed_on = Counter(rename.row.kind for rename in renames if rename.taker or rename.holders)
     for kind, count in sorted(renamed.items()):
         is_many = count >= MIN_MASS_RENAMES or passed_on[kind] > 1

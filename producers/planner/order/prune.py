@@ -89,7 +89,7 @@ def prepare_prune(
 
     skipped = find_skipped_nodes(context, diff.matches, problems)  # A bad row is no evidence that its object is gone.
     gone = without_row - skipped
-    own = {node_id for node_id in gone if _is_own(context, node_id)}
+    own = {node_id for node_id in gone if is_own(context, node_id)}
     dropped = own | gone.intersection(diff.matches.displaced)
     drafts = diff.list_planned_drafts(problems)
     drafts += [draft for draft in diff.drafts if draft.record in blocked_replacements]
@@ -105,6 +105,9 @@ def prepare_prune(
     if not candidates:
         return replace(nothing, not_due=not_due)
     graph = _read_graph(context, read_cascades, candidates)
+    for skipped in diff.matches.skipped_unlinks:  # These links wait for the deletes, so they must not block them.
+        if skipped.unlink.field in context.schema.kinds[skipped.unlink.node.kind].relationships:
+            graph.remove_links([Link(*skipped.unlink)])
     in_grace = _find_blockers_in_grace(context, diff, graph, replaced, not_due)
     early = find_due_dates(context, pruned & replaced)
     early_by_write = _group_early_nodes(graph, in_the_way, replaced, early)
@@ -139,7 +142,7 @@ def _plan_candidates(context: PlanningContext, diff: Diff, prune: Prune, problem
     skipped = find_skipped_nodes(context, diff.matches, problems)
 
     def explain_kept(node_id: str) -> str | None:
-        if not _is_own(context, node_id) and node_id not in prune.replaced:
+        if not is_own(context, node_id) and node_id not in prune.replaced:
             return f"does not belong to {context.source}"
         node = context.destination.nodes.get(node_id)
         is_mapped = node is not None and node.kind in context.mapping.kinds
@@ -164,7 +167,7 @@ def _plan_candidates(context: PlanningContext, diff: Diff, prune: Prune, problem
 def hold_replacements(context: PlanningContext, prune: Prune, dependencies: Dependencies) -> StageHolds:
     """Return the holds of the deletes that replace an adopted or foreign node, or free a key for another kind."""
     holds = {node_id: _ADOPTED for node_id in prune.replaced if is_protected_as_adopted(context, node_id)}
-    holds |= {node_id: _FOREIGN for node_id in prune.replaced if not _is_own(context, node_id)}
+    holds |= {node_id: _FOREIGN for node_id in prune.replaced if not is_own(context, node_id)}
     if context.options.prune_mode:  # It confirms all other deletes.
         return StageHolds(deletes=holds)
     for draft, nodes in dependencies.awaited_deletes.items():
@@ -176,7 +179,7 @@ def hold_replacements(context: PlanningContext, prune: Prune, dependencies: Depe
     return StageHolds(deletes=holds)
 
 
-def _is_own(context: PlanningContext, node_id: str) -> bool:
+def is_own(context: PlanningContext, node_id: str) -> bool:
     """Return whether this source was the last to map a node."""
     claims = context.claims
     return not claims.list_other_claimants(node_id) and claims.get_last_claimant(node_id) == context.source
@@ -251,7 +254,7 @@ def _find_blockers_in_grace(
     for node_id in affected:
         node = context.destination.nodes.get(node_id)
         is_mapped = node is not None and node.kind in context.mapping.kinds
-        is_judged = is_mapped and _is_own(context, node_id)  # ``not_due`` has it if it is in its grace period.
+        is_judged = is_mapped and is_own(context, node_id)  # ``not_due`` has it if it is in its grace period.
         if node_id in not_due or not (is_judged or diff.matches.get_row(node_id)):
             leaving.append(node_id)
     return find_due_dates(context, leaving)

@@ -53,6 +53,16 @@ def keep_current_names(context: PlanningContext, matches: Matches, problems: Pro
     return _replace_names(matches, replacements)
 
 
+def withdraw_renames(matches: Matches, identifiers: Mapping[Row, Sequence[str]]) -> Matches:
+    """Return the matches as if the source still had the nodes' values for some identifiers of some rows."""
+    names = _FinalNames(matches, identifiers)
+    replacements = {}
+    for row in matches.rows:
+        if row.has_valid_identity and names.get(row) != row.ref:
+            replacements[row.ref] = names.get(row)
+    return _replace_names(matches, replacements, in_source=True)
+
+
 def _skip_row(matches: Matches, row: Row, kept: ObjectRef, problems: Problems) -> None:
     message = (
         f"{row.label} must keep the key {format_object(kept.kind, kept.identity)}, which another source or a "
@@ -141,11 +151,15 @@ class _FinalNames:
         return part if row is None else self.get(row).to_json()
 
 
-def _replace_names(matches: Matches, replacements: Mapping[ObjectRef, ObjectRef]) -> Matches:
+def _replace_names(
+    matches: Matches, replacements: Mapping[ObjectRef, ObjectRef], *, in_source: bool = False
+) -> Matches:
     rows = {}
     for row in matches.rows:
         peers = {field: tuple(replacements.get(ref, ref) for ref in refs) for field, refs in row.peers.items()}
-        rows[row] = replace(row, ref=replacements.get(row.ref, row.ref), peers=peers)
+        ref = replacements.get(row.ref, row.ref)
+        source_ref = replacements.get(row.source_ref, row.source_ref) if in_source else row.source_ref
+        rows[row] = replace(row, ref=ref, source_ref=source_ref, peers=peers)
     added_nodes = {new: matches.nodes_by_ref[old] for old, new in replacements.items() if old in matches.nodes_by_ref}
     return replace(
         matches,

@@ -13,7 +13,14 @@ from itertools import chain
 from typing import Literal, NamedTuple
 
 from ledger.lifecycle.approvals import Approval
-from ledger.lifecycle.held_changes import HeldChange, HeldClaim, HeldItem, list_standalone_claims, split_rejections
+from ledger.lifecycle.held_changes import (
+    HeldChange,
+    HeldClaim,
+    HeldItem,
+    list_rejected_unlinks,
+    list_standalone_claims,
+    split_rejections,
+)
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
@@ -40,6 +47,7 @@ class EarlierChanges(NamedTuple):
         forbidden: The rejected changes that a plan must not repeat.
         doubted_renames: The other rejections. They forbid nothing, but make rows with reassigned ids match by key.
         rejected_claims: The rejected losses of objects to which nothing was to be written.
+        rejected_unlinks: The updates that were rejected only along with a delete. They forbid nothing themselves.
     """
 
     waiting: Sequence[HeldChange] = ()
@@ -47,6 +55,7 @@ class EarlierChanges(NamedTuple):
     forbidden: Sequence[HeldChange] = ()
     doubted_renames: Sequence[HeldChange] = ()
     rejected_claims: Sequence[HeldClaim] = ()
+    rejected_unlinks: Sequence[HeldChange] = ()
 
     def without_request(self, run_id: str) -> EarlierChanges:
         """Return these changes without those that wait in one run."""
@@ -67,7 +76,10 @@ class Withdrawals(NamedTuple):
 def collect_earlier_changes(ledger: LedgerState) -> EarlierChanges:
     """Return all waiting and rejected changes of the source."""
     forbidden, doubted_renames = split_rejections([*ledger.rejected, *ledger.rejected_claims])
-    return EarlierChanges(ledger.waiting, ledger.waiting_claims, forbidden, doubted_renames, ledger.rejected_claims)
+    unlinks = list_rejected_unlinks(ledger.rejected)
+    return EarlierChanges(
+        ledger.waiting, ledger.waiting_claims, forbidden, doubted_renames, ledger.rejected_claims, unlinks
+    )
 
 
 # Changes that the source asks for again
@@ -100,6 +112,10 @@ def _iter_rejected_repeats(wanted: WantedPlan, earlier: EarlierChanges) -> Itera
         repeat = wanted.find_repeat(change)
         if repeat is not None and change.forbids(repeat):
             yield change, repeat
+        if change.change.action == "update":
+            for node_id in change.list_spared_nodes():
+                if delete := wanted.find_delete(node_id):
+                    yield change, delete
     for claim in earlier.rejected_claims:
         repeat = wanted.find_repeated_loss(claim)
         if repeat is not None and repeat.operation is None:  # Nobody has decided on a write, so that is held again.
@@ -142,6 +158,10 @@ def find_withdrawals(
     by_fate: dict[_Fate, list[HeldItem]] = defaultdict(list)
     for change in [*earlier.waiting, *earlier.forbidden]:
         by_fate[_judge_write(wanted, change, safe_targets, held_targets)].append(change)
+    lasting = {(item.approval.run_id, item.recorded_target) for item in by_fate["kept"] if item.change.cascade}
+    for unlink in earlier.rejected_unlinks:  # It ends with the last of its deletes.
+        if not any((unlink.approval.run_id, needed) in lasting for needed in unlink.change.needs):
+            by_fate["ended"].append(unlink)
     renames: list[HeldItem] = list(earlier.doubted_renames)
     for claim in [*earlier.waiting_claims, *earlier.rejected_claims]:
         if claim.is_doubted_rename and claim.approval.rejection is not None:

@@ -52,11 +52,22 @@ def _find_droppable_values(
     droppable = {}
     for rejection in rejections:
         for name in rejection.find_repeated_fields(update, changed):
+            if _follows_delete(matches, item, name, rejection):
+                return {}  # To drop the whole field would block that delete. ``unlinks`` keeps just the link.
             droppable[name] = rejection.approval.describe_rejection()
     has_other_changes = len(droppable) < len(changed)
     if not has_other_changes or any(_may_be_needed(context, item, name) for name in droppable):
         return {}
     return droppable
+
+
+def _follows_delete(matches: Matches, item: DesiredObject, name: str, rejection: HeldChange) -> bool:
+    """Return whether a rejected update has waited for a delete, and a field has a peer that is still dropped."""
+    if item.node is None or name not in item.peers:
+        return False
+    nodes = matches.destination.nodes
+    needs_delete = any(needed in nodes and matches.get_row(needed) is None for needed in rejection.change.needs)
+    return needs_delete and any(matches.get_row(peer.id) is None for peer in item.node.get_pointers(name))
 
 
 def _may_be_needed(context: PlanningContext, item: DesiredObject, name: str) -> bool:

@@ -53,6 +53,11 @@ class WantedPlan:
             return None
         return change
 
+    def find_delete(self, node_id: TargetId) -> Change | None:
+        """Return the delete of this plan that has a node in its cascade."""
+        change = self._writes.get(node_id)
+        return change if change is not None and change.cascade else None
+
     def find_repeated_loss(self, earlier: HeldClaim) -> Change | None:
         """Return the change of this plan that gives up at least a part of what an earlier claim gave up."""
         change = self._writes.get(earlier.target) or self._changes.get(earlier.target)
@@ -249,8 +254,11 @@ class WantedPlan:
 
     @cached_property
     def _unusable_fields(self) -> Set[End]:
-        """The fields that the plan leaves alone, because the source's value is invalid or was rejected."""
-        fields: set[End] = set()
+        """The fields that the plan leaves alone, because the source's value is invalid or was rejected.
+
+        Those that wait for a delete count too.
+        """
+        fields: set[End] = {(item.unlink.node.id, item.unlink.field) for item in self.computed.matches.skipped_unlinks}
         for node_id, row in self.computed.matches.rows_by_node.items():
             unusable = row.invalid_fields.union(self.computed.problems.get_incomplete_fields(row.record))
             fields.update((node_id, name) for name in unusable)

@@ -1,0 +1,86 @@
+"""Renames that only follow from the loss of another object (ADR 0080).
+
+A cable without a label is named after its ends. If the source drops sw1, ``sw1:eth0 <-> sw2:eth0`` becomes
+``sw2:eth0``, and ``#17`` if it drops sw2 as well. The same expression also gives the label that somebody types in, so
+the mapping cannot tell these renames from others. The words of the two names can.
+
+A new name *follows* a dropped node in two cases:
+
+1. The row loses its link to the node, and the name loses a word of the node's name. The name gains no word but the
+   row's id, or else it names a peer that stays in that relationship.
+2. A transform computes the name, which loses the node's whole name and gains no word but the row's id. A power cable is
+   named after its device, although the schema may have no power port to link it to.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Mapping
+from functools import cached_property
+from itertools import combinations
+from typing import Any
+
+from ledger.plan.describe import is_reference
+from producers.planner.extract.records import NodeRecord
+from producers.planner.model import Matches, Row
+
+_WORD = re.compile(r"[^\W_]+")
+_MAX_WORDS = 64
+"""Limits the search within one name, which takes cubic time."""
+
+
+class DerivedNames:
+    """Finds the nodes without a row that the renames of other objects follow."""
+
+    def __init__(self, matches: Matches) -> None:
+        self._dropped = {node.id: node for node in matches.unmatched}
+
+    def find_followed(self, row: Row, node: NodeRecord, identifier: str) -> set[str]:
+        """Return the ids of the dropped nodes because of which an identifier differs between a row and its node."""
+        old, new = node.values.get(identifier), row.record.values.get(identifier)
+        if not self._dropped or not isinstance(old, str) or not isinstance(new, str) or old == new:
+            return set()
+        old_words, new_words = _list_words(old), _list_words(new)
+        lost_words = set(Counter(old_words) - Counter(new_words))
+        gained_words = set(Counter(new_words) - Counter(old_words))
+        is_shortened = gained_words.issubset(_list_words(row.record.row_id or ""))
+
+        followed = set()
+        for name, pointer in node.iter_links():
+            peer = self._dropped.get(pointer.id)
+            if peer is None or lost_words.isdisjoint(_list_words(peer.identity or {})):
+                continue
+            remaining = row.peers.get(name, ())
+            if len(remaining) >= len(node.get_pointers(name)):  # The link has moved.
+                continue
+            names_remaining_peer = any(set(_list_words(ref.identity)) <= set(new_words) for ref in remaining)
+            if is_shortened or names_remaining_peer:
+                followed.add(peer.id)
+
+        if not followed and is_shortened and row.record.entry.get_field(identifier).is_transformed:
+            for phrase in _collect_phrases(old_words) - _collect_phrases(new_words):
+                followed.update(self._dropped_by_name.get(phrase, ()))
+        return followed
+
+    @cached_property
+    def _dropped_by_name(self) -> Mapping[tuple[str, ...], list[str]]:
+        node_ids = defaultdict(list)
+        for node in self._dropped.values():
+            node_ids[tuple(_list_words(node.identity or {}))].append(node.id)
+        return node_ids
+
+
+def _list_words(value: Any) -> list[str]:
+    """Return the words of a text, or of an identity with those of its peers."""
+    if is_reference(value):
+        return _list_words(value["identity"])
+    if isinstance(value, Mapping):
+        return [word for part in value.values() for word in _list_words(part)]
+    return _WORD.findall(str(value).casefold())
+
+
+def _collect_phrases(words: list[str]) -> set[tuple[str, ...]]:
+    """Return every run of consecutive words."""
+    boundaries = range(min(len(words), _MAX_WORDS) + 1)
+    return {tuple(words[start:end]) for start, end in combinations(boundaries, 2)}

@@ -1,0 +1,274 @@
+"""What follows from a delete shares its fate (ADR 0080).
+
+Somebody deletes switch sw1 in NetBox, which keeps its cable with one end. The cable's row now asks for two *unlinks*:
+its ends lose the port of sw1, and its name loses the words ``sw1:eth0``. Nobody wants either without the delete.
+
+* If the plan has the delete, the cable's update and the delete need each other. They are applied, held, proposed or
+  skipped together.
+* If the delete is in a grace period, blocked or rejected, the pipeline plans again as if the row still had that link
+  and that name. The cable's other fields then keep syncing, for however long that lasts.
+
+A link that moves to another peer is no unlink. Neither is one to a node that this sync would not delete anyway.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import cached_property
+from typing import NamedTuple
+
+from ledger.infrahub.nodes import PeerPointer
+from ledger.lifecycle.held_changes import HeldChange
+from ledger.plan.dispositions import Disposition
+from ledger.plan.ids import TargetId
+from ledger.plan.split import find_reachable
+from producers.planner.diff import is_removable
+from producers.planner.extract.records import NodeRecord
+from producers.planner.match.derived_names import DerivedNames
+from producers.planner.match.renames import has_doubted_id
+from producers.planner.model import Draft, Matches, Need, PlanningContext, SkippedUnlink, Unlink
+from producers.planner.order.changes import OrderedChanges
+from producers.planner.order.links import is_required_by_peer
+from producers.planner.order.prune import is_own, is_protected_as_adopted
+from producers.planner.ownership.kept_keys import withdraw_renames
+from producers.planner.ownership.resolution import Resolution
+from producers.planner.problems import Problems
+from producers.planner.skipped import find_reserved_nodes
+
+
+class Unlinks(NamedTuple):
+    """The unlinks that a round of planning has found: those whose deletes it plans, and the others."""
+
+    planned: Sequence[Unlink] = ()
+    skipped: Sequence[SkippedUnlink] = ()
+
+    def list_needs(self) -> list[Need]:
+        """Return that each planned unlink and its delete need each other."""
+        needs = []
+        for unlink in self.planned:
+            update, delete = TargetId(unlink.node.id), TargetId(unlink.peer.id)
+            needs += [Need(update, delete), Need(delete, update)]
+        return needs
+
+
+def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedChanges, problems: Problems) -> Unlinks:
+    """Return the unlinks in the updates of a sync. A document or a revert spells out each change, and has none."""
+    if not context.is_sync or not context.records_deletes or not matches.unmatched:
+        return Unlinks()
+    names = DerivedNames(matches)
+    candidates: list[Unlink] = []
+    for draft in ordered.drafts:
+        if draft.node is not None:
+            candidates += _iter_removed_links(context, draft, draft.node)
+            candidates += _iter_derived_renames(context, matches, names, draft, draft.node)
+
+    fates = _Fates(context, matches, ordered, problems, candidates)
+    known = {item.unlink for item in matches.skipped_unlinks}  # Each is skipped only once, so the rounds end.
+    planned, skipped = [], []
+    for unlink in candidates:
+        delay = fates.find_delay(unlink.peer.id)
+        if delay is not None and unlink not in known:
+            peer = context.destination.nodes[unlink.peer.id]
+            reason = f"the change to {unlink.field} follows the delete of {peer.label}, which {delay.reason}"
+            skipped.append(SkippedUnlink(unlink, reason, delay.disposition))
+        elif unlink.peer.id in ordered.delete_plan.removed:
+            planned.append(unlink)
+    return Unlinks(planned, skipped)
+
+
+# What does an update give up?
+
+
+def _iter_removed_links(context: PlanningContext, draft: Draft, node: NodeRecord) -> Iterator[Unlink]:
+    for name in draft.list_changed_links():
+        if name in draft.row.ref.identity:
+            continue
+        before, after = set(node.get_pointers(name)), set(draft.links[name])
+        for peer in sorted(before - after):
+            has_moved = not after.issubset(before) and _has_places(context, node.kind, name, peer)
+            if not has_moved and peer.id in context.destination.nodes:
+                yield Unlink(PeerPointer(node.kind, node.id), name, peer)
+
+
+def _has_places(context: PlanningContext, kind: str, name: str, peer: PeerPointer) -> bool:
+    """Return whether a new peer takes the place of a lost one, as at the end of a cable. A new tag replaces none.
+
+    Schemas rarely limit a cable to two ends, but they do limit a port to one cable.
+    """
+    end = context.schema.kinds[kind].relationships[name]
+    if end.cardinality == "one" or end.max_count:
+        return True
+    reverse = context.mapping.get_reverse(kind, name, peer.kind)
+    return reverse is not None and reverse.cardinality == "one" and reverse.optional
+
+
+def _iter_derived_renames(
+    context: PlanningContext, matches: Matches, names: DerivedNames, draft: Draft, node: NodeRecord
+) -> Iterator[Unlink]:
+    if node.ref is None or node.ref == draft.row.ref or has_doubted_id(matches, draft.record):
+        return
+    if node.ref in matches.refs:  # Another row takes the old name, so it cannot stay.
+        return
+    claim = context.claims.get_last_claim(node.id)
+    for name in draft.row.ref.identity:
+        is_own_name = claim is not None and (claim.identity or {}).get(name) == node.values.get(name)
+        if name not in draft.changed or not is_own_name:
+            continue
+        for peer_id in sorted(names.find_followed(draft.row, node, name)):
+            peer = PeerPointer(context.destination.nodes[peer_id].kind, peer_id)
+            yield Unlink(PeerPointer(node.kind, node.id), name, peer)
+
+
+# What becomes of the peer?
+
+
+class _Delay(NamedTuple):
+    """Why a delete is not made. ``reason`` is the rest of a sentence about it."""
+
+    reason: str
+    disposition: Disposition
+
+
+_IN_GRACE = _Delay("waits for a grace period", "left_alone")
+_BLOCKED = _Delay("has a problem", "problem")
+
+
+class _Fates:
+    """Knows the deletes that the sync wants, but does not make in this pass."""
+
+    def __init__(
+        self,
+        context: PlanningContext,
+        matches: Matches,
+        ordered: OrderedChanges,
+        problems: Problems,
+        unlinks: Sequence[Unlink],
+    ) -> None:
+        self._context = context
+        self._matches = matches
+        self._ordered = ordered
+        self._problems = problems
+        self._unlinks = unlinks
+
+    def find_delay(self, node_id: str) -> _Delay | None:
+        """Return why a node stays for now. The result is None if the plan deletes it, or if it stays anyway."""
+        plan = self._ordered.delete_plan
+        if node_id in plan.removed:
+            return _IN_GRACE if node_id in self._needlessly_early else self._rejected.get(node_id)
+        if node_id in plan.postponed:
+            return _IN_GRACE
+        if node_id in plan.blocked:
+            return _BLOCKED
+        if not self._is_dropped(node_id):
+            return None
+        # A pass without --prune, or an invalid row that might be the node's, changes nothing about its fate.
+        if node_id in self._requested:
+            return self._requested[node_id]
+        is_pruned = self._context.options.prune_mode and not is_protected_as_adopted(self._context, node_id)
+        return _BLOCKED if is_pruned and node_id not in self._still_in_source else None
+
+    def _is_dropped(self, node_id: str) -> bool:
+        node = self._context.destination.nodes[node_id]
+        if node not in self._unmatched:
+            return False
+        return is_own(self._context, node_id) and is_removable(self._context, self._matches, node)
+
+    @cached_property
+    def _unmatched(self) -> set[NodeRecord]:
+        return set(self._matches.unmatched)
+
+    @cached_property
+    def _still_in_source(self) -> set[str]:
+        """The nodes whose own rows are invalid, or are in a nested list that is missing."""
+        matches = self._matches
+        reserved = find_reserved_nodes(self._context, matches.rows, matches.unidentified, self._problems)
+        return {*reserved, *matches.protected}
+
+    @cached_property
+    def _requested(self) -> Mapping[str, _Delay]:
+        """The nodes in the cascades of the deletes that wait, are proposed or were rejected."""
+        ledger = self._context.ledger
+        delays = {}
+        for held in [*ledger.waiting, *ledger.proposed, *ledger.rejected]:
+            if self._matches.get_row(held.target) is None:
+                for member in held.change.cascade:
+                    delays[member.id] = _describe_request(held)
+        return delays
+
+    @cached_property
+    def _rejected(self) -> Mapping[str, _Delay]:
+        """The nodes of the planned deletes that triage will skip: the rejected ones, and those that need them."""
+        plan = self._ordered.delete_plan
+        needed_by = defaultdict(list)  # By operation id.
+        for operation_id, prerequisites in plan.prerequisites.items():
+            for prerequisite in prerequisites:
+                needed_by[prerequisite].append(operation_id)
+
+        delays = {}
+        for held in self._context.ledger.rejected:
+            forbidden = [plan.removed[node_id] for node_id in held.list_spared_nodes() if node_id in plan.removed]
+            for operation_id in find_reachable(needed_by, forbidden):
+                delays[operation_id] = _describe_request(held)
+        return {node_id: delays[delete] for node_id, delete in plan.removed.items() if delete in delays}
+
+    @cached_property
+    def _needlessly_early(self) -> set[str]:
+        """The nodes whose grace periods are cut short only because a parent stops listing them.
+
+        A port must have a device, so the device's update would have to wait for the port's delete.
+        """
+        unlisted = defaultdict(set)
+        for node, name, peer in self._unlinks:
+            end = self._context.schema.kinds[node.kind].relationships.get(name)
+            if end and is_required_by_peer(end, self._context.mapping.get_reverse(node.kind, name, peer.kind)):
+                unlisted[node.id].add(peer.id)
+        needless: set[str] = set()
+        needed: set[str] = set()
+        for draft, node_ids in self._ordered.early_by_write.items():
+            needless.update(node_ids & unlisted[draft.desired.id])
+            needed.update(node_ids - unlisted[draft.desired.id])
+        return needless - needed
+
+
+def _describe_request(held: HeldChange) -> _Delay:
+    if held.is_rejected:
+        return _Delay(f"was {held.approval.describe_rejection()}", "rejected")
+    return _Delay(f"waits in run {held.approval.run_id}", "held")
+
+
+# Planning as if the rows had not changed
+
+
+def skip_unlinks(matches: Matches, skipped: Sequence[SkippedUnlink]) -> Matches:
+    """Return the matches with further skipped unlinks, and with the old names of the rows that those would rename."""
+    identifiers = defaultdict(list)
+    for item in skipped:
+        row = matches.rows_by_node[item.unlink.node.id]
+        if item.unlink.field in row.ref.identity:
+            identifiers[row].append(item.unlink.field)
+    if identifiers:
+        matches = withdraw_renames(matches, identifiers)
+    return replace(matches, skipped_unlinks=[*matches.skipped_unlinks, *skipped])
+
+
+def keep_unlinked_peers(context: PlanningContext, resolution: Resolution) -> Resolution:
+    """Return the objects with the peers and names of their skipped unlinks. What the source has claimed, it keeps."""
+    matches = resolution.matches
+    if not matches.skipped_unlinks:
+        return resolution
+    written, claimed = dict(resolution.written), dict(resolution.claimed)
+    for skipped in matches.skipped_unlinks:
+        name, peer = skipped.unlink.field, skipped.unlink.peer
+        node = context.destination.nodes[skipped.unlink.node.id]
+        item, claim = written[node.id], claimed[node.id]
+        if name in item.row.ref.identity:
+            item, claim = item.with_identifier(name), claim.with_identifier(name)
+        else:
+            item = item.with_peer(name, matches.name_peer(peer))
+            if context.claims.has_own_link(node, name, peer):
+                claim = claim.with_peer(name, matches.name_peer(peer))
+        written[node.id] = replace(item, skipped_unlinks=(*item.skipped_unlinks, skipped))
+        claimed[node.id] = claim
+    return replace(resolution, written=written, claimed=claimed)
