@@ -50,6 +50,13 @@ MUTANTS = (
         "tests/proposals/test_proposals.py::test_plan_that_mixes_in_agnostic_writes_needs_an_approver",
     ),
     Mutant(
+        "a waiting delete unplugs its cables",
+        "producers/planner/pipeline.py",
+        "needs += unlinks.list_needs()",
+        "pass",
+        "tests/deletes/test_unlinks.py::test_unlinks_wait_with_the_delete_and_are_applied_with_it",
+    ),
+    Mutant(
         "a source can have two open proposals",
         "consumers/writer/delivery/branch_delivery.py",
         "if blocker is not None:",

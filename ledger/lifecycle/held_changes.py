@@ -119,16 +119,20 @@ class HeldChange:
             return False
         return self.change.action == "update" and not (self.is_doubted_rename and self.is_rejected)
 
-    def list_spared_nodes(self) -> Sequence[TargetId]:
-        """Return the targets that no plan may delete while this change is rejected.
+    @property
+    def is_picked_out(self) -> bool:
+        """Whether a person has rejected this change by name, and not its whole request."""
+        return self.approval.rejection is not None and bool(self.approval.rejection.targets)
+
+    def list_spared_nodes(self, unlinking: Container[str]) -> Sequence[TargetId]:
+        """Return the targets that a plan may not delete while this change is rejected.
 
         A person who picks out the update of a cable and rejects it also spares the switch whose delete it needs.
+        ``unlinking`` has the ids of the nodes that would give up a link or a name because of a delete.
         """
         if self.change.action == "delete":
             return [self.target]
-        rejection = self.approval.rejection
-        is_picked_out = rejection is not None and bool(rejection.targets)
-        if self.change.action == "update" and is_picked_out and not self.is_doubted_rename:
+        if self.target in unlinking and self.is_picked_out and not self.is_doubted_rename:
             return self.change.needs
         return []
 
@@ -224,7 +228,7 @@ def list_rejected_unlinks(rejected: Sequence[HeldItem]) -> list[HeldChange]:
 def _is_rejected_for_itself(update: HeldChange, deleted_ids: Set[str]) -> bool:
     holds, line = update.approval.request.holds, update.change.line
     is_closed_proposal = not holds
-    if is_closed_proposal or line is None or update.list_spared_nodes():
+    if is_closed_proposal or line is None or update.is_picked_out:
         return True
     if update.hold is None:
         return False

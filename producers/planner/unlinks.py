@@ -20,7 +20,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from ledger.infrahub.nodes import PeerPointer
-from ledger.lifecycle.held_changes import HeldChange
+from ledger.lifecycle.held_changes import HeldChange, split_rejections
 from ledger.plan.dispositions import Disposition
 from ledger.plan.ids import TargetId
 from ledger.plan.split import find_reachable
@@ -206,10 +206,12 @@ class _Fates:
             for prerequisite in prerequisites:
                 needed_by[prerequisite].append(operation_id)
 
+        unlinking = {unlink.node.id for unlink in self._unlinks}
+        forbidden, _ = split_rejections([*self._context.ledger.rejected, *self._context.ledger.rejected_claims])
         delays = {}
-        for held in self._context.ledger.rejected:
-            forbidden = [plan.removed[node_id] for node_id in held.list_spared_nodes() if node_id in plan.removed]
-            for operation_id in find_reachable(needed_by, forbidden):
+        for held in forbidden:
+            spared = plan.removed.keys() & held.list_spared_nodes(unlinking)
+            for operation_id in find_reachable(needed_by, [plan.removed[node_id] for node_id in spared]):
                 delays[operation_id] = _describe_request(held)
         return {node_id: delays[delete] for node_id, delete in plan.removed.items() if delete in delays}
 

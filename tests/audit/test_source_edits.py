@@ -116,6 +116,17 @@ async def test_update_names_only_those_who_changed_its_columns_since_the_last_wr
     assert await sync.read_statements() == {"a": "ada; bob", "b": "eve"}
 
 
+async def test_unlink_has_the_author_of_the_delete_that_it_follows(sync: Sync) -> None:
+    [site] = sync.server.create("dcim.sites", [{"name": "fra"}])
+    sync.edit("earlier", site=site)
+    await sync.apply()
+    sync.edit("netbox", site=None)
+    sync.server.user = "ada"
+    sync.server.delete("dcim.sites", {"id": sync.find("fra", "dcim.sites")})
+
+    assert await sync.read_statements(prune=True) == {"fra": "ada", "a": "netbox; ada"}
+
+
 async def test_edit_between_a_read_and_its_write_belongs_to_the_next_write(sync: Sync) -> None:
     await sync.apply()
     sync.edit("ada", serial="2")

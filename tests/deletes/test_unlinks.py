@@ -235,7 +235,7 @@ async def test_rejection_keeps_the_links_while_everything_else_syncs(net: Networ
     for _ in range(2):
         result = await net.sync()
         assert net.read() == expected
-        assert (result.held_run, list(result.plan.problems)) == (None, [])
+        assert (result.held_run, list(result.plan.findings)) == (None, [])
     assert {line.disposition for line in read_lines(result).values()} == {"rejected"}
     assert await net.list_drift() == []
 
@@ -349,7 +349,7 @@ async def test_links_share_the_problem_of_a_blocked_delete(net: Network) -> None
     for _ in range(2):
         result = await net.sync()
         assert net.read() == expected
-    [problem] = result.plan.problems
+    [problem] = result.plan.findings
     assert "'ip'" not in problem.message
     assert read_lines(result)["ip"].disposition == "problem"
 

@@ -156,7 +156,9 @@ def _list_written_links(graph: DeleteGraph, draft: Draft) -> list[Link]:
     links = []
     for name in draft.list_changed_links():
         links += [Link(holder, name, peer) for peer in draft.links[name] if peer.id in graph.objects]
-    return links
+    # A list repeats the peers that it keeps only until their deletes. Those links block nothing.
+    kept = {Link(*skipped.unlink) for skipped in draft.desired.skipped_unlinks}
+    return [link for link in links if link not in kept]
 
 
 def _list_removed_links(graph: DeleteGraph, draft: Draft) -> list[Link]:

@@ -108,12 +108,13 @@ def count_rejected(wanted: WantedPlan, earlier: EarlierChanges) -> dict[str, int
 
 def _iter_rejected_repeats(wanted: WantedPlan, earlier: EarlierChanges) -> Iterator[tuple[HeldItem, Change]]:
     """Yield each rejected item with the wanted change that it forbids."""
+    unlinking = {skipped.unlink.node.id for skipped in wanted.computed.matches.skipped_unlinks}
     for change in earlier.forbidden:
         repeat = wanted.find_repeat(change)
         if repeat is not None and change.forbids(repeat):
             yield change, repeat
         if change.change.action == "update":
-            for node_id in change.list_spared_nodes():
+            for node_id in change.list_spared_nodes(unlinking):
                 if delete := wanted.find_delete(node_id):
                     yield change, delete
     for claim in earlier.rejected_claims:
