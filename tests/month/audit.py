@@ -22,7 +22,7 @@ from scripts.servers.sandbox.model.records import Node
 from scripts.servers.sandbox.store.store import SandboxStore
 from tests.month.model import ALL_ATTRIBUTES
 
-_LINKS = ("site", "backup_site", "place", "device", "tags")
+_LINKS = ("site", "backup_site", "place", "device", "tags", "ends")
 
 Values = dict[str, dict[str, Any]]
 """The fields of each node of a branch. A link is the sorted names of its peers, and an empty field is None."""
@@ -44,6 +44,7 @@ class WriteRecord:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self._rows: dict[str, list[Row]] = defaultdict(list)
         self._peer_names: dict[tuple[str | None, str], str] = {}  # As last written, by node id and peer id.
+        self._unplugged: set[str] = set()  # The ports that a mutation has taken off their cables.
         last_sent: dict[str, Mapping[str, Any]] = {}
         run_mutation, merge_branch = Engine._run_mutation, SandboxStore.merge_branch
 
@@ -59,6 +60,8 @@ class WriteRecord:
                 else:
                     rows = _iter_writes(result["object"]["id"], mutation.data, before, after)
                     self._note_peer_names(request.branch.nodes, result["object"]["id"], mutation.data)
+                    cabled = [node_id for node_id, fields in before.items() if fields.get("cable")]
+                    self._unplugged.update(node_id for node_id in cabled if not after[node_id]["cable"])
                 self._rows[branch] += rows
             return result
 
@@ -102,6 +105,8 @@ class WriteRecord:
         confirmed = Counter(self._convert(change) for change in changes if change.confirmed)
         unconfirmed = Counter(self._convert(change) for change in changes if not change.confirmed)
         invented, missing = confirmed - written, written - confirmed - unconfirmed
+        # A delete lists a port as it was reviewed, with the cable that its run has unplugged just before.
+        invented -= Counter(Row("delete", node_id, "cable", 1, None) for node_id in self._unplugged)
         assert written
         assert not invented + missing, f"Only in history: {list(invented)}. Only in the sandbox: {list(missing)}."
 

@@ -36,6 +36,15 @@ class Difference:
     node: Node | None
     field: str | None = None
 
+    @property
+    def dropped_id(self) -> str | None:
+        """The id of the node that the source no longer has or, if a sensor has lost its place, that of the place."""
+        if self.node is None:
+            return None
+        if self.item is None:
+            return self.node.id
+        return self.node.peer_ids.get("place") if self.field == "place" and self.item.place is None else None
+
     def __str__(self) -> str:
         if self.item is None:
             return f"{self.node} has no row"
@@ -74,6 +83,7 @@ class Writes:
         is_complete: False if the source's claims may wait for a merge or a repair. It knows only what it wrote.
         had_fault: Whether Infrahub has failed one of these writes.
         is_merge: Whether these are the writes of a proposal, which were planned when it was opened.
+        spared: The ids of the nodes whose deletes by this source still wait afterwards, or are rejected.
     """
 
     source: str
@@ -84,6 +94,7 @@ class Writes:
     is_complete: bool = True
     had_fault: bool = False
     is_merge: bool = False
+    spared: Set[str] = frozenset()
 
     @property
     def created(self) -> list[Node]:

@@ -98,6 +98,26 @@ def a_held_change_waits(history: History, writes: Writes) -> Violations:
             yield f"{change} ran without approval."
 
 
+def a_spared_node_keeps_its_links(history: History, writes: Writes) -> Violations:
+    """While a delete waits or is rejected, its objects lose no link that has not moved elsewhere.
+
+    A run unlinks before it deletes, so this cannot hold if Infrahub fails a write in between.
+    """
+    if writes.had_fault:
+        return
+    spared = writes.after.keys() & writes.spared
+    pairs = [(writes.before.get(node.id), node) for node in writes.after.values()]
+    moved_cables = {new.cable for old, new in pairs if old is None or old.cable != new.cable}
+    for old, new in pairs:
+        if old is None:
+            continue
+        if old.id in spared and old.cable and not new.cable and old.cable not in moved_cables:
+            yield f"{old} has lost {old.cable}, although it is not deleted."
+        for field, peer_id in old.peer_ids.items():
+            if peer_id in spared and field not in new.peer_ids:
+                yield f"{old} has lost its {field}, although {writes.after[peer_id]} is not deleted."
+
+
 def what_people_make_stays(history: History, writes: Writes) -> Violations:
     """An object that was made by hand keeps its node, its values and its links."""
     for node in writes.before.values():
@@ -180,6 +200,7 @@ ON_WRITES = (
     a_delete_has_consent,
     nothing_is_deleted_early,
     a_held_change_waits,
+    a_spared_node_keeps_its_links,
     what_people_make_stays,
     a_protected_edit_stays,
     a_field_stays_with_its_owner,
@@ -277,8 +298,7 @@ def in_sync_is_true(history: History, outcome: Outcome) -> Violations:
     """A sync is ``in_sync`` only if Infrahub has all that it asks for, apart from what a setting leaves alone."""
     if outcome.state == "in_sync":
         for difference in history.list_differences(outcome.source, outcome.nodes):
-            is_postponed = difference.item is None and difference.node and difference.node.id in outcome.postponed
-            if not is_postponed:
+            if difference.dropped_id not in outcome.postponed:
                 yield f"{outcome.source} is in_sync, although {difference}."
 
 
@@ -393,7 +413,11 @@ def infrahub_equals_the_network(history: History, nodes: Nodes) -> Violations:
     for node in nodes.values():
         if node.id not in pinned or model.find(node.identity):
             parent = nodes[node.parent_id].identity.serial if node.parent_id else None
-            found[f"{node.kind} {_omit_asset_tag(node)} in {parent}"] += 1
+            values = _omit_asset_tag(node)
+            place = nodes.get(node.peer_ids.get("place", ""))
+            if place is not None and place.id in pinned and not model.find(place.identity):
+                values["place"] = None  # The link stays for as long as the delete of that place is blocked.
+            found[f"{node.kind} {values} in {parent}"] += 1
     yield from (f"Missing: {text}" for text in wanted - found)
     yield from (f"Surplus: {text}" for text in found - wanted)
 
@@ -411,7 +435,17 @@ def every_matched_row_has_arrived(history: History, nodes: Nodes) -> Violations:
                 yield f"{node} lacks the {field} {value} of {row}."
 
 
-AT_THE_END = (infrahub_equals_the_network, every_matched_row_has_arrived)
+def every_cable_has_its_ends(history: History, nodes: Nodes) -> Violations:
+    """A port has its cable for as long as it is in the cable's source, and no other."""
+    for node in nodes.values():
+        if item := history.model.find(node.identity):
+            cables = [cable for cable in history.model.cables if cable.source == item.source]
+            wanted = next((cable.serial for cable in cables if item.identity in cable.ends), None)
+            if node.cable != wanted:
+                yield f"{node} has the cable {node.cable} instead of {wanted}."
+
+
+AT_THE_END = (infrahub_equals_the_network, every_cable_has_its_ends, every_matched_row_has_arrived)
 
 
 def require(

@@ -9,12 +9,12 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal, NamedTuple
 
 SITE, RACK, CABINET, DEVICE, PORT = "LabSite", "LabRack", "LabCabinet", "LabDevice", "LabPort"
-SENSOR, TAG = "LabSensor", "LabTag"
+SENSOR, TAG, CABLE = "LabSensor", "LabTag", "LabCable"
 
 FACILITIES = "facilities"
 """The source of sites, racks, cabinets and sensors."""
 DEVICE_SOURCES = ("east", "west")
-"""The sources of devices and ports. They refer to sites by name."""
+"""The sources of devices, ports and cables. They refer to sites by name."""
 MONITORING = "monitoring"
 """A second source for some of the devices."""
 ASSETS = "assets"
@@ -121,6 +121,29 @@ class Item:
         return row
 
 
+@dataclass(frozen=True)
+class Cable:
+    """A cable without a label. As in NetBox, it outlives its devices, and is named after the ends that it still has.
+
+    Attributes:
+        ends: The name that each of its ports had when it was plugged in.
+    """
+
+    source: str
+    row_id: int
+    ends: Mapping[Identity, str]
+
+    def build_row(self, exported: list[Item]) -> dict[str, Any]:
+        ports = [item for item in exported if item.identity in self.ends]
+        name = " <-> ".join(self.ends[port.identity] for port in ports) or f"#{self.row_id}"
+        ends = [{"id": port.row_id} for port in ports]
+        return {"id": self.row_id, "kind": CABLE, "name": name, "serial": self.serial, "ends": ends}
+
+    @property
+    def serial(self) -> str:
+        return f"cable-{self.row_id}"
+
+
 @dataclass
 class Watch:
     """The row of a device in monitoring. It has its own tags, and otherwise agrees except in its ``deviations``."""
@@ -219,6 +242,7 @@ class Model:
 
     Attributes:
         items: The objects that exist, parents first.
+        cables: Those between the first devices. Nothing happens to them but what happens to their ports.
         free_names: The names that objects have given up, by endpoint.
         watches: The devices that monitoring has too.
         sheet: The rows of the asset sheet.
@@ -253,6 +277,15 @@ class Model:
         ports = [port for port in self.select(PORT) if port.parent in devices[2:6]]
         for item in [*devices[:6], *ports, self.build(DEVICE, ASSETS)]:  # The last one does not exist.
             self.add_sheet_row(rng, item)
+        self.cables: list[Cable] = []
+        for source in DEVICE_SOURCES:
+            self._add_cables(source)
+
+    def _add_cables(self, source: str) -> None:
+        ports = self.select(PORT, source=source)
+        for start in range(0, len(ports), 2):
+            ends = {port.identity: f"{Target.of(port).device}:{port.name}" for port in ports[start : start + 2]}
+            self.cables.append(Cable(source, len(self.cables) + 1, ends))
 
     def invent(self, prefix: str) -> str:
         """Return a text that has not been used before."""

@@ -14,13 +14,17 @@ HAND_MADE = "hand-made"
 
 @dataclass(frozen=True)
 class Node:
-    """An object in Infrahub. ``values`` has the same form as those of the model, with peers by name."""
+    """An object in Infrahub. ``values`` has the same form as those of the model, with peers by name.
+
+    A cable is no such node. Each of its ports has its serial as ``cable``.
+    """
 
     id: str
     kind: str
     values: Mapping[str, Any]
     parent_id: str | None
     peer_ids: Mapping[str, str]
+    cable: str | None = None
 
     def __str__(self) -> str:
         return f"{self.kind} {self.name} ({self.values['serial']}, node {self.id[4:8]})"

@@ -11,7 +11,7 @@ from ledger.lifecycle.proposals import BRANCH_PREFIX
 from scripts.servers.sandbox.store.proposed_changes import ProposedChange
 from tests.month.delivery import PassReport
 from tests.month.history import Writes
-from tests.month.invariants import no_supplied_value_is_erased, require
+from tests.month.invariants import a_spared_node_keeps_its_links, no_supplied_value_is_erased, require
 from tests.month.model import SOURCES
 from tests.month.nodes import Nodes
 from tests.month.person import Held, describe_change
@@ -184,8 +184,10 @@ class MonthWithProposals(Month):
                 self._proposals[change.source_branch] = OpenedProposal(change, source, held, targets)
                 self.log.append(f"    opened {change.name}")
                 self.log_changes(before, proposed)
-                assert proposed != before, f"{change.name} has no changes."
-                require([no_supplied_value_is_erased], self.history, Writes(source, before, proposed))
+                renames_cable = self.servers.read_cable_names(change.source_branch) != self.servers.read_cable_names()
+                assert proposed != before or renames_cable, f"{change.name} has no changes."
+                on_branch = Writes(source, before, proposed, spared=await self._find_spared(source))
+                require([no_supplied_value_is_erased, a_spared_node_keeps_its_links], self.history, on_branch)
         self._check_writes(replace(writes, is_complete=not changes))
 
     async def _check_endings(self) -> None:

@@ -62,6 +62,15 @@ def find_leaving(changes: Sequence[Held]) -> set[str]:
     return leaving
 
 
+def find_spared(held: Sequence[Held], report: PassReport) -> set[str]:
+    """Return the ids of the nodes whose deletes wait for a person or a grace period, are rejected or are blocked."""
+    spared: set[str] = {member.id for item in held for member in item.change.cascade}
+    spared.update(
+        line.destination_id for line in report.coverage if line.destination_id and (line.due_at or line.blocker)
+    )
+    return spared
+
+
 def find_unwritten_renames(changes: Sequence[Held]) -> dict[str, str]:
     """Return the new name of each node whose rename is only claimed, by node id."""
     names = {}
@@ -148,6 +157,8 @@ class Explanations:
         if item is None:
             is_postponed = any(line.due_at for line in self._find_lines(difference))
             return is_postponed or self._may_have_bad_row(node) or self._waits_with_parent(node)
+        if difference.dropped_id is not None:  # The link shares the fate of that node.
+            return self.explains(Difference(None, self._nodes[difference.dropped_id]))
         is_about_parent = difference.field == PARENT_FIELDS.get(item.kind)
         return is_about_parent and self._has_contested_parent(item, node)
 

@@ -20,6 +20,7 @@ from tests.month.model import (
     ASSETS,
     ATTRIBUTES,
     CABINET,
+    CABLE,
     DEVICE,
     DEVICE_SOURCES,
     ENDPOINTS,
@@ -39,6 +40,7 @@ from tests.month.model import (
 )
 from tests.month.nodes import Node, Nodes
 from tests.support.harness.cli import TOKEN
+from tests.support.plans.planning import mapped
 from tests.support.plans.sandbox_schema import STATUS, attribute, kind, relationship
 from tests.support.servers.rest_source import RestServer, serve_rows
 from tests.support.servers.sandbox import RunningSandbox
@@ -61,6 +63,7 @@ class Servers:
             rows[f"lab.{ENDPOINTS[item.kind]}"].append(item.build_row(settings.blank))
         for row in model.export_sheet() if source == ASSETS else ():
             rows["lab.ports" if row.target.port else "lab.devices"].append(row.build_row(settings.blank))
+        rows["lab.cables"] = [cable.build_row(model.export(source)) for cable in model.cables if cable.source == source]
         api = self.apis.get(source)
         if api is not None:
             api.token, api.rows = settings.token, rows
@@ -78,7 +81,12 @@ class Servers:
         """Return what a branch of Infrahub has, by node id."""
         with self.infrahub.store.lock:
             stored = self.infrahub.store.branches[branch].nodes
-            return {node_id: _read_node(node, stored) for node_id, node in stored.items() if node.kind.name != TAG}
+            return {node.id: _read_node(node, stored) for node in stored.values() if node.kind.name in ENDPOINTS}
+
+    def read_cable_names(self, branch: str = "main") -> list[str]:
+        with self.infrahub.store.lock:
+            stored = self.infrahub.store.branches[branch].nodes
+            return sorted(node.read("name") for node in stored.values() if node.kind.name == CABLE)
 
     def list_open_runs(self) -> list[str]:
         """Return the ids of the runs whose Proposed Changes are open."""
@@ -135,7 +143,9 @@ def _read_node(node: StoredNode, stored: Mapping[str, StoredNode]) -> Node:
         tags = {stored[tag_id].read("name") for tag_id in node.peer_ids(node.kind.ends["tags"].slot)}
         values |= {tag: tag in tags or None for tag in TAGS}
     parent_field = PARENT_FIELDS.get(node.kind.name)
-    return Node(node.id, node.kind.name, values, find_peer(parent_field) if parent_field else None, peer_ids)
+    cable_id = find_peer("cable") if node.kind.name == PORT else None
+    cable = stored[cable_id].read("serial") if cable_id else None
+    return Node(node.id, node.kind.name, values, find_peer(parent_field) if parent_field else None, peer_ids, cable)
 
 
 def _build_configuration(source: Source, api: RestServer | None) -> dict[str, Any]:
@@ -146,6 +156,8 @@ def _build_configuration(source: Source, api: RestServer | None) -> dict[str, An
         entries = [_build_entry(DEVICE, site=SITE, tags=TAG)]
     else:
         entries = [_build_entry(DEVICE, site=SITE, backup_site=SITE, tags=TAG), _build_entry(PORT, parent=DEVICE)]
+        fields = [mapped("name"), mapped("serial"), mapped("ends", reference=PORT)]
+        entries.append({"name": CABLE, "mapping": "lab.cables", "identifiers": ["name"], "fields": fields})
     if api is not None:
         settings = {"url": api.url, "token": source.token, "verify_ssl": False}  # Loading the system's CAs is slow.
     else:  # Files allow the shortcut. They have no token, so a filter stands for it.
@@ -227,6 +239,10 @@ def _build_schema() -> dict[str, Any]:
         relationship("tags", TAG, "device__tag", cardinality="many"),
         relationship("ports", PORT, "device__port", **children),
     ]
+    of_port = [
+        relationship("device", DEVICE, "device__port", kind="Parent", **mandatory),
+        relationship("cable", CABLE, "cable__port"),
+    ]
     nodes = [
         build_kind("Site", [relationship("places", "LabPlace", "site__place", **children)]),
         build_kind("Rack", in_site, "site") | {"inherit_from": ["LabPlace"]},
@@ -234,7 +250,8 @@ def _build_schema() -> dict[str, Any]:
         build_kind("Sensor", [relationship("place", "LabPlace", "sensor__place")]),
         build_kind("Tag", []),
         build_kind("Device", of_device),
-        build_kind("Port", [relationship("device", DEVICE, "device__port", kind="Parent", **mandatory)], "device"),
+        build_kind("Port", of_port, "device"),
+        build_kind("Cable", [relationship("ends", PORT, "cable__port", cardinality="many")]),
     ]
     place = build_kind("Place", in_site, "site") | {"used_by": [RACK, CABINET]}
     del place["inherit_from"]

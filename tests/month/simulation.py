@@ -42,6 +42,7 @@ from tests.month.reports import (
     describe_decisions,
     find_held_for_edits,
     find_leaving,
+    find_spared,
     find_unwritten_renames,
     list_requests,
 )
@@ -341,6 +342,8 @@ class Month:
         self.counts["pass_with_conflict"] += any(line.conflicts for line in report.coverage)
         self.counts["pass_with_blocked_delete"] += any(line.blocker for line in report.coverage)
         self.counts["pass_with_postponed_delete"] += any(line.due_at for line in report.coverage)
+        cabled = {node.id for node in self.servers.read_nodes().values() if node.cable}
+        self.counts["pass_with_spared_cable"] += not cabled.isdisjoint(find_spared(held, report))
         if source == ASSETS:
             self.counts["pass_with_duplicate_rows"] += bool(self.history.sheet.matches.disputed)
             self.counts["pass_with_lagging_row"] += bool(self.history.sheet.matches.lagging)
@@ -397,7 +400,11 @@ class Month:
 
     async def _check_step(self, source: str, before: Nodes, held: Sequence[Held]) -> None:
         writes = build_writes(source, before, self.servers.read_nodes(), held, self.person.approved)
-        self._check_writes(replace(writes, had_fault=self._count_fired_faults() > self._faults_before_step))
+        had_fault = self._count_fired_faults() > self._faults_before_step
+        self._check_writes(replace(writes, had_fault=had_fault, spared=await self._find_spared(source)))
+
+    async def _find_spared(self, source: str) -> set[str]:
+        return find_spared(await self.list_held(source), self.reports[source])
 
     def _count_fired_faults(self) -> int:
         return sum(fault.fired for fault in self.servers.infrahub.faults.active())
