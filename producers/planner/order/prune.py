@@ -105,9 +105,9 @@ def prepare_prune(
     if not candidates:
         return replace(nothing, not_due=not_due)
     graph = _read_graph(context, read_cascades, candidates)
-    for skipped in diff.matches.skipped_unlinks:  # These links wait for the deletes, so they must not block them.
-        if skipped.unlink.field in context.schema.kinds[skipped.unlink.node.kind].relationships:
-            graph.remove_links([Link(*skipped.unlink)])
+    for kept in diff.matches.skipped_unlinks:  # These links wait for the deletes, so they must not block them.
+        if kept.unlink.field in context.schema.kinds[kept.unlink.node.kind].relationships:
+            graph.remove_links([Link(*kept.unlink)])
     in_grace = _find_blockers_in_grace(context, diff, graph, replaced, not_due)
     early = find_due_dates(context, pruned & replaced)
     early_by_write = _group_early_nodes(graph, in_the_way, replaced, early)
