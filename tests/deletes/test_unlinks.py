@@ -7,11 +7,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from pydantic import SecretStr
 
 from ledger import Application, PlanOptions
 from ledger.app.context import Context
 from ledger.app.reports.drift import check_drift
 from ledger.app.sync.passes import SyncResult
+from ledger.app.tokens import Role, create_token
+from ledger.core.exit_codes import ExitCode
 from ledger.plan.coverage import CoverageLine
 from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.harness.lab import BY_NAME, NAME
@@ -64,6 +67,15 @@ class Network:
             self.config["filters"] = [{"field": "name", "operation": "!=", "value": str(len(self.rows) + 0.5)}]
 
     async def sync(self, options: PlanOptions = PRUNE) -> SyncResult:
+        return await self.app.sync(self.write(), options)
+
+    def run_command(self, exit_code: ExitCode) -> Any:
+        """Sync on the command line, which reads the settings anew."""
+        return self.cli.read(
+            exit_code, "sync", "--yes", "--prune", "--continue-on-error", "--config-file", str(self.write())
+        )
+
+    def write(self) -> Path:
         config = dict(self.config)
         name, note = mapped("name"), mapped("note")
         ports = [mapped("ports", reference="LabPort")] if self.lists_ports else []
@@ -79,7 +91,7 @@ class Network:
         for row in self.rows.values():
             rows[row["endpoint"]].append(row)
         config |= {"name": "net", "destination": {"name": "infrahub"}, "track_renames": True}
-        return await self.app.sync(write_config(self.cli.folder, rows, mapping, **config).path, options)
+        return write_config(self.cli.folder, rows, mapping, **config).path
 
     async def approve(self, result: SyncResult) -> None:
         await self.app.approve(get_request(result), reason="Checked.")
@@ -307,7 +319,32 @@ async def test_invalid_row_does_not_unplug_a_rejected_switch(net: Network) -> No
     assert net.read() == before
 
 
+@slow
+async def test_later_edits_sync_after_a_rule_has_held_the_unlinks_themselves(net: Network) -> None:
+    expected = net.read()
+    net.cli.declare("require_approval = { deletes = true, more_than = 3 }")
+    net.delete("sw1", "old", hold=False)
+    run_id = net.run_command(ExitCode.APPROVAL_MISSING)["held_run"]["run_id"]
+    token = await create_token(net.context, f"approver-{run_id[-8:]}", Role.APPROVER)
+    await net.app.reject(run_id, reason="A mistake.", token=SecretStr(token.text))
+
+    for row, node in (("c1", CABLE), ("sw2", "sw2")):
+        net.rows[row]["note"] = expected[node]["note"] = "later"
+        net.run_command(ExitCode.DONE)
+        assert net.read() == expected
+
+
 # Grace periods and problems
+
+
+@slow
+async def test_links_stay_if_there_are_too_many_deletes(net: Network) -> None:
+    before = net.read()
+    net.cli.declare("max_deletes = 1")
+    net.delete("sw1", "sw2", hold=False)
+    net.run_command(ExitCode.DONE)
+
+    assert net.read() == before
 
 
 @slow
