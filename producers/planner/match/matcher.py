@@ -288,16 +288,22 @@ def _list_unmatched_nodes(context: PlanningContext, matches: Matches, displaced:
                 continue
             # An invalid row with the node's name still means that the object should exist. That does not hold if the
             # name passes to another object, as sw1/eth0 does when another device becomes sw1.
-            if node.ref not in matches.refs or _loses_name(node.id, matches, displaced):
+            if node.ref not in matches.refs or _loses_name(context, node.id, matches, displaced):
                 unmatched.append(node)
     return unmatched
 
 
-def _loses_name(node_id: str, matches: Matches, displaced: Set[str]) -> bool:
-    """Return whether a node is renamed or displaced or, if it has no row, whether one of its ancestors is."""
+def _loses_name(context: PlanningContext, node_id: str, matches: Matches, displaced: Set[str]) -> bool:
+    """Return whether the source no longer means a node by its name or, if it has no row, one of its ancestors."""
     node = matches.destination.nodes.get(node_id)
     if node is None:
         return False
     if row := matches.get_row(node_id):
         return row.ref != node.ref
-    return node_id in displaced or any(_loses_name(parent, matches, displaced) for parent in node.parent_ids)
+    if node_id in displaced:
+        return True
+    # A node that stays for another source keeps its name in Infrahub, but this source has still given it away.
+    successor = matches.nodes_by_ref.get(node.ref) if node.ref else None
+    if successor is not None and successor.ref != node.ref and context.claims.is_used_by_others(node_id):
+        return True
+    return any(_loses_name(context, parent, matches, displaced) for parent in node.parent_ids)
