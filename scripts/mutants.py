@@ -500,7 +500,7 @@ MUTANTS = (
     Mutant(
         "the ledger stores only the changed coverage lines",
         "ledger/plan/read.py",
-        "return filter(is_changed, self.iter_coverage())",
+        "return filter(is_stored, self.iter_coverage())",
         "return self.iter_coverage()",
         "tests/plans/test_storage.py::test_plan_round_trips_exactly_without_its_unchanged_lines",
     ),

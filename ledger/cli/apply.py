@@ -417,9 +417,9 @@ def _print_rejection(approval: Approval) -> None:
     targets = approval.decision.targets if approval.decision else []
     changes = format_count(len(targets), "change") if targets else "all changes"
     stderr.print(f"Rejected {changes} of run {approval.run_id}.")
-    causes = {hold.cause for hold in approval.request.holds}
-    has_doubted_renames = "reassigned_ids" in causes
-    has_other_changes = causes != {"reassigned_ids"}
+    holds = approval.request.holds
+    has_doubted_renames = any(hold.doubts_renames for hold in holds)
+    has_other_changes = not holds or not all(hold.doubts_renames for hold in holds)
     if has_doubted_renames:  # Rejecting them refuses no change: it says that the rows are not the same objects.
         stderr.print(f"The next pass of {approval.request.source} matches the rows of rejected renames by key.")
     if has_other_changes:

@@ -352,6 +352,9 @@ def print_unclaimed(saved: Plan) -> None:
     count = saved.omissions.unclaimed
     if count:
         print_line(f"Left alone: {format_count(count, 'object')} in Infrahub that no source claims.", "dim")
+    if saved.omissions.orphans:
+        orphans = format_count(saved.omissions.orphans, "object")
+        print_line(f"Left alone: {orphans} that this source dropped earlier. See `apply-ledger plan --detail`.", "dim")
 
 
 def show(

@@ -14,7 +14,7 @@ from ledger.database.connections import PAGE_SIZE, Session
 from ledger.database.errors import StoreError
 from ledger.plan.canonical import object_key
 from ledger.plan.files import CLAIMS_FILE, COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE, split_lines
-from ledger.plan.manifest import encode_checksum_body
+from ledger.plan.manifest import CoverageRecord, encode_checksum_body
 from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact
 
 
@@ -27,6 +27,12 @@ class StoredArtifact:
     source: str
     manifest: bytes
     digest: str
+
+    @property
+    def coverage(self) -> CoverageRecord | None:
+        """What the manifest records about the coverage report, if the plan has one."""
+        record = json.loads(self.manifest).get("coverage")
+        return CoverageRecord.model_validate(record) if record else None
 
 
 class PlanQueries:
@@ -47,7 +53,7 @@ class PlanQueries:
             body=encode_checksum_body(artifact.manifest_document),
             lines=io.BytesIO(raw.operations_bytes),
             object_keys=keys,
-            coverage=raw.iter_changed_coverage(),
+            coverage=raw.iter_stored_coverage(),
             claims=[raw.files.get(CLAIMS_FILE, b"")],
         )
         await self.store_artifact(
@@ -102,7 +108,7 @@ class PlanQueries:
         return self._iter_lines("plan_lines", checksum)
 
     def iter_coverage_lines(self, checksum: str) -> AsyncIterator[bytes]:
-        """Yield the changed lines of a plan's coverage report in order. Unchanged objects are not stored."""
+        """Yield the stored lines of a plan's coverage report in order."""
         return self._iter_lines("coverage_lines", checksum)
 
     async def iter_claim_lines(self, checksum: str) -> AsyncIterator[bytes]:
@@ -172,7 +178,7 @@ class PlanQueries:
         )
 
     async def read_plan(self, binding_id: int, run_id: str) -> PlanArtifact:
-        """Return the ledger's copy of a run's plan, whose coverage report lacks the unchanged objects.
+        """Return the ledger's copy of a run's plan, whose coverage report lacks the unchanged and unstored lines.
 
         Raises:
             StoreError: The plan has not been stored.

@@ -5,6 +5,8 @@ skipped resources appear only here. Review and blame read the observed values fr
 
 The line of a resource without an action or a conflict is *unchanged*, and all others are *changed*. Unchanged lines
 grow with the inventory, and no write depends on them. So they are digested, but parsed only to be shown.
+
+The ledger stores the changed lines, except for the skipped objects that a pass marks as ``unstored`` (ADR 0084).
 """
 
 from __future__ import annotations
@@ -57,6 +59,11 @@ COVERAGE_ACTIONS: tuple[CoverageAction, ...] = get_args(CoverageAction)
 _OPERATION_ACTION: Mapping[CoverageAction, str] = {"create": "create", "update": "update", "remove": "delete"}
 _LINE_PREFIXES = {action: f'{{"action":"{action}"'.encode() for action in COVERAGE_ACTIONS}
 """The start of an encoded line. The key "action" sorts first, so lines can be told apart without decoding them."""
+_UNSTORED_SUFFIX = b',"unstored":true}\n'
+"""This key sorts last, so no value inside a line can pass for it."""
+
+IN_GRACE = "in_grace"
+"""The key under which a manifest counts the unstored lines that have a due date."""
 
 ConflictStatus = Literal["open", "overruled", "prevails", "forced", "changed"]
 OnConflict = Literal["skip", "fail"]
@@ -216,6 +223,7 @@ class CoverageLine(StrictModel):
         due_at: When a delete that waits for a grace period is due: ``2027-01-05T09:00:00Z``, or ``AFTER_RELEASE``.
         problem: The key of the problem for which the resource was skipped, if it was skipped for one.
         hold: The rule or guard that holds this change. None if it waits only because it needs another held change.
+        unstored: The ledger only counts this line. That is valid only if it :attr:`is_only_reported`.
     """
 
     kind: str
@@ -247,6 +255,7 @@ class CoverageLine(StrictModel):
     due_at: Annotated[str, AfterValidator(_require_due_date)] | None = None
     problem: str | None = None
     hold: HoldCause | None = None
+    unstored: bool = False
 
     @model_validator(mode="before")
     @classmethod
@@ -285,10 +294,19 @@ class CoverageLine(StrictModel):
             yield "action none must not have differences"
         if self.entry is None and self.action not in ("remove", "skip"):
             yield "the mapping entry is missing"
+        if self.unstored and not self.is_only_reported:
+            yield "unstored requires a skipped object that the plan neither takes over nor releases"
 
     def _derive_id(self) -> str | None:
         action = _OPERATION_ACTION.get(self.action)
         return None if action is None else canonical_operation_id(action, self.kind, self.identity)
+
+    @property
+    def is_only_reported(self) -> bool:
+        """Whether the line is of a skipped object, and no check or decision reads it."""
+        if self.action != "skip" or self.disposition is None or self.hold is not None or self.due_at == AFTER_RELEASE:
+            return False
+        return all(conflict.is_lost for conflict in self.conflicts)
 
     @property
     def target(self) -> TargetId | None:
@@ -397,6 +415,11 @@ def is_changed(line: bytes) -> bool:
     return not _has_action(line, "none") or b'"conflicts":' in line
 
 
+def is_stored(line: bytes) -> bool:
+    """Return whether the ledger keeps an encoded line."""
+    return is_changed(line) and not line.endswith(_UNSTORED_SUFFIX)
+
+
 def _has_action(line: bytes, action: CoverageAction) -> bool:
     return line.startswith(_LINE_PREFIXES[action])
 
@@ -405,15 +428,29 @@ def summarise_coverage(lines: Iterable[bytes]) -> CoverageRecord:
     """Return what the manifest records about these encoded lines."""
     digest, changes_digest = hashlib.sha256(), hashlib.sha256()
     counts: dict[str, int] = dict.fromkeys(COVERAGE_ACTIONS, 0)
+    unstored: Counter[str] = Counter()
     for line in lines:
         digest.update(line)
         if not is_changed(line):
             counts["none"] += 1
             continue
-        changes_digest.update(line)
+        if is_stored(line):
+            changes_digest.update(line)
+        else:
+            unstored[_classify_unstored(line)] += 1
         for action in COVERAGE_ACTIONS:
             counts[action] += _has_action(line, action)
-    return CoverageRecord(digest=digest.hexdigest(), changes_digest=changes_digest.hexdigest(), counts=counts)
+    return CoverageRecord(
+        digest=digest.hexdigest(), changes_digest=changes_digest.hexdigest(), counts=counts, unstored=dict(unstored)
+    )
+
+
+def _classify_unstored(line: bytes) -> str:
+    try:
+        record = json.loads(line)
+    except (ValueError, RecursionError):  # Parsing the report refuses the plan, and says why.
+        return "malformed"
+    return IN_GRACE if "due_at" in record else str(record.get("disposition"))
 
 
 def read_observed_values(lines: Iterable[bytes]) -> dict[str, dict[str, Any]]:

@@ -41,7 +41,8 @@ class Hold(StrictModel):
     Attributes:
         cause: The rule or guard. Behaviour depends only on this.
         reason: A clause that completes "The plan is held, because ...".
-        kind: For a mass loss, the kind that has it. Plans of version 0.5.0 and earlier name neither it nor the field.
+        kind: The kind that has a mass loss, or whose ``update_only`` rows move. Plans of version 0.5.0 and earlier
+            name neither it nor the field.
         field: The field whose values are lost. None if the objects themselves are.
     """
 
@@ -49,6 +50,11 @@ class Hold(StrictModel):
     reason: SafeText
     kind: str | None = Field(default=None, exclude_if=lambda value: value is None)
     field: str | None = Field(default=None, exclude_if=lambda value: value is None)
+
+    @property
+    def doubts_renames(self) -> bool:
+        """Whether to reject its changes is to say that their rows must be matched by key."""
+        return self.cause == "reassigned_ids" and self.kind is None
 
     @property
     def label(self) -> str:

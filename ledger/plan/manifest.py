@@ -59,13 +59,15 @@ class CoverageRecord(StrictModel):
 
     Attributes:
         digest: The SHA-256 of the file.
-        changes_digest: The SHA-256 of its changed lines, which are the only ones that the ledger stores.
+        changes_digest: The SHA-256 of the lines that the ledger stores: the changed ones that are not ``unstored``.
         counts: The number of lines of each action.
+        unstored: The number of ``unstored`` lines by disposition. Those with a due date count as ``in_grace`` instead.
     """
 
     digest: Sha256Hex
     changes_digest: Sha256Hex
     counts: dict[str, Annotated[int, Field(ge=0)]]
+    unstored: dict[str, Annotated[int, Field(ge=0)]] = Field(default_factory=dict, exclude_if=lambda counts: not counts)
 
 
 class Account(StrictModel):

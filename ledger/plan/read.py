@@ -29,6 +29,7 @@ from ledger.plan.coverage import (
     check_coverage_order,
     check_unique_resources,
     is_changed,
+    is_stored,
     read_observed_values,
 )
 from ledger.plan.describe import format_object, short_repr
@@ -104,9 +105,9 @@ class RawPlanArtifact:
         """Yield all lines of the coverage report with their newlines."""
         return io.BytesIO(self.files.get(COVERAGE_FILE, b""))
 
-    def iter_changed_coverage(self) -> Iterator[bytes]:
-        """Yield the changed lines of the coverage report, which are those that the ledger stores."""
-        return filter(is_changed, self.iter_coverage())
+    def iter_stored_coverage(self) -> Iterator[bytes]:
+        """Yield the lines of the coverage report that the ledger stores."""
+        return filter(is_stored, self.iter_coverage())
 
     @property
     def claims_lines(self) -> list[bytes] | None:
@@ -190,7 +191,7 @@ class PlanArtifact:
         """The values that the updates of a verified plan replace, or None without ``partial_updates``."""
         if COVERAGE_FILE not in self.raw.files or not self.manifest.partial_updates:
             return None
-        return read_observed_values(self.raw.iter_changed_coverage())
+        return read_observed_values(self.raw.iter_stored_coverage())
 
     def describe_origin(self, operation: PlannedOperation) -> str:
         """Return an operation's place in its document and the entries that it refers to, or "" if it has none."""

@@ -78,6 +78,7 @@ class Omissions(BaseModel):
     )
     kept_edits: int = Field(default=0, description="The fields in which `on_drift` keeps a manual edit.")
     unclaimed: int = Field(default=0, description="The objects that no source claims, unless the plan lists them.")
+    orphans: int = Field(default=0, description="The objects that the source dropped earlier, unless they are listed.")
     unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")
     has_unselected: bool = Field(default=False, description="Whether `--only` leaves out changes or problems.")
     grace: GraceSummary = Field(default=GraceSummary(), description="The objects that wait for `prune_after`.")

@@ -245,12 +245,20 @@ class SavedPlan:
         return self.artifact.operations
 
     @cached_property
+    def unlisted(self) -> Counter[str]:
+        """The skipped objects that this copy of the plan only counts, as in ``CoverageRecord.unstored``."""
+        if self.manifest.coverage is None or any(line.unstored for line in self.coverage or ()):
+            return Counter()
+        return Counter(self.manifest.coverage.unstored)
+
+    @cached_property
     def summary(self) -> PlanSummary:
         """The plan's totals."""
         # Without a coverage report, only the objects that have an operation can be counted.
         records = self.coverage or [operation for operation in self.operations if operation.step is None]
         counts = Counter(_get_coverage_action(record) for record in records)
         counts["none"] += self.artifact.unchanged_counts.total()
+        counts["skip"] += self.unlisted.total()
         return PlanSummary(
             counts={action: counts[action] for action in COVERAGE_ACTIONS},
             coverage_recorded=self.coverage is not None,
@@ -294,7 +302,7 @@ def read_saved_plan(run_dir: Path) -> SavedPlan:
 def verify_stored_plan(artifact: PlanArtifact) -> SavedPlan:
     """Verify the ledger's copy of a plan for review."""
     raw = artifact.raw
-    problems = check_stored_plan(raw.manifest_bytes, artifact.lines, raw.iter_coverage(), raw.claims_lines or ())
+    problems = check_stored_plan(raw.manifest_bytes, artifact.lines, raw.iter_stored_coverage(), raw.claims_lines or ())
     return _build_saved_plan(artifact, problems)
 
 

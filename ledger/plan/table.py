@@ -46,7 +46,7 @@ def write_plan_table(run_dir: Path) -> None:
         ApplyLedgerError: The plan cannot be read, or the write fails.
     """
     raw = read_raw_artifact(run_dir)
-    records = join_coverage(io.BytesIO(raw.operations_bytes), raw.iter_changed_coverage())
+    records = join_coverage(io.BytesIO(raw.operations_bytes), raw.iter_stored_coverage())
     rows = (_build_row(operation, coverage) for operation, coverage in records)
     path = run_dir / PLAN_TABLE
     with DurableFile(path) as durable, translate_write_errors(path):

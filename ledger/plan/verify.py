@@ -262,8 +262,8 @@ def check_stored_plan(
 ) -> list[Finding]:
     """Check the ledger's copy of a plan against the checksum and the digests in its manifest.
 
-    Lines include their newline. ``coverage_lines`` are the changed lines, which are all that the ledger stores. The
-    caller still has to compare the manifest with the commit, through ``artifact_digest``.
+    Lines include their newline. ``coverage_lines`` are only those that the ledger stores. The caller still has to
+    compare the manifest with the commit, through ``artifact_digest``.
     """
     try:
         document = decode_manifest(manifest_bytes)

@@ -94,6 +94,7 @@ class ChangeList:
         self._resources = [*sort_deletes(changed), *sorted(others, key=_get_review_order)]
         self._ordinals = {operation.operation_id: ordinal for ordinal, operation in enumerate(operations)}
         self.branch_agnostic_count = sum(resource.is_branch_agnostic for resource in changed)
+        self.unstored_count = sum(line.unstored for line in coverage)
         self._is_held = any(resource.hold for resource in changed)
 
     @cached_property

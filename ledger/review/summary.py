@@ -10,9 +10,9 @@ from rich.text import Text
 
 from ledger.core.errors import Finding, format_sentence
 from ledger.core.text import format_count, sanitize_message, shorten_text
-from ledger.plan.coverage import COVERAGE_ACTIONS
+from ledger.plan.coverage import COVERAGE_ACTIONS, IN_GRACE
 from ledger.plan.describe import escape_name
-from ledger.plan.dispositions import format_unapplied, label_disposition
+from ledger.plan.dispositions import DISPOSITIONS, format_unapplied, label_disposition
 from ledger.plan.manifest import APPLICABLE_FORMATS, Lineage
 from ledger.plan.model import CoverageAction, collect_removed
 from ledger.plan.report import MAX_EXAMPLES, Problem, SelectedObject
@@ -214,6 +214,10 @@ def print_notes(printer: Printer, saved: SavedPlan, resources: Sequence[Resource
         notes.append(scope)
     if not summary.coverage_recorded:
         notes.append("Coverage not recorded: the number of resources without an operation is unknown.")
+    if saved.unlisted:
+        objects = format_count(saved.unlisted.total(), "object")
+        notes.append(f"The ledger only counts {objects} whose differences this run did not apply.")
+        notes.append("`apply-ledger plan --continue-on-error --detail` lists the present ones.")
     count = sum(1 for resource in resources if resource.steps)
     if count:
         subject = "object needs" if count == 1 else "objects need"
@@ -241,6 +245,10 @@ def describe_totals(saved: SavedPlan) -> str:
     summary, manifest = saved.summary, saved.manifest
     skipped = Counter(line.disposition for line in saved.coverage or () if line.disposition)
     in_grace = sum(1 for line in saved.coverage or () if line.disposition and line.due_at)
+    for disposition in DISPOSITIONS:
+        skipped[disposition] += saved.unlisted[disposition]
+    skipped["left_alone"] += saved.unlisted[IN_GRACE]
+    in_grace += saved.unlisted[IN_GRACE]
     counts = {
         "to create": summary.counts["create"],
         "to update": summary.counts["update"],

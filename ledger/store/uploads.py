@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import io
 import zlib
 from collections.abc import Mapping
 from datetime import datetime
@@ -12,8 +13,11 @@ from typing import NamedTuple
 from ledger.core.binding import DestinationBinding
 from ledger.core.principal import ProofFields
 from ledger.database.connections import Session
+from ledger.database.plans import StoredArtifact
 from ledger.events.commit import PlanCommit
 from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.coverage import is_changed
+from ledger.plan.files import COVERAGE_FILE
 from ledger.store.inbox import parse_commit
 
 
@@ -53,6 +57,16 @@ class UploadQueries:
         contents = await asyncio.to_thread(lambda: [zlib.decompress(data) for data in row["contents"]])
         return dict(zip(row["paths"], contents, strict=True))
 
+    async def read_uploaded_coverage(self, stored: StoredArtifact) -> list[bytes] | None:
+        """Return all changed coverage lines of a plan, or None if none are unstored or its upload is gone."""
+        recorded = stored.coverage
+        if recorded is None or not recorded.unstored:
+            return None
+        compressed = await self._session.fetch_value("uploaded_file", bytes.fromhex(stored.digest), COVERAGE_FILE)
+        if compressed is None:
+            return None
+        return await asyncio.to_thread(_unpack_changed_lines, compressed, recorded.digest)
+
     async def find_uploaded_commit(self, published: PlanCommit) -> PlanCommit | None:
         """Return a published commit with the identity of its uploader, or None if no valid token has uploaded it."""
         body = await self._session.fetch_value("uploaded_commit", _hash_commit(published))
@@ -79,6 +93,13 @@ class UploadQueries:
     async def remove_upload(self, upload: ExpiredUpload) -> None:
         """Remove an upload from the database, unless it has been repeated since it was listed."""
         await self._session.fetch_value("remove_upload", upload.id, upload.uploaded_at)
+
+
+def _unpack_changed_lines(compressed: bytes, digest: str) -> list[bytes] | None:
+    data = zlib.decompress(compressed)
+    if hashlib.sha256(data).hexdigest() != digest:  # It is not the file that the writer has verified.
+        return None
+    return [line for line in io.BytesIO(data) if is_changed(line)]
 
 
 def _hash_commit(commit: PlanCommit) -> bytes:

@@ -305,9 +305,9 @@ async def _get_run(call: Call, run_id: _RunId, binding_id: Annotated[int, Body(g
 
 @_queries.post("/baseline")
 async def _compare_with_baseline(
-    call: Call, destination: Destination, source: _Source, manifest: PlanManifest, operation_ids: _Ids
+    call: Call, destination: Destination, source: _Source, manifest: PlanManifest
 ) -> Response:
-    return await call.answer(await call.backend.adds_to_baseline(destination.binding, source, manifest, operation_ids))
+    return await call.answer(await call.backend.adds_to_baseline(destination.binding, source, manifest))
 
 
 @_queries.post("/final-runs")

@@ -239,6 +239,7 @@ class Matches:
         protected: The ids of the nodes that skipped rows of ``update_only`` entries may describe, and of those
             that a missing nested list may hold.
         unmatched_rows: The names of the ``update_only`` rows that have no object, by their position.
+        former_nodes: For each node to which such a row has followed its name, the one that it described so far.
     """
 
     destination: DestinationSide
@@ -255,6 +256,7 @@ class Matches:
     needs_second_pass: bool = False
     protected: Set[str] = frozenset()
     unmatched_rows: Mapping[str, str] = field(default_factory=dict)
+    former_nodes: Mapping[str, NodeRecord] = field(default_factory=dict)
 
     def get_node(self, row: Row) -> NodeRecord | None:
         """Return the node of a row, or None if the row has no match."""

@@ -34,6 +34,7 @@ from producers.planner.match.matcher import match_rows
 from producers.planner.match.missed_nodes import compute_missed_nodes
 from producers.planner.match.missing_lists import protect_missing_lists
 from producers.planner.match.missing_nodes import block_default_only_rows, block_renames_to_taken_keys
+from producers.planner.match.moves import hold_copies
 from producers.planner.match.qualified_names import qualify_names
 from producers.planner.match.references import resolve_references
 from producers.planner.match.renames import claim_doubted_keys, list_doubted_ancestor_needs
@@ -56,6 +57,7 @@ from producers.planner.triage.parts import PlanPart
 from producers.planner.triage.rejected_values import drop_rejected_values
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.selection_report import explain_selection
+from producers.planner.triage.unstored import count_standing_differences
 
 _TEMPLATE_WARNING = (
     "This plan needs a second pass for what Infrahub copies from templates. "
@@ -159,11 +161,12 @@ async def decide_plan(
         triage = Triage([PlanPart(wanted)], problems=[], warnings=[])
     else:
         triage = await in_thread(triage_changes, context, computed, wanted, request, selection)
-    selected, omissions = [], triage.omissions
+    selected = []
     if selection is not None:
         if len(await in_thread(list_problems, context.source, computed)) > len(problems):
-            omissions = omissions.model_copy(update={"has_unselected": True})
+            triage = triage._replace(omissions=triage.omissions.model_copy(update={"has_unselected": True}))
         selected = await in_thread(explain_selection, context, computed, selection, triage.parts, triage.standing)
+    triage = await in_thread(count_standing_differences, context, triage)
 
     warnings = [*triage.warnings, *computed.warnings]
     if not is_revert:  # A revert is planned without the policy.
@@ -179,7 +182,7 @@ async def decide_plan(
         parts=triage.parts,
         unchanged=computed.unchanged,
         problems=[*problems, *triage.problems],
-        omissions=omissions,
+        omissions=triage.omissions,
         unmatched_rows=list(computed.matches.unmatched_rows.values()),
         selected=selected,
         warnings=warnings,
@@ -243,6 +246,9 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
 
     undone = find_undone_edits(context, diff.matches, ordered.drafts)
     needs = [*ordered.needs, *undone.needs, *list_doubted_ancestor_needs(diff.matches, ordered.drafts)]
+    move_holds, move_needs = hold_copies(context, diff.matches, ordered.drafts)
+    holds = holds.merge(move_holds)
+    needs += move_needs
     if isinstance(extracted, Declaration):
         needs += list_first_delete_needs(context, diff, ordered.drafts, extracted.deleted_first)
     else:

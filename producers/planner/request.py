@@ -48,8 +48,8 @@ class PlanOptions:
         prune: Delete the objects that were created through this ledger and that this source was the last to map.
             Without it, the deletes of a document, a replacement or a key handover are held.
         prune_adopted: Prune, and include objects that existed before a source mapped them.
-        ignore_unclaimed: Only count the objects that no source claims, instead of recording a delete for each. Every
-            pass does, because it would record the same deletes again with each change.
+        ignore_unclaimed: Only count the objects that no source claims, earlier orphans included, and let the ledger
+            only count the skipped ones. Every pass does, because it would store them again with each change.
         only: Narrow the plan to these kinds, generics and objects, with the changes that they need. An object is
             given by its name, by its kind and name, or by its id. A single string is one such term.
     """

@@ -8,6 +8,10 @@ select ledger.remove_upload($1, $2);
 -- The digest covers the manifest, and the manifest covers all other files. So any upload with this digest will do.
 select paths, contents from ledger.upload where artifact_digest = $1 order by id limit 1;
 
+-- name: uploaded_file
+-- The file with path $2.
+select contents[array_position(paths, $2)] from ledger.upload where artifact_digest = $1 order by id limit 1;
+
 -- name: has_uploaded_files
 select exists (select from ledger.upload where artifact_digest = $1);
 
@@ -49,6 +53,7 @@ where c.token_id = $1 and u.artifact_digest <> $2
 -- The uploads that no writer will read. $1 is the retention in days. An upload gets at least an hour for its commit to
 -- arrive. A run that has ended early can be resumed, so it keeps its upload until its source has moved on. A schedule
 -- can fail every minute, so only its latest five runs keep theirs, as with run directories.
+-- Only an upload has the unstored lines of its plan, so it stays for reviews until a later plan lists them anew.
 select u.id, u.uploaded_at
 from ledger.upload u
 left join lateral (select id from ledger.binding where (url, branch) = (u.url, u.branch) limit 1) b on true
@@ -63,7 +68,17 @@ where case
     when i.run_id is null then age.is_old
     when exists (select from ledger.inbox o where o.binding_id = b.id and o.run_id = u.run_id and o.state = 'open')
         then false
-    when r.state in ('applied', 'proposed', 'rejected', 'superseded') then true
+    when r.state in ('applied', 'proposed', 'rejected', 'superseded') then
+        age.is_old
+        or (select body::json #> '{coverage,unstored}' from ledger.plan where checksum = i.plan_checksum) is null
+        or exists (
+            select from ledger.inbox later
+            cross join lateral (select body::json from ledger.plan where checksum = later.plan_checksum limit 1) p
+            where (later.binding_id, later.source, later.kind) = (b.id, i.source, 'commit')
+              and later.received_at > i.received_at
+              -- A partial plan, a revert, a remainder and the second plan of a pass do not list all differences.
+              and coalesce(p.body -> 'only', p.body -> 'reverts', p.body -> 'narrows') is null
+              and (p.body -> 'is_split' is null or p.body -> 'holds' is null))
     when (r.actor, r.actor_proof) = ('scheduler', 'database_login') and r.approved_at is null
          and r.state in ('refused', 'failed', 'interrupted')
          and exists (select from ledger.run later

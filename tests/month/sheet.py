@@ -6,6 +6,8 @@ A row knows the names that it means. Suppose that one means sw1, however it spel
 2. Otherwise it may still describe a node that it has described before, unless another row has that node's name. It must
    do so if the last pass has left no doubt about that node, and its spelling has not changed.
 3. If another row means sw1 too, the two are *duplicates*. Unless they have the same values, neither describes anything.
+4. If sw1 is not the only node that the row has described, the row may be *behind*, and describe an earlier one. That
+   ends once its tag has arrived on sw1 alone.
 """
 
 from __future__ import annotations
@@ -56,19 +58,23 @@ class SheetHistory:
         rows = self._model.export_sheet()
         uses = Counter(row.target for row in rows)
         by_name = {target: node for node in nodes.values() if (target := _get_target(node, nodes))}
-        taken = {by_name[target].id for target in uses if target in by_name}
+        named = {by_name[target].id for target in uses if target in by_name}
+        earlier = {row: self._list_earlier_nodes(row, nodes, by_name) for row in rows}
+        taken = {by_name[row.target].id for row in rows if row.target in by_name and not earlier[row]}
         matches = SheetMatches(has_duplicates=len(uses) < len(rows))
         for row in rows:
             node = by_name.get(row.target)
             if node is None:
                 matches.possible[row] = self._list_former_nodes(row, nodes) - taken
                 node = self._find_remembered(row, nodes, by_name.get(Target(row.target.device)))
+                if node is not None and node.id in named:
+                    continue
             elif all(other.values == row.values for other in rows if other.target == row.target):
-                matches.possible[row] = {node.id}
+                matches.possible[row] = {node.id} | earlier[row]
             else:
                 matches.possible[row] = set()
                 matches.disputed.add(node.id)
-            is_in_doubt = uses[row.target] > 1 or uses[Target(row.target.device)] > 1
+            is_in_doubt = uses[row.target] > 1 or uses[Target(row.target.device)] > 1 or earlier[row]
             if node is not None and node.id in matches.possible[row] and not is_in_doubt:
                 matches.certain[row] = node
         for row, node in list(matches.certain.items()):  # Through its former device, another row may find this port.
@@ -77,6 +83,16 @@ class SheetHistory:
                 del matches.certain[row]
         matches.lagging = [row for row in matches.certain if row.target not in by_name]
         return matches
+
+    def _list_earlier_nodes(self, row: SheetRow, nodes: Nodes, by_name: dict[Target, Node]) -> set[str]:
+        """Return the nodes with which a row may stay, although another has its name."""
+        if row.target not in by_name:
+            return set()
+        node = by_name[row.target]
+        earlier = self._list_former_nodes(row, nodes) - {node.id}
+        tag = row.values.get(ASSET_TAG)
+        tagged = {node_id for node_id in [node.id, *earlier] if nodes[node_id].values[ASSET_TAG] == tag}
+        return set() if tag is not None and tagged == {node.id} else earlier
 
     def _list_former_nodes(self, row: SheetRow, nodes: Nodes) -> set[str]:
         """Return the nodes that a row has described, and for a port those with its name in its former devices."""

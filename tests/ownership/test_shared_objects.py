@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from ledger.plan import read_saved_plan
 from producers.planner.result import Plan
 from tests.support.harness.lab import Inventory, Lab
 from tests.support.plans.planning import operations
@@ -81,3 +82,17 @@ async def test_many_dropped_objects_are_counted_and_parents_are_named_first(lab:
     (warning,) = (await lab.plan("netbox", {"Host": {"b": {}}, "Port": {"p": {"host": "b"}}})).warnings
     assert warning.startswith("netbox has dropped 5 shared objects: LabHost 'z' stays, because cmdb and noc still have")
     assert warning.endswith("LabPort 'z / eth1' stays, because cmdb and noc still have it; and 2 more.")
+
+
+async def test_dropped_port_is_pruned_although_another_host_asks_for_the_name_of_its_shared_host(lab: Lab) -> None:
+    config = {"track_renames": True}
+    old_port, new_port = {"id": 1, "name": "eth0", "host": "sw1"}, {"id": 2, "name": "eth0", "host": "sw2"}
+    hosts = {"sw1": {"id": 1}, "sw2": {"id": 2}}
+    await lab.sync("netbox", {"Host": hosts, "Port": {"old": old_port, "new": new_port}}, config=config)
+    await lab.sync("cmdb", {"Host": {"sw1": {}}})
+
+    renamed: Inventory = {"Host": {"sw1": {"id": 2}}, "Port": {"new": new_port | {"host": "sw1"}}}
+    plan = await lab.plan("netbox", renamed, config=config, prune=True, continue_on_error=True)
+    (delete,) = read_saved_plan(plan.run_dir).operations
+    assert (delete.is_executed_delete, delete.identity["host"]["identity"]) == (True, {"name": "sw1"})
+    assert "used by cmdb" in plan.findings[0].message

@@ -13,6 +13,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import Precedence
 from ledger.events.commit import Policy
 from ledger.ownership.rules import ObjectOwnership
+from ledger.plan import read_saved_plan
 from producers.errors import PlanRefusedError
 from producers.planner.result import Plan
 from producers.run_directory import read_run_record
@@ -456,3 +457,71 @@ async def test_entry_that_becomes_update_only_stops_keeping_objects_without_a_ho
     assert (operations(run), run.omissions.unmatched_rows) == ([], 0)
     await team.sync_netbox(None, "core2", *names[2:], prune=True)
     assert "sw1" not in team.read("name")
+
+
+# A name that passes to another object
+
+REPLACED = ("sw1-old", "sw2", "sw3", "sw1")
+
+
+def list_held(plan: Plan) -> list[tuple[str, str | None]]:
+    """Return the kind and the hold of each write that waits."""
+    assert plan.held_part is not None
+    writes = read_saved_plan(plan.held_part.run_dir).artifact.content.writes
+    return sorted((change.kind, change.hold_cause) for change in writes)
+
+
+async def test_unchanged_row_stays_with_its_device_and_its_ports(team: AssetTeam) -> None:
+    row, mapping = host("SW1", "uplink", serial="F1", note=""), [HOSTS, PORTS]
+    await team.sync_sheet(row, mapping=mapping)
+    await team.sync_netbox("sw1-old", "sw2", "sw3")
+    assert is_settled(await team.plan("sheet", [row], mapping))
+    await team.sync_netbox(*REPLACED)
+    plan = await team.plan("sheet", [row], mapping)
+    assert is_settled(plan)
+    assert any("behind in 1 unchanged row" in text and "'sw1-old'" in text for text in plan.warnings)
+
+    copies_port = await team.plan("sheet", [row | {"serial": "F9"}], mapping)
+    assert list_held(copies_port) == [("LabPort", "reassigned_ids")]
+    copies_serial = await team.plan("sheet", [host("SW1", "new", serial="F1", note="new")], mapping)
+    assert list_held(copies_serial) == [("LabHost", "reassigned_ids"), ("LabPort", None)]
+    assert copies_serial.held_part is copies_serial  # Not even a claim changes before the decision.
+    displaced = await team.plan("sheet", [row, row | {"name": "sw1-old"}], mapping)
+    assert list_held(displaced) == [("LabHost", "reassigned_ids"), ("LabPort", "reassigned_ids")]
+
+
+async def test_swapped_names_move_no_value_unasked(team: AssetTeam) -> None:
+    first, second = {"name": "sw1", "note": "first"}, {"name": "sw2", "note": "second"}
+    await team.sync_sheet(first, second)
+    for old, new in (("sw1", "spare"), ("sw2", "sw1"), ("spare", "sw2")):
+        team.lab.edit(old, name=new)
+    assert is_settled(await team.plan("sheet", [first, second], [HOSTS]))
+    half_updated = await team.plan("sheet", [first | {"note": "second"}, second], [HOSTS])
+    assert list_held(half_updated) == [("LabHost", "reassigned_ids")]
+    updated = await team.sync_sheet(first | {"note": "second"}, second | {"note": "first"})
+    assert updated.operations_count == 0
+
+
+async def test_port_decides_for_itself_if_its_host_has_no_values(team: AssetTeam) -> None:
+    mapping = [HOSTS, PORTS]
+    await team.sync_sheet(host("sw1", "old"), mapping=mapping)
+    await team.sync_netbox(*REPLACED)
+    assert (await team.sync_sheet(host("sw1", "old"), mapping=mapping)).operations_count == 0
+    await team.sync_sheet(host("sw1", "new"), mapping=mapping)
+    assert team.read("note", "LabPort") == {"sw1-old": "old", "sw1": "new", "sw2": None, "sw3": None}
+
+
+async def test_links_stay_with_their_device_while_another_table_moves(team: AssetTeam) -> None:
+    await team.lab.sync("tags", {"Tag": {"leased": {}, "core": {}}})
+    mapping = [HOSTS, enrich("LabHost", ["name"], HOSTNAME, mapped("tags", reference="LabTag"), endpoint="tagged")]
+    tables: dict[str, Rows] = {
+        "hosts": [{"name": "sw1", "serial": "F1"}],
+        "tagged": [{"name": "sw1", "tags": ["leased"]}],
+    }
+    await team.sync("sheet", tables, mapping)
+    await team.sync_netbox(*REPLACED)
+    tables["hosts"] = [{"name": "sw1", "serial": "F9"}]
+    await team.sync("sheet", tables, mapping)
+    assert (team.read("serial")["sw1"], team.lab.get_peers("sw1", "tags")) == ("F9", set())
+    tables["tagged"] = [{"name": "sw1", "tags": ["leased", "core"]}]
+    assert list_held(await team.plan("sheet", tables, mapping)) == [("LabHost", "reassigned_ids")]

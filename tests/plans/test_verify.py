@@ -222,7 +222,7 @@ def test_unchanged_lines_are_digested_but_not_validated(intact: RawPlanArtifact)
 def test_stored_plan_is_checked_against_its_manifest(intact: RawPlanArtifact, part: str) -> None:
     stored = {
         "operations": split_lines(intact.operations_bytes),
-        "coverage lines": list(intact.iter_changed_coverage()),
+        "coverage lines": list(intact.iter_stored_coverage()),
         "claims": intact.claims_lines or [],
     }
     assert len(stored["coverage lines"]) == len(COVERAGE) - 1

@@ -153,10 +153,8 @@ class Backend(Protocol):
 
     # The rest of a pass
 
-    async def adds_to_baseline(
-        self, binding: DestinationBinding, source: str, manifest: PlanManifest, operation_ids: Sequence[str]
-    ) -> bool:
-        """Return whether a plan without writes has other settings or recorded deletes than the last applied run."""
+    async def adds_to_baseline(self, binding: DestinationBinding, source: str, manifest: PlanManifest) -> bool:
+        """Return whether a plan without writes has other settings than the last applied run."""
 
     async def resume(self, binding: DestinationBinding, run_id: str, reason: str) -> Receipt:
         """Queue a run again, with the policy of its commit."""

@@ -10,7 +10,6 @@ from datetime import datetime
 from pydantic import ValidationError
 
 from consumers.writer.admission.staleness import check_ledger_id, check_staleness
-from consumers.writer.history import read_history
 from ledger.app.backend.interface import PassRecord, SourceStatus, StateQuery
 from ledger.app.backend.state import read_state
 from ledger.app.context import Context
@@ -36,6 +35,7 @@ from ledger.infrahub.settings import InfrahubSettings
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.run import Run
 from ledger.ownership.rules import ObjectOwnership
+from ledger.plan.files import COVERAGE_FILE
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.read import PlanArtifact
 from ledger.review.context import ReviewContext
@@ -126,9 +126,14 @@ class LocalBackend:
     async def read_plan(self, run_id: str) -> tuple[DestinationBinding, PlanArtifact]:
         ledger = await self.context.get_existing_ledger()
         row = await find_run_binding(ledger, run_id)
-        if await ledger.get_artifact(row.id, run_id) is None:
+        stored = await ledger.get_artifact(row.id, run_id)
+        if stored is None:
             raise NotFoundError(f"No writer has verified run {run_id}.", next_action="show it where it was planned")
-        return row.binding, await ledger.read_plan(row.id, run_id)
+        artifact = await ledger.read_plan(row.id, run_id)
+        if lines := await ledger.read_uploaded_coverage(stored):
+            files = {**artifact.raw.files, COVERAGE_FILE: b"".join(lines)}
+            artifact = replace(artifact, raw=replace(artifact.raw, files=files))
+        return row.binding, artifact
 
     async def check(self, commit: PlanCommit, destination: DestinationSettings) -> DryRunResult:
         from ledger.app.runs.dry_run import check_commit  # The writer's checks are slow to import.
@@ -182,26 +187,18 @@ class LocalBackend:
     async def get_run(self, run: str) -> Run:
         return await get_run(self.context, run)
 
-    async def adds_to_baseline(
-        self, binding: DestinationBinding, source: str, manifest: PlanManifest, operation_ids: Sequence[str]
-    ) -> bool:
+    async def adds_to_baseline(self, binding: DestinationBinding, source: str, manifest: PlanManifest) -> bool:
         ledger = await self.context.get_ledger()
         row = await ledger.get_binding(binding)
         policies = await ledger.read_drift_policies(row.id) if row else {}
         if source in policies and policies[source] != (manifest.on_drift or {}):
             return True
         previous = await ledger.get_baseline_manifest(row.id, source) if row else None
-        if row is None or previous is None:
-            return bool(operation_ids)
+        if previous is None:
+            return False
         if manifest.source_fingerprints != previous.source_fingerprints:  # The pass has confirmed new ones.
             return True
-        if manifest.mapped_fields != previous.mapped_fields or manifest.prune_after != previous.prune_after:
-            return True
-        if not operation_ids:
-            return False
-        # Recorded deletes are not executed, so every later plan repeats them under the same operation ids.
-        outcomes = await read_history(previous.run_id, ledger.iter_events(row.id, run_id=previous.run_id))
-        return not all(outcomes.has_success(operation_id) for operation_id in operation_ids)
+        return manifest.mapped_fields != previous.mapped_fields or manifest.prune_after != previous.prune_after
 
     async def resume(self, binding: DestinationBinding, run_id: str, reason: str) -> Receipt:
         return await resume_run(self.context, run_id, reason=reason, target=Target(binding.url, binding.branch))

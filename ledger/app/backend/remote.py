@@ -153,12 +153,8 @@ class RemoteBackend:
         bindings = await self._client.get("bindings", list[BindingView], run=run_id)
         return await self._client.get(f"bindings/{bindings[-1].id}/runs/{run_id}", Run)
 
-    async def adds_to_baseline(
-        self, binding: DestinationBinding, source: str, manifest: PlanManifest, operation_ids: Sequence[str]
-    ) -> bool:
-        return await self._call(
-            "baseline", bool, binding=binding, source=source, manifest=manifest, operation_ids=operation_ids
-        )
+    async def adds_to_baseline(self, binding: DestinationBinding, source: str, manifest: PlanManifest) -> bool:
+        return await self._call("baseline", bool, binding=binding, source=source, manifest=manifest)
 
     async def resume(self, binding: DestinationBinding, run_id: str, reason: str) -> Receipt:
         return await self._call("resume", Receipt, binding=binding, run_id=run_id, reason=reason, key=uuid.uuid4())

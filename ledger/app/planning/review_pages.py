@@ -18,6 +18,7 @@ from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError
 from ledger.core.models import View
+from ledger.database.plans import StoredArtifact
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.run import Run
 from ledger.plan import read_saved_plan
@@ -66,6 +67,7 @@ class PlanReview(View):
     totals: dict[Category, int]
     groups: list[ChangeGroup] = Field(description="The equal changes of all updates, the largest group first.")
     branch_agnostic: int = Field(description="The writes of a plan for a branch that take effect on all branches.")
+    unlisted: int = Field(default=0, description="Further objects that are not applied, and are only counted.")
     matches: int = Field(description="The number of changes that pass the filters.")
     changes: list[ObjectChange]
 
@@ -83,8 +85,13 @@ class Reviews:
         """Return the review of a committed run from the ledger alone. It is empty until a writer has verified it."""
         checksum = run.plan_checksum
         changes = ChangeList([], [])
-        if run.plan_stored:
-            changes = await self._load(checksum, lambda: self._read_stored(checksum))
+        unlisted = 0
+        stored = await self._ledger.get_artifact(run.binding_id, run.run_id)
+        if run.plan_stored:  # Perhaps only for an earlier run with the same checksum.
+            key = f"{checksum}/{stored.digest if stored else ''}"
+            changes = await self._load(key, lambda: self._read_stored(checksum, stored))
+        if stored is not None and stored.coverage is not None:
+            unlisted = sum(stored.coverage.unstored.values()) - changes.unstored_count
         row = await self._ledger.get_binding_by_id(run.binding_id)
         review = PlanReview(
             run_id=run.run_id,
@@ -94,6 +101,7 @@ class Reviews:
             plan_checksum=checksum,
             reverts=run.reverts,
             run=run,
+            unlisted=unlisted,
             **await asyncio.to_thread(_select_page, changes, filters),
         )
         if run.approval is not None:
@@ -134,16 +142,18 @@ class Reviews:
         uncommitted = [run_dir for run_dir in run_dirs if run_dir.name not in committed]
         return await asyncio.to_thread(_list_latest, uncommitted)
 
-    async def _load(self, checksum: str, read: Callable[[], Awaitable[ChangeList]]) -> ChangeList:
-        """Return the changes of a plan. The checksum covers all of them, wherever they were read from."""
+    async def _load(self, key: str, read: Callable[[], Awaitable[ChangeList]]) -> ChangeList:
+        """Return the changes of a plan. Its copies need different keys, because a stored one can lack lines."""
         async with self._loading:  # Parsing several large plans at once would take too much memory.
-            if self._latest is None or self._latest[0] != checksum:
-                self._latest = (checksum, await read())
+            if self._latest is None or self._latest[0] != key:
+                self._latest = (key, await read())
             return self._latest[1]
 
-    async def _read_stored(self, checksum: str) -> ChangeList:
+    async def _read_stored(self, checksum: str, stored: StoredArtifact | None) -> ChangeList:
         operations = [line async for line in self._ledger.iter_plan_lines(checksum)]
-        coverage = [line async for line in self._ledger.iter_coverage_lines(checksum)]
+        coverage = await self._ledger.read_uploaded_coverage(stored) if stored else None
+        if coverage is None:
+            coverage = [line async for line in self._ledger.iter_coverage_lines(checksum)]
         claims = [line async for line in self._ledger.iter_claim_lines(checksum)]
         return await asyncio.to_thread(_parse_stored, operations, coverage, claims)
 

@@ -709,13 +709,10 @@ async def _needs_commit(context: Context, source: ResolvedSource, plan: Plan, sa
     server = saved.manifest.server
     if server is not None and (server.is_repair or server.restore):  # Even if this source has nothing to repair.
         return True
-    # Fingerprints and recorded deletes are left to the next full pass, or to the first after the merge.
+    # Fingerprints are left to the next full pass, or to the first after the merge.
     if saved.manifest.only or plan.backlog.proposal is not None:
         return False
-    operation_ids = [operation.operation_id for operation in saved.operations]
-    return await get_backend(context).adds_to_baseline(
-        source.destination.binding, source.name, saved.manifest, operation_ids
-    )
+    return await get_backend(context).adds_to_baseline(source.destination.binding, source.name, saved.manifest)
 
 
 async def _can_release(run: Run, shown: Plan) -> bool:

@@ -157,8 +157,7 @@ def _count_as_unchanged(plan: Plan) -> Plan:
     """Return the report of a plan as it is once its updates and claims are applied."""
     updated = plan.counts["update"]
     counts = plan.counts | {"update": 0, "none": plan.counts["none"] + updated}
-    recorded_deletes = plan.counts["remove"]
-    return plan.model_copy(update={"counts": counts, "operations_count": recorded_deletes, "claims_count": 0})
+    return plan.model_copy(update={"counts": counts, "operations_count": 0, "claims_count": 0})
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,7 +16,8 @@ Host row             Node  Result
 Each host has the port row ``Gi0/1``, which is looked for within the node of its host, and shares that host's fate. Rows
 are therefore matched in rounds, parents first. Each round has three steps:
 
-1. Find the candidates of each row, by its identifiers or else by memory.
+1. Find the candidates of each row, by its identifiers or else by memory. If its name has passed to another node, an
+   unchanged row stays with the one that it had (see ``moves``).
 2. Leave each node to those rows of a table that have the strongest evidence for it.
 3. Skip the rows that still have several nodes, or that share one and differ.
 
@@ -48,6 +49,7 @@ from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecor
 from producers.planner.extract.references import Reference, RowId
 from producers.planner.match.duplicates import MAX_LISTED_ROWS
 from producers.planner.match.enriching_records import can_merge_records, list_disputed_fields, merge_records
+from producers.planner.match.moves import RowMemory, has_data, warn_about_rows_behind
 from producers.planner.match.peers import PeerIndex, format_unique_id
 from producers.planner.model import Matches, PlanningContext, Row, encode_peer_ids
 from producers.planner.problems import Problems
@@ -116,12 +118,16 @@ class Enrichment:
         skipped: The records that have an error, or that need one which has.
         protected: The ids of the nodes that those may describe. Their claims stay as they are.
         unmatched: The name of each row without an object, by its position.
+        former_nodes: As in ``Matches``.
+        warnings: About the rows that stay with a node whose name has passed to another.
     """
 
     nodes: Mapping[SourceRecord, NodeRecord] = field(default_factory=dict)
     skipped: Sequence[SourceRecord] = field(default_factory=list)
     protected: Set[str] = frozenset()
     unmatched: Mapping[str, str] = field(default_factory=dict)
+    former_nodes: Mapping[str, NodeRecord] = field(default_factory=dict)
+    warnings: Sequence[str] = field(default_factory=list)
 
 
 def add_enriching_rows(matches: Matches, enrichment: Enrichment, rows: Iterable[Row]) -> Matches:
@@ -145,6 +151,8 @@ def add_enriching_rows(matches: Matches, enrichment: Enrichment, rows: Iterable[
         unidentified=[*matches.unidentified, *enrichment.skipped],
         protected=enrichment.protected,
         unmatched_rows=enrichment.unmatched,
+        former_nodes=enrichment.former_nodes,
+        warnings=[*matches.warnings, *enrichment.warnings],
     )
 
 
@@ -159,10 +167,12 @@ class NodeFinder:
         self._index = index
         self._problems = problems
         self._enriched_kinds = {kind for kind, mapped in context.mapping.kinds.items() if mapped.update_only}
+        self._memory = RowMemory(context)
         # The results of the rounds so far. Only _match_round changes them.
         self._candidates: dict[SourceRecord, Candidates] = {}
         self._best_evidence = _BestEvidence()
         self._rows_by_node: dict[NodeRecord, list[SourceRecord]] = defaultdict(list)
+        self._former_nodes: dict[SourceRecord, NodeRecord] = {}
         # Indexes, which are built when they are first needed.
         self._get_nodes_by_key = cache(partial(_index_nodes_by_key, context))
         self._get_nodes_by_name = cache(partial(_index_nodes_by_name, context))
@@ -178,7 +188,24 @@ class NodeFinder:
 
         nodes = self._merge_matched_rows()
         skipped = [record for record in records if self._candidates[record].skipped_for is not None]
-        return Enrichment(nodes, skipped, self._find_protected_nodes(skipped), self._name_unmatched_rows(records))
+        behind: dict[SourceRecord, NodeRecord] = {}
+        moved: dict[str, NodeRecord] = {}
+        for record, former in self._former_nodes.items():
+            found = self._candidates[record]
+            if not found.is_matched:
+                continue
+            if former in found.nodes:
+                behind[record] = former
+            else:
+                moved[found.nodes[0].id] = former
+        return Enrichment(
+            nodes=nodes,
+            skipped=skipped,
+            protected=self._find_protected_nodes(skipped),
+            unmatched=self._name_unmatched_rows(records),
+            former_nodes=moved,
+            warnings=warn_about_rows_behind(behind),
+        )
 
     def find_peer(self, mapped: FieldMapping, reference: Reference) -> EnrichedPeer | None:
         """Return what a reference to an ``update_only`` row leads to, or None if it means no such row."""
@@ -261,6 +288,11 @@ class NodeFinder:
                 enriching[record] = self._find_candidates(record)
             else:
                 ordinary[record] = self._find_candidates(record)
+        for record, found in enriching.items():
+            if former := self._find_former_node(record, found):
+                self._former_nodes[record] = former
+        for record in self._select_staying_rows(enriching):
+            enriching[record] = Candidates([self._former_nodes[record]], Evidence.MEMORY)
 
         # Step 2. The evidence of earlier rounds counts too.
         for record, found in enriching.items():
@@ -338,16 +370,18 @@ class NodeFinder:
 
         A device with another serial number is other hardware, and a port does not follow its row to another device.
         """
+        for name in record.entry.identifiers:
+            parents = _combine(self._find_parents(record, name)).nodes
+            if parents and not _links_to_any(node, name, parents):
+                return False
+        return self._fits_apart_from_names(record, node)
+
+    def _fits_apart_from_names(self, record: SourceRecord, node: NodeRecord) -> bool:
         naming_fields = self._context.mapping.kinds[record.kind].identifiers
         for name in record.entry.identifiers:
             mapped = record.entry.get_field(name)
-            if mapped.attribute is None:
-                parents = _combine(self._find_parents(record, name)).nodes
-                if parents and not _links_to_any(node, name, parents):
-                    return False
-                continue
             is_name = name in naming_fields or mapped.match == "hostname"
-            if not is_name:
+            if mapped.attribute is not None and not is_name:
                 wanted = read_spelling(mapped.match, _encode_value(record.values.get(name)))
                 if not wanted.fits(read_spelling(mapped.match, _encode_node_part(node, name))):
                     return False
@@ -362,6 +396,75 @@ class NodeFinder:
         if tracked and tracked != by_key.nodes:
             return Candidates([*tracked, *by_key.nodes], skipped_for=parent)
         return by_key
+
+    # Step 1, for a name that has passed to another node
+
+    def _find_former_node(self, record: SourceRecord, found: Candidates) -> NodeRecord | None:
+        """Return the node that a row has described so far, if its name now leads to another."""
+        if not found.is_matched or len(found.nodes) > 1:
+            return None
+        claimed = self._list_claimed_nodes(record)
+        if claimed == found.nodes:  # As for most rows, so save reading the claim.
+            return None
+        described = []
+        for node in claimed:
+            if self._fits_apart_from_names(record, node) and self._memory.has_described(record, node):
+                described.append(node)
+        if not described or found.nodes[0] in described:
+            return None
+        return described[0]
+
+    def _select_staying_rows(self, results: Mapping[SourceRecord, Candidates]) -> list[SourceRecord]:
+        """Return the unchanged rows, unless another row of the table takes their former node or the one of their name.
+
+        Such a row must move as well. If it were left without a node, no claim would remember it, and the next pass
+        would copy its values unasked.
+        """
+        staying: dict[SourceRecord, None] = {}
+        yielding: dict[tuple[str, NodeRecord], list[SourceRecord]] = defaultdict(list)  # By table and node.
+        moving = []
+        for record, found in results.items():
+            if self._is_behind(record):
+                staying[record] = None
+                for node in (self._former_nodes[record], *found.nodes):
+                    yielding[record.entry.row_set, node].append(record)
+            elif found.evidence is not Evidence.MEMORY:
+                moving.append(record)
+
+        while moving and staying:
+            record = moving.pop()
+            for node in results[record].nodes:
+                for displaced in yielding.pop((record.entry.row_set, node), ()):
+                    staying.pop(displaced, None)
+                    moving.append(displaced)
+        return list(staying)
+
+    def _is_behind(self, record: SourceRecord) -> bool:
+        former = self._former_nodes.get(record)
+        if former is None:
+            return False
+        # A host's own values tell which device it is, and its ports go with it.
+        for parent in self._list_parent_rows(record):
+            hosts = self._candidates.get(parent, Candidates()).nodes
+            is_elsewhere = all(host.id not in former.parent_ids for host in hosts)
+            if parent.entry.update_only and is_elsewhere and has_data(parent):
+                return False
+        return self._memory.is_unchanged(record, former, self._find_peer_ids)
+
+    def _find_peer_ids(self, record: SourceRecord, mapped: FieldMapping) -> list[set[str]]:
+        """Return the nodes that each reference can mean, or has meant. References are resolved only after matching."""
+        choices = []
+        for reference in record.references.get(mapped.name, ()):
+            node_ids: set[str] = set()
+            if not isinstance(reference, RowId):
+                named = self._index.find_nodes(self._list_peer_kinds(mapped), reference.text)
+                node_ids.update(node.id for node in named)
+            for row in self._find_peer_rows(mapped, reference):
+                node_ids.update(node.id for node in self._find_by_key(row).nodes)
+                node_ids.update(self._context.claims.find_by_row_key(self._build_row_key(row)))
+                node_ids.update(self._context.get_tracked_nodes(row))
+            choices.append(node_ids)
+        return choices
 
     # Parents
 

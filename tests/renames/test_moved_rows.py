@@ -1,0 +1,33 @@
+"""Decisions about an ``update_only`` row that follows its name to another object."""
+
+from __future__ import annotations
+
+from ledger.app.sync.passes import SyncResult
+from ledger.core.exit_codes import ExitCode
+from tests.support.harness.installation import Installation
+from tests.support.plans.planning import entry, mapped, write_config
+
+
+async def sync_sheet(site: Installation, **descriptions: str) -> SyncResult:
+    rows = [{"name": name, "description": text} for name, text in descriptions.items()]
+    mapping = [entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("description"), update_only=True)]
+    destination = {"name": "infrahub", "settings": {"branch": site.cli.branch}}
+    config = write_config(site.cli.folder, {"tags": rows}, mapping, name="sheet", destination=destination)
+    return await site.app.sync(config.path)
+
+
+async def test_move_stays_held_and_then_rejected_after_another_row_has_taken_its_object(site: Installation) -> None:
+    site.cli.source({"name": "a"}, {"name": "b"})
+    await site.sync()
+    await sync_sheet(site, a="F1")
+    for old, new in (("a", "x"), ("b", "a")):
+        site.cli.sandbox.store.update(site.find(old), {"name": new}, branch=site.cli.branch)
+
+    request = (await sync_sheet(site, a="F1", x="F1")).held_run
+    assert request is not None
+    assert (await sync_sheet(site, a="F1", x="F1")).outcome == "duplicate"
+    assert "This lasts until" in site.cli.expect(ExitCode.DONE, "reject", request.run_id, "--reason", "Old serial.")
+    assert (await sync_sheet(site, a="F1", x="F1")).plan.dispositions == {"rejected": 1}
+
+    await sync_sheet(site, a="F9", x="F1")
+    assert site.read() == {"a": "F9", "x": "F1"}
