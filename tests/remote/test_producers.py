@@ -147,6 +147,16 @@ def test_dropped_row_is_recorded_once_and_then_pruned(producer: CommandLine) -> 
     assert producer.sync("--prune")["run"]["deleted"] == 1
 
 
+def test_problems_of_a_remote_pass_are_listed_without_its_files(remote: CommandLine, service: Service) -> None:
+    remote.source(*make_tags("a"), *[{"name": None}] * 4)
+    run = remote.sync("--continue-on-error")["run"]
+    shutil.rmtree(remote.folder / "runs")
+    assert "row 5" in remote.expect(ExitCode.DONE, "show", run["run_id"], "--detail")
+    url = f"{service.url}/api/v1/bindings/{run['binding_id']}/runs/{run['run_id']}/review"
+    review = httpx.get(url, headers={"Authorization": f"Bearer {service.tokens[Role.OPERATOR]}"}).json()
+    assert review["totals"] == {"create": 1, "skip": 4}
+
+
 def test_remote_pass_refuses_too_many_deletes_before_it_commits(remote: CommandLine) -> None:
     for number in range(101):
         remote.sandbox.store.create("BuiltinTag", {"name": f"tag{number}"}, branch=remote.branch)
