@@ -258,6 +258,7 @@ class Matches:
             that a missing nested list may hold.
         unlisted: The latter alone. The source is silent about them.
         unmatched_rows: The names of the ``update_only`` rows that have no object, by their position.
+        former_nodes: For each node to which such a row has followed its name, the one that it described so far.
     """
 
     destination: DestinationSide
@@ -276,6 +277,7 @@ class Matches:
     protected: Set[str] = frozenset()
     unlisted: Set[str] = frozenset()
     unmatched_rows: Mapping[str, str] = field(default_factory=dict)
+    former_nodes: Mapping[str, NodeRecord] = field(default_factory=dict)
 
     def get_node(self, row: Row) -> NodeRecord | None:
         """Return the node of a row, or None if the row has no match."""
