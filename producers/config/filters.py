@@ -121,6 +121,8 @@ def _find_unmet_requirement(condition: FilterTable) -> str | None:
             return None if _is_whole_number(value) else "a whole number"
         case "in" | "not in":
             return None if isinstance(value, list | str | dict) else "a list"
+        case "contains" | "not contains":
+            return "a text or a number" if value is None else None
         case "regex":
             return None if isinstance(value, str) and _is_pattern(value) else "a regular expression"
         case "is_ip_within":

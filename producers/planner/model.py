@@ -34,8 +34,9 @@ from ledger.plan.manifest import DriftPolicy
 from ledger.plan.model import NODE_ID, PlannedOperation
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.extract.destination import DestinationSide
+from producers.planner.extract.exclusions import ExcludedPeer, Exclusions
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.extract.records import ExcludedRows, MissingList, NodeRecord, ObjectRef, SourceRecord
+from producers.planner.extract.records import MissingList, NodeRecord, ObjectRef, SourceRecord
 from producers.planner.problems import Problems
 from producers.planner.request import LedgerState, PlanOptions
 
@@ -67,7 +68,7 @@ class SyncContext:
         fingerprints: Hashes of the current settings that decide which rows are read.
         issuer: A hash of the source's address, which is recorded with the row ids.
         incomplete_read: Why rows may be missing although the source was read without an error.
-        excluded_rows: The rows that filters have excluded.
+        exclusions: The rows that filters have excluded.
         missing_lists: The nested lists that rows lack.
         schema_advice: The next step for a value that is not among the schema's choices, if there is a special one.
         read_cascades: Needed to plan deletes. Documents and reverts plan theirs outside the pipeline.
@@ -81,7 +82,7 @@ class SyncContext:
     fingerprints: Mapping[str, str] | None = None
     issuer: str = ""
     incomplete_read: str | None = None
-    excluded_rows: ExcludedRows = field(default_factory=dict)
+    exclusions: Exclusions | None = None
     missing_lists: Sequence[MissingList] = ()
     schema_advice: str | None = None
     read_cascades: ReadCascades | None = None
@@ -166,6 +167,7 @@ class Row:
         source_ref: Its name in the source. It differs from ``ref`` only if ``ownership`` has kept an old key.
         peers: Relationships, without those that are null or could not be resolved.
         invalid_fields: Fields that already have an error, and are not also reported as missing.
+        excluded_peers: The references to rows that a filter excludes. They are no errors.
     """
 
     record: SourceRecord
@@ -173,6 +175,7 @@ class Row:
     source_ref: ObjectRef
     peers: Mapping[str, tuple[ObjectRef, ...]]
     invalid_fields: frozenset[str]
+    excluded_peers: tuple[ExcludedPeer, ...] = ()
 
     @property
     def kind(self) -> str:
@@ -230,6 +233,7 @@ class Matches:
         unidentified: The records that have no identity. All of them are skipped.
         unmatched: The nodes of the kinds of ordinary entries that no row describes. A node is not among them if an
             invalid row has its name, unless that name passes to another object.
+        excluded: The ids of the nodes whose rows are excluded with a parent, or are excluded and referred to.
         displaced: The ids of those unmatched nodes whose key a renamed row takes. They must be deleted first.
         referenced: The nodes that rows refer to without describing them, each with a referring ``Kind.field``.
         holds: Those of the new keys that look accidental.
@@ -248,6 +252,7 @@ class Matches:
     rows_by_node: dict[str, Row]
     unidentified: Sequence[SourceRecord] = ()
     unmatched: Sequence[NodeRecord] = ()
+    excluded: Set[str] = frozenset()
     displaced: Set[str] = frozenset()
     referenced: Mapping[str, str] = field(default_factory=dict)
     holds: StageHolds = field(default_factory=StageHolds)

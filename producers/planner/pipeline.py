@@ -26,6 +26,7 @@ from producers.planner.checks import (
 from producers.planner.coverage import build_coverage
 from producers.planner.declared import Declaration, match_declared_objects
 from producers.planner.diff import Diff, compute_diff
+from producers.planner.excluded import iter_parent_needs, settle_exclusions
 from producers.planner.extract.records import SourceRecord
 from producers.planner.lineage import mark_branch_agnostic, mark_edit_authors, mark_protected
 from producers.planner.match.duplicates import merge_duplicates, merge_identical_rows, skip_rows_with_several_nodes
@@ -246,6 +247,7 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
     if isinstance(extracted, Declaration):
         needs += list_first_delete_needs(context, diff, ordered.drafts, extracted.deleted_first)
     else:
+        needs += iter_parent_needs(context, diff.matches, ordered.delete_plan)
         needs_second_pass |= may_copy_unlisted(context, ordered.drafts, context.mapping.kinds)
     claims = build_claim_changes(context, resolution, ordered.untouched, problems)
     if context.is_sync:
@@ -305,4 +307,5 @@ def _match(context: PlanningContext, extracted: Extracted, problems: Problems) -
     source = replace(source, rows=merge_identical_rows(rows, problems), warnings=warnings)
     skip_rows_with_several_nodes(context, source.rows, problems)
     matches = add_enriching_rows(match_rows(context, source, problems), source.enrichment, enriching_rows)
-    return protect_missing_lists(context, source, matches, problems)
+    matches = protect_missing_lists(context, source, matches, problems)
+    return settle_exclusions(context, source.index, matches, problems)

@@ -216,7 +216,7 @@ async def _build_context(
         fingerprints=fingerprints,
         issuer=compute_issuer(run.details.source_location or fingerprints["address"], mapping),
         incomplete_read=extracted.incomplete_read,
-        excluded_rows=extracted.excluded,
+        exclusions=extracted.exclusions,
         missing_lists=extracted.missing_lists,
         schema_advice=schema_advice,
         read_cascades=make_blocking(partial(read_graph_for_review, run.request.reader, mapping.schema)),

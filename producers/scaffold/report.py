@@ -23,6 +23,7 @@ from producers.errors import SourceUnreadableError
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.destination import DestinationSide, load_destination
+from producers.planner.extract.exclusions import Exclusions
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.references import format_row_id
@@ -207,13 +208,13 @@ def build_report(
     with _open_temporary_snapshots(mapping) as snapshots:
         extracted = load_source(_InventorySource(inventory), mapping, snapshots, _ignore_progress)
     records = extracted.records
-    computed = compute_plan(_build_context(config, mapping, destination), records)
+    computed = compute_plan(_build_context(config, mapping, destination, extracted.exclusions), records)
 
     counter = DeliveryCounter(config, mapping, computed, inventory)
     objects = Share()
     left_out: dict[str, dict[str, int]] = defaultdict(Counter)
     for name, rows in sorted(_collect_rows(inventory, mapping, records).items()):
-        unselected = reasons.get(name) or _explain_unselected(config, inventory, name)
+        unselected = reasons.get(name) or _explain_unselected(config, inventory, name, extracted.exclusions)
         for item in rows:
             if _is_without_object(item, computed):
                 continue
@@ -241,14 +242,20 @@ def build_report(
     )
 
 
-def _explain_unselected(config: SyncConfiguration, inventory: Inventory, listed_name: str) -> str:
+def _explain_unselected(
+    config: SyncConfiguration, inventory: Inventory, listed_name: str, exclusions: Exclusions
+) -> str:
     entries = [entry for entry in config.schema_mapping if inventory.find_name(entry.mapping or "") == listed_name]
+    endpoints = {entry.mapping for entry in entries}
+    for row in exclusions.list_families():
+        if row.ancestor is not None and row.entry.endpoint in endpoints:
+            return "a filter excludes them or their parents"
     columns = sorted({condition.field for entry in entries for condition in entry.filters})
     return f"a filter on {' or '.join(columns)} excludes them" if columns else "the mapping has no entry for them"
 
 
 def _build_context(
-    config: SyncConfiguration, mapping: CompiledMapping, destination: DestinationSide
+    config: SyncConfiguration, mapping: CompiledMapping, destination: DestinationSide, exclusions: Exclusions
 ) -> PlanningContext:
     return PlanningContext(
         source=config.name,
@@ -259,7 +266,7 @@ def _build_context(
         providers=Providers(source=config.source.name, destination=config.destination.name),
         progress=_ignore_progress,
         is_sync=True,
-        sync=SyncContext(ignore_unclaimed=True),
+        sync=SyncContext(ignore_unclaimed=True, exclusions=exclusions),
     )
 
 

@@ -177,3 +177,38 @@ async def test_filter_on_a_column_of_the_parent_is_told_so(tmp_path: Path) -> No
     with pytest.raises(PlanRefusedError) as caught:
         await select(tmp_path, ("status.value", "!=", "offline"), for_each="tags")
     assert "`field: _parent.status.value`" in caught.value.findings[0].next_action
+
+
+@pytest.mark.parametrize(
+    ("condition", "advice"),
+    [
+        (("tags.slug", "not contains", ["no-sync"]), "`operation: not in`"),
+        (("labels", "contains", ["lab"]), "`field: labels.value` and `operation: in`"),
+        (("status.value", "!=", ["offline", "planned"]), "`operation: not in`"),
+        (("name", "not contains", ["lab"]), "one text"),
+        (("name", "!=", {"name": "lab"}), "a text or a number"),
+        (("tags.id", "not in", [1, "2"]), "`2` without quotes"),
+        (("is_lab", "!=", "True"), "`true` without quotes"),
+        (("floor", "!=", 3), '`"3"` in quotes'),
+        (("name", "contains", 3), '`"3"` in quotes'),
+        (("sync", "!=", False), '`"no"`'),
+        (("status.value", "not in", ["active", "Offline"]), "`field: status.label`"),
+        (("tags.slug", "not contains", "No sync"), "`field: tags.name`"),
+    ],
+)
+async def test_filter_whose_value_can_never_match_gives_no_plan(
+    tmp_path: Path, condition: tuple[str, str, Any], advice: str
+) -> None:
+    rows = [row | {"is_lab": False, "floor": "2", "sync": "yes"} for row in ROWS]
+    with pytest.raises(PlanRefusedError) as caught:
+        await select(tmp_path, condition, rows=rows)
+    (finding,) = caught.value.findings
+    assert advice in finding.next_action
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [("tags.slug", "!=", "unused"), ("tags.id", "!=", "n/a"), ("tags.id", "not in", [7, "7"]), ("name", "!=", 7)],
+)
+async def test_value_that_no_row_has_today_is_no_error(tmp_path: Path, condition: tuple[str, str, Any]) -> None:
+    assert len(await select(tmp_path, condition)) == len(ROWS)

@@ -121,11 +121,10 @@ async def test_item_reads_the_columns_of_all_its_ancestors(tmp_path: Path) -> No
     assert list_racks(run) == {("a", "ax1"), ("a", "ay1")}
 
 
-async def test_item_of_an_excluded_parent_names_the_filter(tmp_path: Path) -> None:
+async def test_item_of_an_excluded_parent_is_excluded_too(tmp_path: Path) -> None:
     sites = SITES | {"filters": [{"field": "name", "operation": "!=", "value": "a"}]}
-    message = await refuse(tmp_path, {"sites": [{"name": "a", "racks": [{"name": "r1"}]}]}, [sites, NESTED])
-    assert "sites[racks] row 1.1" in message
-    assert "excluded by the filter `name != 'a'`" in message
+    rows: Rows = {"sites": [{"name": name, "racks": [{"name": "r1"}]} for name in "ab"]}
+    assert list_racks(await plan_rows(tmp_path, rows, [sites, NESTED])) == {("b", "r1")}
 
 
 async def test_items_never_look_deleted_because_their_list_is_unreadable(tmp_path: Path) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from io import StringIO
-from pathlib import Path
 from typing import Any
 
 import pyarrow.parquet as pq
@@ -13,13 +12,9 @@ from rich.console import Console
 from ledger.app.lookup import read_plan_origin
 from ledger.plan import read_saved_plan
 from ledger.review.render import render_review
-from producers.errors import PlanRefusedError
 from producers.planner.result import Plan
-from producers.planner.sync import make_plan
-from tests.support.fakes.reader import FakeDestination
 from tests.support.harness.lab import Inventory, Lab
-from tests.support.plans.lab_schema import lab_schema
-from tests.support.plans.planning import build_request, entry, mapped, write_config
+from tests.support.plans.planning import entry, mapped
 
 
 def render(run: Plan, *, detail: bool = False) -> str:
@@ -29,7 +24,6 @@ def render(run: Plan, *, detail: bool = False) -> str:
     return text.getvalue()
 
 
-@pytest.mark.rules("C56")
 @pytest.mark.parametrize("hidden", [{"id": 2}, "hidden"])
 async def test_link_to_a_filtered_peer_is_left_out_and_names_the_filter(lab: Lab, hidden: Any) -> None:
     rows: dict[str, list[dict[str, Any]]] = {
@@ -43,30 +37,11 @@ async def test_link_to_a_filtered_peer_is_left_out_and_names_the_filter(lab: Lab
         entry("LabHost", "hosts", ["name"], mapped("name"), mapped("tags", reference="LabTag")),
         entry("LabPort", "ports", ["host", "name"], mapped("name"), mapped("host", reference="LabHost")),
     ]
-    with pytest.raises(PlanRefusedError, match="excluded by the filter `name != 'hidden'`"):
-        await lab.pipeline.plan(rows, mapping)
-    run = await lab.pipeline.plan(rows, mapping, continue_on_error=True)
+    run = await lab.pipeline.plan(rows, mapping)
     await lab.apply(run)
-    assert [(problem.count, problem.unlinked, problem.held_back) for problem in run.findings] == [(1, 1, 0)]
+    assert not run.findings
+    assert "excluded by the filter `name != 'hidden'`" in render(run, detail=True)
     assert (lab.get_peers("h", "tags"), lab.get_peers("p", "host")) == ({"red"}, {"h"})
-
-
-async def test_peer_that_entries_of_several_kinds_exclude_names_each_filter(tmp_path: Path) -> None:
-    rows: dict[str, list[dict[str, Any]]] = {
-        "places": [{"id": 1, "name": "ams", "type": "site", "status": "closed"}],
-        "vlans": [{"vid": 10, "place": {"id": 1}}],
-    }
-    is_rack = {"field": "type", "operation": "==", "value": "rack"}
-    is_open = {"field": "status", "operation": "==", "value": "open"}
-    site = mapped("site", reference="LabSite")
-    mapping = [
-        entry("LabRack", "places", ["site", "name"], mapped("name"), site, filters=[is_rack]),
-        entry("LabSite", "places", ["name"], mapped("name"), filters=[is_open]),
-        entry("LabVlan", "vlans", ["place", "vid"], mapped("vid"), mapped("place", reference="LabPlace")),
-    ]
-    request = build_request(FakeDestination(lab_schema(), namespaces=()), tmp_path / "runs")
-    with pytest.raises(PlanRefusedError, match=r"`type == 'rack'` of .* and the filter `status == 'open'`"):
-        await make_plan(write_config(tmp_path, rows, mapping), request, environ={})
 
 
 async def test_existing_links_stay_with_their_claims(lab: Lab) -> None:

@@ -19,6 +19,7 @@ from producers.config.filters import CompiledFilter
 from producers.config.paths import PARENT_COLUMN, VALUE_COLUMN, ColumnPath, PathValues, follow_path
 from producers.errors import InvalidRowError, PlanningError
 from producers.planner.extract.cells import convert_for_filter
+from producers.planner.extract.filter_values import ValueCheck
 from producers.planner.extract.mapping import EntryMapping
 
 _NAMING_KEYS = ("value", "slug", "name", "id")
@@ -70,7 +71,7 @@ class EntryFilters:
         )
 
     def iter_errors(self) -> Iterator[PlanningError]:
-        """Yield an error for each filter that could not see its value. Call this after the last row."""
+        """Yield an error for each filter that could not see or match its value. Call this after the last row."""
         for check in self._checks:
             if error := check.find_error():
                 yield error
@@ -92,6 +93,7 @@ class _FilterCheck:
         self.crosses_list = False
         self._entry = entry
         self._convert = convert_for_filter if is_text else None
+        self._value_check = ValueCheck(condition, is_text=is_text)
         self._is_found = False
         # Where the path breaks off: the number of its parts that exist, and the keys that follow those.
         self._keys_by_depth: dict[int, set[str]] = {}
@@ -133,6 +135,7 @@ class _FilterCheck:
             found.crosses_list |= self.crosses_list  # A row with null for its tags has no tags.
         for value in found.items if found.crosses_list else found.values:
             self._check_value(value, found)
+        self._value_check.observe(columns, found)
         return self.condition.accepts(found, self._convert)
 
     def _check_value(self, value: Any, found: PathValues) -> None:
@@ -172,6 +175,11 @@ class _FilterCheck:
             return PlanningError(
                 f"{subject} cannot see its value, because no row of {self.row_set} has {field}.",
                 next_action=escape_text(self._advise_on_absent_key(field)),
+            )
+        if misspelling := self._value_check.find_misspelling():
+            return PlanningError(
+                f"{subject} can never find its value, because {escape_text(misspelling.reason)} in {self.row_set}.",
+                next_action=escape_text(misspelling.advice),
             )
         return None
 

@@ -147,32 +147,6 @@ UNKNOWN_PART = "?"
 """Stands for a part of a name that a row does not give."""
 
 
-class ExcludedRow(NamedTuple):
-    """A row that a filter of an entry has excluded.
-
-    Attributes:
-        position, url_type: As in a record.
-        name: The object's name, as far as the row gives it without transforms.
-        earlier: The exclusion of the same row by an earlier entry of the same kind.
-    """
-
-    entry: EntryMapping
-    filter: str
-    position: str
-    url_type: str | None
-    name: str
-    earlier: ExcludedRow | None = None
-
-    def describe_filter(self) -> str:
-        """Return the filter with its place in the configuration, after those of earlier entries."""
-        text = f"the filter `{self.filter}` of schema_mapping.{self.entry.index} ({self.entry.kind})"
-        return text if self.earlier is None else f"{self.earlier.describe_filter()} and {text}"
-
-
-ExcludedRows = dict[tuple[str, Reference], ExcludedRow]
-"""Excluded rows by kind and by each reference that could mean them. A ``RowId`` here has only its text."""
-
-
 class MissingList(NamedTuple):
     """A nested list that a row lacks, as one entry would map it.
 

@@ -6,6 +6,7 @@ informational.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import ExitStack
 from datetime import datetime
 from pathlib import Path
@@ -62,8 +63,12 @@ class SnapshotSet:
         self._stack.push(writer)
         return writer
 
-    def add_source_record(self, record: SourceRecord) -> None:
-        """Write a source record, or add an error to it for each value of the wrong type."""
+    def add_source_records(self, records: Iterable[SourceRecord]) -> None:
+        """Write source records. One with values of the wrong type gets an error for each instead."""
+        for record in records:
+            self._add_source_record(record)
+
+    def _add_source_record(self, record: SourceRecord) -> None:
         attributes = self._mapping.schema.kinds[record.kind].attributes
         invalid = self._source[record.kind].list_misfits(record.values)
         for name in invalid:

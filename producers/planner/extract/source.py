@@ -17,7 +17,6 @@ from ledger.plan.canonical import canonical_value, same_bytes
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.report import EndpointRows
 from ledger.plan.values import is_blank, matches_only_at_start, normal_form
-from producers.config.filters import CompiledFilter
 from producers.config.paths import (
     ABSENT,
     KEY_COLUMN,
@@ -33,13 +32,11 @@ from producers.config.secret_names import find_secret_key, is_secret, is_secret_
 from producers.config.transforms import ROW_VARIABLE, CompiledTransform, apply_transforms, omit_unknown_results
 from producers.errors import InvalidRowError, PlanningError, PlanRefusedError
 from producers.planner.extract.cells import convert_for_filter, convert_value
+from producers.planner.extract.exclusions import Exclusions, list_key_fields
 from producers.planner.extract.filtering import EntryFilters
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
 from producers.planner.extract.parent_links import choose_parent_links, count_field_steps
 from producers.planner.extract.records import (
-    UNKNOWN_PART,
-    ExcludedRow,
-    ExcludedRows,
     LinkPool,
     MissingList,
     SourceRecord,
@@ -51,7 +48,6 @@ from producers.planner.extract.references import (
     PlainValues,
     Reference,
     RowId,
-    UniqueId,
     parse_references,
 )
 from producers.planner.extract.rows import RowSet, SourceRow, read_row_id
@@ -68,8 +64,8 @@ class SourceSide:
     """The records extracted from a source.
 
     Attributes:
-        filtered: The number of rows that each entry's filters excluded, by entry index.
-        excluded: Those rows, so that an error can say why a peer is missing.
+        exclusions: The rows that filters exclude, directly or with a parent.
+        filtered: Their number, by entry index.
         has_list_filter: Whether the path of any filter has led through a list.
         rows: Row counts by row set.
         without_id: The number of selected rows that have no id, by entry index.
@@ -83,9 +79,9 @@ class SourceSide:
         endpoint_ids: The column ``id`` of each row of an endpoint, in order. The source's change log knows it by that.
     """
 
+    exclusions: Exclusions
     records: list[SourceRecord] = field(default_factory=list)
     filtered: Counter[int] = field(default_factory=Counter)
-    excluded: ExcludedRows = field(default_factory=dict)
     has_list_filter: bool = False
     rows: dict[str, EndpointRows] = field(default_factory=dict)
     without_id: Counter[int] = field(default_factory=Counter)
@@ -167,10 +163,10 @@ def load_source(
 
     Raises:
         IncompleteExtractionError: An id repeats, or the rows do not match the source's count.
-        PlanRefusedError: A filter cannot see its value.
+        PlanRefusedError: A filter cannot see its value, or can never match it.
         ApplyLedgerError: The source cannot be read.
     """
-    side = SourceSide()
+    side = SourceSide(Exclusions(mapping))
     is_text = getattr(source, "YIELDS_TEXT", False)  # Every value is a string, as in a CSV file.
     row_sets_by_endpoint = _group_entries(mapping, is_text=is_text)
     total = _count_rows(source, row_sets_by_endpoint)
@@ -200,7 +196,6 @@ def load_source(
             for record in records:
                 record.references = links.share(record.references)
                 side.records.append(record)
-                snapshots.add_source_record(record)
             read[row_set.name] += 1
             left_out[row_set.name] += not records
         for row_set in row_sets:
@@ -211,7 +206,27 @@ def load_source(
     side.absent_columns += _check_filters(filters.values())
     side.has_list_filter = any(entry_filters.crosses_list for entry_filters in filters.values())
     side.incomplete_read = getattr(source, "incomplete_read", None)  # A source knows this only after the read.
+    _exclude_dependants(side)
+    snapshots.add_source_records(side.records)
     return side
+
+
+def _exclude_dependants(side: SourceSide) -> None:
+    """Take out the rows that cannot do without an excluded one, and count them as filtered."""
+    dependants = side.exclusions.exclude_dependants(side.records)
+    side.missing_lists = [missing for missing in side.missing_lists if not side.exclusions.exclude_list(missing)]
+    if not dependants:
+        return
+    side.records = [record for record in side.records if record not in dependants]
+    side.without_id -= Counter(record.entry.index for record in dependants if record.row_id is None)
+    side.filtered.update(record.entry.index for record in dependants)
+
+    row_sets = {record.position: record.entry.row_set for record in dependants}
+    for record in side.records:  # Another entry may still map the row.
+        row_sets.pop(record.position, None)
+    for row_set, count in Counter(row_sets.values()).items():
+        rows = side.rows[row_set]
+        side.rows[row_set] = EndpointRows(read=rows.read, left_out=rows.left_out + count)
 
 
 def _expand_rows(
@@ -298,6 +313,7 @@ class _RecordBuilder:
         self._endpoints_with_lists = {entry.endpoint for entry in mapping.entries if entry.for_each}
         self._has_row_column: dict[int, bool] = {}  # By entry index, as in the first row that the entry has selected.
         self._suspects = {entry.index: _list_suspected_secrets(entry) for entry in mapping.entries}
+        self._key_readers = {entry.index: _select_key_readers(mapping, entry) for entry in mapping.entries}
         self._parent_links: dict[tuple[int, int], list[FieldMapping]] = {}  # By entry index and missing levels.
 
     def build_records(self, entries: Iterable[EntryMapping], row: SourceRow) -> list[SourceRecord]:
@@ -363,7 +379,8 @@ class _RecordBuilder:
             condition = self._filters[entry.index].find_excluding(columns, is_partial=row.is_partial)
             if condition is not None:
                 side.filtered[entry.index] += 1
-                self._note_excluded_row(record, columns, condition)
+                self._extract_key(row, record)
+                side.exclusions.add(record, condition.text)
                 return None
             # Transforms work on a copy, so other entries of this endpoint see the original row.
             transforms = _select_key_transforms(entry) if row.has_only_key else entry.transforms
@@ -412,20 +429,16 @@ class _RecordBuilder:
             if is_secret(column) or (not is_blank(value) and is_secret_column(column, [value], neighbours)):
                 self._side.secrets[entry.index, name] = column
 
-    def _note_excluded_row(self, record: SourceRecord, columns: Mapping[str, Any], condition: CompiledFilter) -> None:
-        entry, position, excluded = record.entry, record.position, self._side.excluded
-        identifiers = self._mapping.kinds[entry.kind].declared_identifiers
-        name = _guess_name(entry, columns, identifiers)
-        references = _list_references_to(record, columns, identifiers) or [UniqueId(name)]
-        if entry.endpoint in self._endpoints_with_lists:
-            references.append(ParentRow(position))
-        for reference in references:
-            earlier = excluded.get((entry.kind, reference))
-            if earlier is not None and earlier.position != position:
-                earlier = None  # Another row with the same name.
-            excluded[entry.kind, reference] = ExcludedRow(
-                entry, condition.text, position, record.url_type, name, earlier
-            )
+    def _extract_key(self, row: SourceRow, record: SourceRecord) -> None:
+        """Copy what an excluded row has of its key, by which others may refer to it. The row need not be valid."""
+        fields, transforms = self._key_readers[record.entry.index]
+        columns = row.columns
+        for transform in transforms:
+            with suppress(ApplyLedgerError):
+                columns = apply_transforms((transform,), columns)
+        for mapped in fields:
+            with suppress(ApplyLedgerError):
+                self._extract_field(mapped, row, columns, record)
 
     def _extract_field(
         self, mapped: FieldMapping, row: SourceRow, transformed: Mapping[str, Any], record: SourceRecord
@@ -501,32 +514,21 @@ def _list_suspected_secrets(entry: EntryMapping) -> list[tuple[str, ColumnPath]]
     return suspects
 
 
-def _guess_name(entry: EntryMapping, row: Mapping[str, Any], identifiers: Sequence[str]) -> str:
-    """Return the name of a row that is neither transformed nor resolved, with its parts in the usual order."""
-    parents, values = [], []
-    fields = [mapped for mapped in entry.fields if mapped.name in identifiers]
-    for mapped in sorted(fields, key=lambda item: (item.name != "name", item.name)):
-        value = mapped.static
-        if not mapped.is_static:
-            with suppress(InvalidRowError):
-                value = get_path_value(row, mapped.path)
-        if mapped.relationship is not None:
-            name = value.get("name") if isinstance(value, Mapping) else value
-            parents.append(name if isinstance(name, str) else UNKNOWN_PART)
-        else:
-            values.append(value if isinstance(value, str | int) else row.get("name", UNKNOWN_PART))
-    return escape_text(" / ".join(map(str, parents + values)))
-
-
-def _list_references_to(record: SourceRecord, row: Mapping[str, Any], identifiers: Sequence[str]) -> list[Reference]:
-    """Return the references that could mean an excluded row: its id, and its name if that needs no transform."""
-    references: list[Reference] = [] if record.row_id is None else [RowId(record.row_id)]
-    paths = {item.name: item.path for item in record.entry.fields if item.path and not item.is_transformed}
-    with suppress(InvalidRowError):
-        parts = [get_path_value(row, paths[name]) if name in paths else None for name in identifiers]
-        if all(isinstance(part, str | int) for part in parts):
-            references.append(UniqueId("__".join(map(str, parts))))
-    return references
+def _select_key_readers(
+    mapping: CompiledMapping, entry: EntryMapping
+) -> tuple[list[FieldMapping], list[CompiledTransform]]:
+    """Return the key fields of an entry, and the transforms that they need."""
+    fields = [mapped for mapped in entry.fields if mapped.name in list_key_fields(mapping, entry)]
+    needed = set()
+    for mapped in fields:
+        if mapped.is_transformed:
+            needed.update((mapped.path[0], mapped.dotted_path))
+    transforms: list[CompiledTransform] = []
+    for transform in reversed(entry.transforms):  # A transform can use the result of an earlier one.
+        if transform.field in needed:
+            transforms.insert(0, transform)
+            needed.update(transform.columns)
+    return fields, transforms
 
 
 def _set_row_id(row: SourceRow, record: SourceRecord) -> None:

@@ -21,7 +21,8 @@ from ledger.plan.describe import format_object, format_value
 from ledger.plan.errors import DestinationIdentityCollisionError
 from ledger.plan.values import is_blank
 from producers.errors import InvalidRowError
-from producers.planner.extract.records import ExcludedRow, ObjectRef, describe_typed_value
+from producers.planner.extract.exclusions import ExcludedRow
+from producers.planner.extract.records import ObjectRef, describe_typed_value
 from producers.planner.model import PlanningContext, Row
 from producers.planner.problems import Problems
 
@@ -93,7 +94,8 @@ def _add_links(context: PlanningContext, main: Row, other: Row, problems: Proble
         # The node may have the link that the other row cannot give for now, and must not lose it.
         if name in mapped and (relationships[name].cardinality == "many" or not peers.get(name)):
             problems.skip_link(main.record, name, f"{name} of {other.label} cannot be planned", because=None)
-    return replace(main, peers=peers)
+    excluded_peers = [peer for peer in other.excluded_peers if peer.field in mapped]
+    return replace(main, peers=peers, excluded_peers=(*main.excluded_peers, *excluded_peers))
 
 
 def _find_lost_fields(merged: Row, other: Row) -> dict[str, str]:

@@ -4,6 +4,7 @@ The record ``{"name": "eth0", "device": {"id": 17}, "vlan": "office"}`` becomes 
 sw1 and office. ``identities`` finds the identities, and ``peers`` finds what a reference can mean.
 
 A reference must mean exactly one object. A bad one costs only the link if that is optional, and otherwise the row.
+One that means an excluded row is not bad, and ``planner.excluded`` decides about it once the rows have their nodes.
 """
 
 from __future__ import annotations
@@ -20,8 +21,9 @@ from ledger.core.schema import TEMPLATE_FIELD
 from ledger.plan.dispositions import Disposition
 from ledger.plan.model import NODE_ID
 from producers.errors import UnresolvedReferenceError
+from producers.planner.extract.exclusions import ExcludedPeer
 from producers.planner.extract.mapping import NAMESPACE_FIELD, FieldMapping, has_namespace
-from producers.planner.extract.records import ExcludedRow, LinkPool, NodeRecord, ObjectRef, SourceRecord
+from producers.planner.extract.records import LinkPool, NodeRecord, ObjectRef, SourceRecord
 from producers.planner.extract.references import ParentRow, Reference, RowId, UniqueId
 from producers.planner.match.enrichment import EnrichedPeer, Enrichment, NodeFinder
 from producers.planner.match.identities import check_unidentified_values, identify_records
@@ -76,17 +78,18 @@ def resolve_references(context: PlanningContext, extracted: Sequence[SourceRecor
     links = LinkPool()
     rows, unidentified = [], []
     for record in ordinary:
-        peers = resolver.resolve_peers(record)  # Also without an identity, to report all errors at once (G11).
+        peers, excluded = resolver.resolve_peers(record)  # Also without an identity, to report all errors (G11).
         ref = index.get_ref(record)
         if ref is None:
             check_unidentified_values(context, record, problems)
             unidentified.append(record)
         else:
-            rows.append(_build_row(record, ref, links.share(peers)))
+            rows.append(_build_row(record, ref, links.share(peers), excluded))
     enriching_rows = []
     for record, node in enrichment.nodes.items():
         by_id = ObjectRef.build(node.kind, {NODE_ID: node.id})  # Its name depends on what the ordinary rows rename.
-        enriching_rows.append(_build_row(record, by_id, links.share(resolver.resolve_peers(record))))
+        peers, excluded = resolver.resolve_peers(record)
+        enriching_rows.append(_build_row(record, by_id, links.share(peers), excluded))
 
     warnings = [
         f"The source refers to {text!r}, which has been renamed to {node.label}. Update the name in the source."
@@ -131,10 +134,14 @@ def _add_error(
         problems.add_error(record, error, subject)
 
 
-def _build_row(record: SourceRecord, ref: ObjectRef, peers: Mapping[str, tuple[ObjectRef, ...]]) -> Row:
+def _build_row(
+    record: SourceRecord, ref: ObjectRef, peers: Mapping[str, tuple[ObjectRef, ...]], excluded: Sequence[ExcludedPeer]
+) -> Row:
     unresolved = record.references.keys() - peers.keys()
     invalid_fields = record.invalid_fields.union(unresolved) if unresolved else record.invalid_fields
-    return Row(record, ref=ref, source_ref=ref, peers=peers, invalid_fields=invalid_fields)
+    return Row(
+        record, ref=ref, source_ref=ref, peers=peers, invalid_fields=invalid_fields, excluded_peers=tuple(excluded)
+    )
 
 
 # The object that a reference means
@@ -174,24 +181,39 @@ class _Resolver:
         self._templated_parents = templated_parents
         self._problems = problems
 
-    def resolve_peers(self, record: SourceRecord) -> dict[str, tuple[ObjectRef, ...]]:
-        """Return the distinct, sorted peers of each relationship, and record the problem of each bad reference.
+    def resolve_peers(self, record: SourceRecord) -> tuple[dict[str, tuple[ObjectRef, ...]], list[ExcludedPeer]]:
+        """Return the distinct, sorted peers of each relationship, and the excluded ones. Record each bad reference.
 
         An optional list keeps its good peers. Any other relationship is skipped if it has a bad one.
         """
         peer_kinds = self._context.mapping.kinds[record.kind].peer_kinds
-        peers = {}
+        peers, excluded = {}, []
         for field in record.entry.fields:
             references = record.references.get(field.name)
             if references is None:
                 continue
-            results = [self._resolve(_Link(record, field, item, peer_kinds[field.name])) for item in references]
+            results = []
+            for reference in references:
+                link = _Link(record, field, reference, peer_kinds[field.name])
+                if peer := self._find_excluded(link):
+                    excluded.append(peer)
+                else:
+                    results.append(self._resolve(link))
             refs = [ref for ref in results if ref is not None]
-            is_complete = len(refs) == len(references)
+            is_complete = len(refs) == len(results)
             # With no peer left, the field must be omitted: an empty tuple would remove the existing links.
             if is_complete or (refs and self._context.can_drop_link(record.kind, field.name)):
                 peers[field.name] = tuple(sorted(set(refs)) if len(refs) > 1 else refs)
-        return peers
+        return peers, excluded
+
+    def _find_excluded(self, link: _Link) -> ExcludedPeer | None:
+        exclusions = self._context.sync.exclusions
+        if not exclusions or not exclusions.has_any(link.peer_kinds):
+            return None
+        if isinstance(link.reference, RowId) and self._index.find_by_row_id(link.field, link.reference):
+            return None  # As for most links, so save indexing the excluded rows.
+        rows = exclusions.find_peer(link.record, link.field.name, link.reference)
+        return ExcludedPeer(link.field.name, rows) if rows else None
 
     def _resolve(self, link: _Link) -> ObjectRef | None:
         if enriched := self._finder.find_peer(link.field, link.reference):
@@ -298,15 +320,6 @@ def _diagnose(context: PlanningContext, index: PeerIndex, link: _Link, candidate
             detail=f", which is ambiguous among {kinds}: it could be {' or '.join(candidates)}",
             advice="choose identifiers that are unique among the peers",
         )
-    if exclusions := _find_exclusions(context, link):
-        is_optional = context.can_drop_link(link.record.kind, field.name)
-        otherwise = "remove the link in the source" if is_optional else "filter this row out too"
-        which = "that filter" if len(exclusions) == 1 else "one of these filters"
-        return _Diagnosis(
-            cause=f"is excluded by {' and '.join(row.filter for row in exclusions)}",
-            detail=f", which is excluded by {' and '.join(row.describe_filter() for row in exclusions)}",
-            advice=f"change {which} so that it selects the peer, or {otherwise}",
-        )
     if isinstance(reference, ParentRow):
         return _Diagnosis(
             cause="has an unmapped parent",
@@ -354,23 +367,6 @@ def _diagnose(context: PlanningContext, index: PeerIndex, link: _Link, candidate
         detail=f", which does not exist in the source, because no entry of this configuration is for {kinds}",
         advice=f"add an entry for {kinds}, or map the peer's name instead of its id to find it in Infrahub",
     )
-
-
-def _find_exclusions(context: PlanningContext, link: _Link) -> list[ExcludedRow]:
-    """Return the row that a reference would mean, once for each of the peer's kinds whose filter has excluded it.
-
-    If filters divide interfaces into LAGs and physical ones, nothing shows which of the two was meant to take a row.
-    """
-    exclusions = []
-    reference = link.reference
-    untyped = type(reference)(reference.text)  # Excluded ids have no types.
-    for kind in link.peer_kinds:
-        row = context.sync.excluded_rows.get((kind, untyped))
-        if row is None:
-            continue
-        if isinstance(reference, UniqueId) or reference.accepts(row.url_type, row.entry.row_set):
-            exclusions.append(row)
-    return sorted(exclusions, key=lambda row: row.entry.index)
 
 
 # Peers that do not exist yet: if sw1 is created from a template, Infrahub copies components such as sw1__eth0

@@ -26,7 +26,8 @@ from dataclasses import replace
 from functools import cached_property
 
 from producers.errors import PlanningError
-from producers.planner.extract.records import ExcludedRow, ObjectRef, SourceRecord
+from producers.planner.extract.exclusions import ExcludedRow
+from producers.planner.extract.records import ObjectRef, SourceRecord
 from producers.planner.extract.references import Reference, RowId
 from producers.planner.match.duplicates import (
     OUTGOING_KEY,
@@ -62,7 +63,8 @@ def separate_twins(
 
 def _find_filtered_twins(context: PlanningContext, index: PeerIndex, rows: Sequence[Row]) -> dict[Row, ExcludedRow]:
     """Return the new rows whose name leads to the node of a row that still exists, but that a filter excludes."""
-    if not (context.sync.track_renames and context.sync.excluded_rows):
+    exclusions = context.sync.exclusions
+    if not (context.sync.track_renames and exclusions):
         return {}
     # One entry can exclude a row that another entry maps. Such a row speaks for its node itself.
     exempt = {node_id for record in index.records for node_id in context.get_tracked_nodes(record)}
@@ -76,8 +78,7 @@ def _find_filtered_twins(context: PlanningContext, index: PeerIndex, rows: Seque
             if claim is None or node.id in exempt:
                 continue
             for endpoint, row_id in claim.rows.items():
-                excluded = context.sync.excluded_rows.get((row.kind, RowId(row_id)))
-                if excluded is not None and excluded.entry.row_set == endpoint:
+                if excluded := exclusions.find_filtered(row.kind, endpoint, row_id):
                     twins[row] = excluded
     return twins
 

@@ -23,7 +23,8 @@ from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_name, list_spellings
 from producers.planner.coverage import SOURCE_ID, get_source_id
-from producers.planner.extract.records import UNKNOWN_PART, ExcludedRow, SourceRecord
+from producers.planner.extract.exclusions import ExcludedRow
+from producers.planner.extract.records import UNKNOWN_PART, SourceRecord
 from producers.planner.model import Matches, PlanningContext
 
 _SEPARATOR = " / "
@@ -139,12 +140,15 @@ def _iter_rows(context: PlanningContext, matches: Matches) -> Iterator[NamedObje
 
 
 def _iter_excluded_rows(context: PlanningContext, matches: Matches) -> Iterator[NamedObject]:
+    exclusions = context.sync.exclusions
+    if not exclusions:
+        return
     records = [*matches.unidentified, *(row.record for row in matches.rows)]
     included = {(record.kind, record.position) for record in records}
-    for excluded in context.sync.excluded_rows.values():
+    for excluded in exclusions:
         entry = excluded.entry
         if (entry.kind, excluded.position) not in included:  # Another entry may map the row.
-            yield NamedObject(entry.kind, excluded.name, excluded=excluded)
+            yield NamedObject(entry.kind, exclusions.format_name(excluded), excluded=excluded)
 
 
 def _get_last_part(name: str) -> str:

@@ -1,0 +1,149 @@
+"""What follows at the destination when a filter excludes a row that others refer to (ADR 0082).
+
+Suppose that sw1 was synced, and now gets the tag ``no-sync``. Its port eth0 is excluded with it, but the row of cable
+c1 still lists that port.
+
+* If the sync prunes, the deletes of sw1 and eth0 are held, because the source still has both. The cable is planned
+  without the port, exactly as if the source had deleted that.
+* If the port stays, so does its link to the cable. A link to it that does not exist yet is not made.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+
+from ledger.plan.holds import Hold
+from ledger.plan.ids import TargetId
+from producers.planner.diff import is_removable
+from producers.planner.extract.exclusions import ExcludedRow
+from producers.planner.extract.records import ObjectRef
+from producers.planner.match.peers import PeerIndex
+from producers.planner.model import Matches, Need, PlanningContext, Row, StageHolds
+from producers.planner.order.deletes import DeletePlan
+from producers.planner.order.prune import is_protected_as_adopted
+from producers.planner.problems import Problems
+from producers.planner.skipped import find_skipped_nodes
+
+_EXCLUDED = Hold(cause="source_changed", reason="it deletes objects that the source still has, but a filter excludes")
+
+
+def settle_exclusions(context: PlanningContext, index: PeerIndex, matches: Matches, problems: Problems) -> Matches:
+    """Return the matches with the links to excluded rows decided, and with holds on the deletes of their nodes."""
+    exclusions = context.sync.exclusions
+    if not exclusions:
+        return matches
+    excluded_rows = exclusions.list_families()
+    linking_rows = [row for row in matches.rows if row.excluded_peers]
+    if not excluded_rows and not linking_rows:
+        return matches
+
+    settler = _LinkSettler(context, index, matches, problems)
+    changed = {}
+    for row in linking_rows:
+        changed[row] = settler.settle(row)
+        for peer in row.excluded_peers:
+            excluded_rows += peer.rows
+    node_ids = _find_nodes(context, index, matches, excluded_rows)
+    return replace(
+        matches,
+        rows=[changed.get(row, row) for row in matches.rows],
+        rows_by_node={node_id: changed.get(row, row) for node_id, row in matches.rows_by_node.items()},
+        excluded=node_ids,
+        holds=matches.holds.merge(StageHolds(deletes=dict.fromkeys(node_ids, _EXCLUDED))),
+    )
+
+
+def iter_parent_needs(context: PlanningContext, matches: Matches, deletes: DeletePlan) -> Iterator[Need]:
+    """Yield that the delete of a port needs that of its excluded device, even if the schema has no cascade."""
+    for node in matches.unmatched:
+        if node.id not in deletes.removed:
+            continue
+        for name, peer in node.iter_links():
+            is_excluded_delete = peer.id in matches.excluded and peer.id in deletes.removed
+            if is_excluded_delete and not context.can_drop_link(node.kind, name):
+                yield Need(dependant=TargetId(node.id), needed=TargetId(peer.id))
+
+
+def _find_nodes(context: PlanningContext, index: PeerIndex, matches: Matches, rows: Iterable[ExcludedRow]) -> set[str]:
+    """Return the nodes that have the ids or the names of some excluded rows, and that no other row describes."""
+    exclusions = context.sync.exclusions
+    node_ids: set[str] = set()
+    for row in rows:
+        if context.sync.track_renames and row.row_id is not None:
+            node_ids.update(context.claims.find_by_row_id(row.entry.kind, row.entry.row_set, row.row_id))
+        if exclusions and (name := exclusions.format_unique_id(row)):
+            node_ids.update(node.id for node in index.find_nodes([row.entry.kind], name))
+    return {node_id for node_id in node_ids if matches.get_row(node_id) is None}
+
+
+class _LinkSettler:
+    """Decides what a row says in the fields in which it refers to excluded rows."""
+
+    def __init__(self, context: PlanningContext, index: PeerIndex, matches: Matches, problems: Problems) -> None:
+        self._context = context
+        self._index = index
+        self._matches = matches
+        self._problems = problems
+        self._dropped: set[str] = set()
+        skipped = find_skipped_nodes(context, matches, problems)
+        for node in matches.unmatched:
+            is_own = context.claims.get_last_claimant(node.id) == context.source
+            if is_own and node.id not in skipped and is_removable(context, matches, node):
+                self._dropped.add(node.id)
+
+    def settle(self, row: Row) -> Row:
+        peers = dict(row.peers)
+        for name in sorted({peer.field for peer in row.excluded_peers}):
+            others = peers.pop(name, ())
+            if name in self._problems.get_incomplete_fields(row.record):  # A bad link already keeps those that exist.
+                if others:
+                    peers[name] = others
+                continue
+            excluded = [peer.rows for peer in row.excluded_peers if peer.field == name]
+            kept = self._choose_kept_peers(row, name, excluded)
+            is_list = self._context.schema.kinds[row.kind].relationships[name].cardinality == "many"
+            if kept is None:
+                self._leave_alone(row, name, excluded[0])
+                if is_list or others:  # A list still gains and loses the peers that have rows.
+                    peers[name] = others
+            elif is_list:
+                peers[name] = tuple(sorted({*others, *kept}))
+            else:  # Only a row that is merged from duplicates can have both.
+                peers[name] = kept or others
+        return replace(row, peers=peers)
+
+    def _choose_kept_peers(
+        self, row: Row, name: str, excluded: Sequence[Sequence[ExcludedRow]]
+    ) -> tuple[ObjectRef, ...] | None:
+        """Return the peers that stand for a field's ``excluded`` references, or None to leave their links alone."""
+        node = self._matches.get_node(row)
+        if node is None:
+            return None
+        named: set[str] = set()
+        for rows in excluded:
+            named |= _find_nodes(self._context, self._index, self._matches, rows)
+
+        kept, loses_peer = [], False
+        for peer in node.get_pointers(name):
+            if peer.id not in named:
+                loses_peer |= peer.id in self._dropped
+            elif self._is_pruned(peer.id):
+                loses_peer = True
+            elif not self._context.claims.has_other_link(node, name, peer):  # That source alone decides about it.
+                kept.append(self._matches.name_peer(peer))
+        has_all_links = len(kept) == len(excluded)
+        return tuple(kept) if loses_peer or has_all_links else None
+
+    def _is_pruned(self, node_id: str) -> bool:
+        context = self._context
+        if not context.options.prune_mode or node_id not in self._dropped:
+            return False
+        return not context.claims.is_used_by_others(node_id) and not is_protected_as_adopted(context, node_id)
+
+    def _leave_alone(self, row: Row, name: str, excluded: Sequence[ExcludedRow]) -> None:
+        # If filters divide ports among kinds, nothing shows which of them was meant to take the row.
+        causes = excluded if excluded[0].ancestor is None else excluded[:1]
+        filters = " and ".join(cause.describe_filter() for cause in causes)
+        reason = f"{name} refers to a row that is excluded by {filters}"
+        self._problems.skip_link(row.record, name, reason, because=None, disposition="left_alone")
