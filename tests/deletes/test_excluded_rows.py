@@ -51,7 +51,8 @@ class Network:
             if self.has_ids:
                 row |= {"id": name, "peers": [{"id": peer} for peer in peers]}
             rows[name[0]].append(row)
-        keys = {"name": "net", "destination": {"name": "infrahub"}, "track_renames": self.has_ids} | self.keys
+        keys: dict[str, Any] = {"name": "net", "destination": {"name": "infrahub"}, "track_renames": self.has_ids}
+        keys |= self.keys
         return await self.app.sync(write_config(self.cli.folder, rows, MAPPING, **keys).path, options)
 
     async def approve(self, result: SyncResult) -> None:
@@ -162,3 +163,14 @@ async def test_link_that_moves_to_an_excluded_port_does_not_block_the_delete_of_
     await net.sync("a1@p3 c1@p2,p3 d2 p2@d2 p3@d2")
     await net.sync("a1@p1 c1@p1,p2 d1 d2 p1@d1 p2@d2", tagged="d1")
     assert net.read() == "a1 c1@p2 d2 p2@d2"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("parent", ["_parent", "_parent.name"])
+async def test_delete_waits_although_the_excluded_row_lacks_its_list(net: Network, parent: str) -> None:
+    ports = entry("LabPort", "d", ["name"], mapped("name"), mapped("device", parent, "LabDevice"), for_each="ports")
+    complete: dict[str, Any] = {"name": "d1", "tags": [], "ports": [{"name": "p1"}]}
+    for row in (complete, {"name": "d1", "tags": [{"slug": "no-sync"}]}):
+        config = write_config(net.cli.folder, {"d": [row]}, [MAPPING[0], ports], destination={"name": "infrahub"})
+        result = await net.app.sync(config.path, PRUNE)
+    assert (list_causes(result), net.read()) == ({"source_changed"}, "d1 p1@d1")

@@ -519,7 +519,7 @@ def _select_key_readers(
 ) -> tuple[list[FieldMapping], list[CompiledTransform]]:
     """Return the key fields of an entry, and the transforms that they need."""
     fields = [mapped for mapped in entry.fields if mapped.name in list_key_fields(mapping, entry)]
-    needed = set()
+    needed: set[str] = set()
     for mapped in fields:
         if mapped.is_transformed:
             needed.update((mapped.path[0], mapped.dotted_path))
