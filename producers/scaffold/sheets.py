@@ -342,7 +342,8 @@ class Sheet:
             made = set(map(str, identity.evaluate(linked.rows)))
             cells = Expression.from_column(column).evaluate(entry.rows)
             pairs = zip(cells, identity.evaluate(entry.rows), strict=True)
-            names = sorted({str(cell) for cell, name in pairs if str(name) not in made})
+            unmade = [cell if isinstance(cell, int) else str(cell) for cell, name in pairs if str(name) not in made]
+            names = sorted(set(unmade), key=str)  # A filter would never find a number by its text.
             if not names:
                 continue
             orphans = _narrow(entry, self._select_rows(parent.columns[0], is_filled=False))
