@@ -106,11 +106,17 @@ def run_main(
 def _hide_running_loop() -> Iterator[None]:
     """Let a command start its own event loop inside an async test, whose loop waits meanwhile."""
     loop = asyncio._get_running_loop()
+    task = None if loop is None else asyncio.current_task()
+    if task is not None:
+        # From Python 3.14 on, the current task belongs to the thread. It would keep the command's tasks from starting.
+        asyncio._leave_task(task.get_loop(), task)
     asyncio._set_running_loop(None)
     try:
         yield
     finally:
         asyncio._set_running_loop(loop)
+        if task is not None:
+            asyncio._enter_task(task.get_loop(), task)
         if loop is not None:
             asyncio.set_event_loop(loop)
 
