@@ -526,3 +526,11 @@ async def test_links_stay_with_their_device_while_another_table_moves(team: Asse
     assert (team.read("serial")["sw1"], team.lab.get_peers("sw1", "tags")) == ("F9", set())
     tables["tagged"] = [{"name": "sw1", "tags": ["leased", "core"]}]
     assert list_held(await team.plan("sheet", tables, mapping)) == [("LabHost", "reassigned_ids")]
+
+
+async def test_row_that_was_missing_during_a_replacement_returns_to_its_device(team: AssetTeam) -> None:
+    row, other, mapping = host("sw1", "uplink", serial="F1"), host("sw2", "other"), [HOSTS, PORTS]
+    await team.sync_sheet(row, other, mapping=mapping)
+    await team.sync_netbox(*REPLACED)
+    await team.sync_sheet(other, mapping=mapping)
+    assert (await team.sync_sheet(row, other, mapping=mapping)).operations_count == 0
