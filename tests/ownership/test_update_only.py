@@ -472,6 +472,7 @@ def list_held(plan: Plan) -> list[tuple[str, str | None]]:
     return sorted((change.kind, change.hold_cause) for change in writes)
 
 
+@pytest.mark.main_scenario
 async def test_unchanged_row_stays_with_its_device_and_its_ports(team: AssetTeam) -> None:
     row, mapping = host("SW1", "uplink", serial="F1", note=""), [HOSTS, PORTS]
     await team.sync_sheet(row, mapping=mapping)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from ledger.app.sync.passes import SyncResult
 from ledger.core.exit_codes import ExitCode
 from tests.support.harness.installation import Installation
@@ -16,6 +18,7 @@ async def sync_sheet(site: Installation, **descriptions: str) -> SyncResult:
     return await site.app.sync(config.path)
 
 
+@pytest.mark.slow
 async def test_move_stays_held_and_then_rejected_after_another_row_has_taken_its_object(site: Installation) -> None:
     site.cli.source({"name": "a"}, {"name": "b"})
     await site.sync()

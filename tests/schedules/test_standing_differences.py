@@ -26,6 +26,8 @@ async def sync(site: Installation, description: str, *, invalid_rows: int = 0) -
     return await site.app.sync(site.cli.folder / "config.yml", PlanOptions(continue_on_error=True))
 
 
+@pytest.mark.slow
+@pytest.mark.main_scenario
 async def test_pass_records_an_orphan_once_and_plan_every_time(site: Installation) -> None:
     await site.sync()
     first, second = await sync(site, "first"), await sync(site, "second")
@@ -34,6 +36,7 @@ async def test_pass_records_an_orphan_once_and_plan_every_time(site: Installatio
     assert (await site.app.plan(site.cli.folder / "config.yml")).counts["remove"] == 2
 
 
+@pytest.mark.slow
 async def test_latest_run_lists_its_problems_on_any_host_and_older_ones_count_them(site: Installation) -> None:
     older = (await sync(site, "first", invalid_rows=4)).run
     latest = (await sync(site, "second", invalid_rows=4)).run
