@@ -12,6 +12,8 @@ from consumers.writer.log import RunLog
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalError, UnavailableError
 from ledger.database.errors import StoreError
 from ledger.events.catalog import MAX_BODY_BYTES, MAX_DETAIL_BYTES, Freshness, PlanRefused, Truncation
+from ledger.infrahub.errors import DestinationReadError
+from ledger.infrahub.responses import ResponseCause
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.errors import StoppedBeforeStartError
 from ledger.store.inbox import RunCommand
@@ -21,6 +23,28 @@ RETRY_LATER_ERRORS = (ConfigurationError, UnavailableError)
 """Problems that are not the plan's, and after which the command stays open for this writer or another."""
 
 _EXHAUSTION_ERRNOS = frozenset({errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ENOSPC, errno.EDQUOT})
+_ACCESS_CAUSES = frozenset(
+    {
+        ResponseCause.TOKEN_REFUSED,
+        ResponseCause.PERMISSION_DENIED,
+        ResponseCause.PROXY_RESPONSE,
+        ResponseCause.NOT_INFRAHUB,
+    }
+)
+
+
+class HandoverRequested(Exception):
+    """This host was denied access to the destination. The command stays open, because another host may have it."""
+
+    def __init__(self, error: DestinationReadError) -> None:
+        super().__init__(error.message)
+        self.error = error
+
+
+def raise_if_access_denied(exception: Exception) -> None:
+    """Raise :class:`HandoverRequested` if this host's token or proxy may have caused an exception."""
+    if isinstance(exception, DestinationReadError) and exception.cause in _ACCESS_CAUSES:
+        raise HandoverRequested(exception) from exception
 
 
 def raise_unless_plans_fault(run_id: str, exception: Exception) -> None:

@@ -40,7 +40,12 @@ from consumers.writer.log import RunLog
 from consumers.writer.narrowing import narrow_rejected, record_withdrawals
 from consumers.writer.policy import record_policy, record_schema
 from consumers.writer.recovery.checks import check_writes
-from consumers.writer.refusals import describe_exception, raise_unless_plans_fault, record_refusal
+from consumers.writer.refusals import (
+    describe_exception,
+    raise_if_access_denied,
+    raise_unless_plans_fault,
+    record_refusal,
+)
 from consumers.writer.server import record_restore, record_server, require_single_log
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
@@ -103,12 +108,15 @@ class RunOutcome:
         return self.run.exit_code if self.run else RUN_STATES[RunState.OPEN].exit_code
 
 
-async def execute_command(session: WriterSession, command: RunCommand, signals: Signals) -> RunOutcome:
+async def execute_command(
+    session: WriterSession, command: RunCommand, signals: Signals, *, may_hand_over: bool = False
+) -> RunOutcome:
     """Execute a commit, resume or narrow command until its run ends or the process shuts down.
 
     Raises:
         StoreError, LeaseLostError: This process cannot record anything more.
         ApplyLedgerError: One of the ``refusals.RETRY_LATER_ERRORS``. The command stays open.
+        HandoverRequested: With ``may_hand_over``, in place of a refusal that another host may not meet.
         Exception: An unexpected error, after it was recorded.
     """
     await session.check_log()
@@ -116,7 +124,7 @@ async def execute_command(session: WriterSession, command: RunCommand, signals: 
     while outcome is None:
         # A merge can change objects, their owners and the branch itself, so the rest of the run is admitted again.
         with suppress(MergeInProgress):
-            outcome = await _execute(session, command, signals)
+            outcome = await _execute(session, command, signals, may_hand_over=may_hand_over)
     if outcome.run is not None:
         if not signals.is_set():
             await remove_expired_branches(session)
@@ -124,7 +132,7 @@ async def execute_command(session: WriterSession, command: RunCommand, signals: 
     return outcome
 
 
-async def _execute(session: WriterSession, command: RunCommand, signals: Signals) -> RunOutcome:
+async def _execute(session: WriterSession, command: RunCommand, signals: Signals, *, may_hand_over: bool) -> RunOutcome:
     if command.kind == "narrow":
         await narrow_rejected(session.ledger, session.binding_id, command.run_id)
         return RunOutcome.from_history(await session.read_history(command.run_id))
@@ -147,7 +155,8 @@ async def _execute(session: WriterSession, command: RunCommand, signals: Signals
         delivery = await session.ledger.find_delivery(commit)
         if delivery is not None and delivery.is_running:  # Once it has ended, the commit is an ordinary one.
             delivered_from, policy = delivery.binding_id, delivery.policy
-        outcome = await _Run(session, command, log, signals, commit, policy, delivered_from).execute()
+        run = _Run(session, command, log, signals, commit, policy, delivered_from)
+        outcome = await run.execute(may_hand_over=may_hand_over)
         if outcome.run is None or outcome.state.is_resumable:
             run_span.set_error(outcome.ending)
         return outcome
@@ -186,7 +195,7 @@ class _Run:
         self._control = RunControl(session.ledger, session.keeper, command.run_id, signals, delivered_from)
         self._freshness = FreshnessMonitor(log.history, batch_size=session.keeper.settings.freshness_batch_size)
 
-    async def execute(self) -> RunOutcome:
+    async def execute(self, *, may_hand_over: bool) -> RunOutcome:
         died_while_delivering = self._history.run.running and self._history.run.proposal is not None
         if died_while_delivering:  # A refusal now could leave an unrecorded Proposed Change behind.
             return await self._deliver(is_takeover=True)
@@ -207,6 +216,8 @@ class _Run:
                 if decision == "direct":
                     await self._freshness.check_statements(plan.artifact, plan.schema, destination.reader)
             except Exception as exception:  # noqa: BLE001 - unexpected ones are raised again
+                if may_hand_over:
+                    raise_if_access_denied(exception)
                 return await self._end_after(exception)
 
             self._keeper.hooks.on_failpoint(Failpoint.BEFORE_PLAN_STORED)

@@ -25,7 +25,7 @@ from consumers.writer.control import ShutdownRequested, Signals, wait_for_any
 from consumers.writer.lease import LeaseExpiringError, LeaseLostError, read_clock
 from consumers.writer.recovery.checks import check_leftover_writes
 from consumers.writer.recovery.outages import OutageRecovery
-from consumers.writer.refusals import RETRY_LATER_ERRORS
+from consumers.writer.refusals import RETRY_LATER_ERRORS, HandoverRequested
 from consumers.writer.run import RunOutcome, execute_command
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import WriterProgress
@@ -51,6 +51,7 @@ _HEARTBEAT_INTERVAL = 1.0
 _HEARTBEAT_TTL = 5.0
 _MAX_RESTART_DELAY = 300.0
 _MAX_RETRY_DELAY = 60.0
+_HANDOVER_POLLS = 5  # Ample time for another worker to claim, because the next attempt here refuses the plan.
 _MAX_LOGGED_FINDINGS = 3
 _STARTING = "starting"
 
@@ -164,6 +165,7 @@ class _Supervisor:
         self._must_probe = False
         self._seen_commands: set[int] = set()  # The inbox ids that were open at the last claim.
         self._turn_seconds = 0.0  # How long a claim may retry a command before the other workers get their turn.
+        self._handed_over: int | None = None  # The inbox id of the last command for which access was denied.
         self._forward_progress = writer.hooks.on_progress
         writer.hooks = replace(writer.hooks, on_progress=self._note_progress)
 
@@ -267,11 +269,17 @@ class _Supervisor:
                 if session.keeper.seconds_to_settle <= 0:
                     await self._check_writes(session, stop)
                 break
+            command = commands[0]
+            may_hand_over = command.inbox_id != self._handed_over
             started_at = read_clock()
             try:
                 await self._publish_policy(session)  # No run may start under the policy that this one replaces.
-                self._log_outcome(await execute_command(session, commands[0], Signals(stop)))
+                self._log_outcome(await execute_command(session, command, Signals(stop), may_hand_over=may_hand_over))
                 self._note_recovery()
+            except HandoverRequested as handover:
+                self._report(handover.error)
+                self._handed_over = command.inbox_id
+                return _HANDOVER_POLLS * settings.poll_interval
             except StoreError:
                 raise  # Even if it is also one of the errors that are retried later.
             except RETRY_LATER_ERRORS as error:

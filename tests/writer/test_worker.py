@@ -21,6 +21,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.database.errors import LedgerUnavailableError
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
+from ledger.infrahub.responses import ResponseCause
 from tests.support.fakes.scripted_destination import ScriptedDestination, refused, unknown
 from tests.support.plans.committed import tag
 from tests.support.waiting import until, until_true
@@ -174,6 +175,40 @@ async def test_cut_off_worker_leaves_this_run_and_the_next_to_a_healthy_one(harn
         await wait_for_calls(connect, 3)
         assert worker.problems == {harness.binding: "No route."}
     assert ((await harness.row()).writer_epoch, len(harness.scripted.received)) == (2, 1)
+
+
+def deny_access(destination: ScriptedDestination, cause: ResponseCause) -> Mock:
+    """Make a destination turn every read away, and return a mock that counts the attempts."""
+    error = DestinationReadError("Access denied.", next_action="check the settings")
+    error.cause = cause
+    connect = Mock(side_effect=error)
+    destination.before_open = connect
+    return connect
+
+
+@pytest.mark.parametrize("cause", [ResponseCause.TOKEN_REFUSED, ResponseCause.PROXY_RESPONSE])
+async def test_worker_without_access_leaves_the_run_to_a_healthy_one(harness: Harness, cause: ResponseCause) -> None:
+    harness.changes["poll_interval"] = 600.0
+    closed = ScriptedDestination()
+    deny_access(closed, cause)
+    await harness.plan(tag("a"))
+    async with serving(harness, [harness.writer(closed)]) as worker:
+        await wait_until_idle(harness)
+        assert await harness.open_commands() == ["commit"]
+        assert worker.problems == {harness.binding: "Access denied."}
+        async with serving(harness):
+            await wait_until_applied(harness)
+
+
+async def test_worker_without_access_refuses_a_run_that_no_other_takes(harness: Harness) -> None:
+    async def is_refused() -> bool:
+        return "plan.refused" in await harness.kinds(RUN)
+
+    connect = deny_access(harness.scripted, ResponseCause.TOKEN_REFUSED)
+    await harness.plan(tag("a"))
+    async with serving(harness):
+        await until_true(is_refused)
+    assert connect.call_count == 2
 
 
 @pytest.mark.slow
