@@ -274,6 +274,10 @@ class SyncQueries(RunQueries, ProposalQueries):
         now: datetime | None = await self._session.fetch_value("schedule_clock", name)
         return now
 
+    async def has_unfinished_pass(self, name: str) -> bool:
+        """Return whether a pass is running, or was left for the next worker to repeat."""
+        return bool(await self._session.fetch_value("has_unfinished_pass", name))
+
     async def claim_pass(self, name: str, holder: str, ttl: float, next_pass: datetime) -> bool:
         """Take the lease of a pass if one is due. Earlier triggers and missed passes are merged into it."""
         return bool(await self._session.fetch_value("claim_pass", name, holder, ttl, next_pass))

@@ -12,6 +12,10 @@ where b.id = $1 and s.approve_deletes order by s.source;
 -- The database's time, if the schedule exists.
 select clock_timestamp() from ledger.schedule where name = $1;
 
+-- name: has_unfinished_pass
+-- Whether a pass is running, or was left for the next worker to repeat.
+select holder is not null from ledger.schedule where name = $1;
+
 -- name: claim_pass
 -- action: claim the pass
 -- Take the lease of a pass that is due.

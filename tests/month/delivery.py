@@ -118,7 +118,7 @@ class Delivery:
         while not is_complete:
             self._shortcut = None
             async with self._restarting_after_crash():
-                assert await run_pass(self._context, entry) is PassEnd.FINISHED, "The pass found its source busy."
+                assert await run_pass(self._context, entry) is not PassEnd.REPEAT, "The pass found its source busy."
                 is_complete = True
         status = await get_sync(self._context, source.name)
         if self._shortcut is not None:

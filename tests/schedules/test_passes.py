@@ -13,12 +13,13 @@ from typing import Any
 import pytest
 from pydantic import SecretStr
 
+from consumers.writer.control import wait_for_any
 from ledger import ApplyLedgerError, ConfigSource, DocumentSource, PlanOptions, Policy, WaitOptions
 from ledger.app.apply import commit_plan
 from ledger.app.context import Context
 from ledger.app.planning.review_pages import Reviews
 from ledger.app.runs.submit import Receipt
-from ledger.app.settings import DestinationSettings
+from ledger.app.settings import DestinationSettings, SyncSettings
 from ledger.app.sync.passes import Prompts, run_sync
 from ledger.app.sync.retention import remove_expired_runs
 from ledger.app.sync.schedules import (
@@ -38,6 +39,7 @@ from ledger.store.syncs import SyncStatus
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import SYNC
 from tests.support.harness.installation import NAME, Installation
+from tests.support.waiting import until
 from tests.support.web.api import BASE, served
 from tests.support.web.visitors import visitor
 
@@ -424,6 +426,44 @@ async def test_pass_that_exceeds_its_timeout_is_killed_and_reported(site: Instal
             await asyncio.sleep(0.01)
         stop.set()
     assert "did not end within 0.001 s" in str(status.error)
+
+
+@pytest.mark.parametrize(("workers", "expected"), [("a", "a"), ("ab", "ab"), ("abc", "ab")])
+async def test_failed_pass_is_repeated_by_one_other_worker(
+    site: Installation, monkeypatch: pytest.MonkeyPatch, workers: str, expected: str
+) -> None:
+    names = {Scheduler(site.context): name for name in workers}
+    tried: list[str] = []
+    sleepers: list[asyncio.Event] = []
+
+    async def run_here(scheduler: Scheduler, *_arguments: object) -> int:
+        tried.append(names[scheduler])
+        return await run_pass(site.context, site.app.settings.sync[0])
+
+    async def wait_for_turn(stop: asyncio.Event, _seconds: float) -> None:
+        turn = asyncio.Event()
+        sleepers.append(turn)
+        await wait_for_any([stop, turn], None)
+
+    async def wait_for_sleepers(count: int) -> None:
+        await until(lambda: len(sleepers) == count)
+
+    monkeypatch.setattr(Scheduler, "_run_process", run_here)
+    monkeypatch.setattr("ledger.app.worker.scheduler.wait_unless_stopped", wait_for_turn)
+    monkeypatch.setattr(SyncSettings, "get_next_pass", lambda *_: datetime(2999, 1, 1, tzinfo=UTC))
+    monkeypatch.setenv("INFRAHUB_API_TOKEN", "wrong-token")
+    await trigger_sync(site.context, NAME)
+    stop = asyncio.Event()
+    async with asyncio.TaskGroup() as tasks:
+        for count, scheduler in enumerate(names, start=1):
+            tasks.create_task(scheduler.build_tasks()[f"sync {NAME}"](stop))
+            await wait_for_sleepers(count)
+        for _ in range(2 * len(workers)):
+            sleepers.pop(0).set()
+            await wait_for_sleepers(len(workers))
+        stop.set()
+    assert "401" in str((await site.get_status()).error)
+    assert "".join(tried) == expected
 
 
 async def test_webhook_token_can_only_trigger(site: Installation, private_dsns: dict[str, str]) -> None:

@@ -42,6 +42,7 @@ MAX_LEASE_TTL = 30.0  # The SQL function declare_schedule relies on this.
 POLL_INTERVAL = 1.0
 RETENTION_INTERVAL = 3600.0
 
+_HANDOVER_POLLS = 3
 _RENEWALS_PER_LEASE = 6
 _USABLE_SHARE_OF_LEASE = 0.9
 
@@ -50,11 +51,13 @@ class PassEnd(IntEnum):
     """How a pass has ended. The value is the exit status of its process.
 
     Attributes:
-        FINISHED: Its result or its error is recorded. The next pass starts on schedule.
+        FINISHED: Its result is recorded. The next pass starts on schedule.
+        FAILED: Its error is recorded. The fault may be this host's, so one other worker may repeat it.
         REPEAT: It found its source busy or paused, lost its lease or was shut down. The sync is still due.
     """
 
     FINISHED = os.EX_OK
+    FAILED = os.EX_UNAVAILABLE
     REPEAT = os.EX_TEMPFAIL
 
 
@@ -86,14 +89,25 @@ class Scheduler:
             holder = uuid.uuid4().hex
             claimed_at = time.monotonic()  # Taken before the claim, so that the lease cannot end earlier than assumed.
             now = await ledger.read_schedule_clock(entry.name)  # The database's clock, on which all workers agree.
+            is_repeat = await ledger.has_unfinished_pass(entry.name)
             if now is None:  # Somebody has made the ledger forget this sync.
                 await declare_sync(self._context, entry)
             elif await ledger.claim_pass(entry.name, holder, self._ttl, entry.get_next_pass(now)):
                 end = await self._supervise_pass(entry, holder, claimed_at, stop)
-                await ledger.release_pass(entry.name, holder, repeat=end is PassEnd.REPEAT)
                 await self._log_failure(entry)
                 _log.info("pass ended", sync=entry.name, seconds=round(time.monotonic() - claimed_at, 1))
+                if end is PassEnd.FAILED and not is_repeat:  # A fault of all workers must not go round for ever.
+                    await self._offer_pass(entry, holder, stop)
+                else:
+                    await ledger.release_pass(entry.name, holder, repeat=end is PassEnd.REPEAT)
             await wait_unless_stopped(stop, POLL_INTERVAL)
+
+    async def _offer_pass(self, entry: SyncSettings, holder: str, stop: asyncio.Event) -> None:
+        """Leave a pass due until every other worker has polled, and end it unless one of them has claimed it."""
+        ledger = await self._context.get_ledger()
+        await ledger.release_pass(entry.name, holder, repeat=True)
+        await wait_unless_stopped(stop, _HANDOVER_POLLS * POLL_INTERVAL)
+        await ledger.release_pass(entry.name, holder, repeat=False)
 
     async def _log_failure(self, entry: SyncSettings) -> None:
         ledger = await self._context.get_ledger()
@@ -116,13 +130,13 @@ class Scheduler:
         except OSError as exc:
             error = f"The pass could not start: {exc.strerror}. Check the worker's resource limits."
         else:
-            if code == PassEnd.FINISHED:
-                return PassEnd.FINISHED
+            if code in (PassEnd.FINISHED, PassEnd.FAILED):
+                return PassEnd(code)
             if code in (PassEnd.REPEAT, -signal.SIGALRM, -signal.SIGTERM):  # SIGALRM ends a pass that lost its lease.
                 return PassEnd.REPEAT
             error = f"The pass ended unexpectedly with status {code}. Check the worker's log and memory limit."
         await record_sync_error(self._context, entry.name, error)
-        return PassEnd.FINISHED
+        return PassEnd.FAILED
 
     async def _run_process(self, entry: SyncSettings, holder: str, renewed_at: float, stop: asyncio.Event) -> int:
         """Renew the lease while the child process runs, and return its exit status.
@@ -183,7 +197,7 @@ async def run_pass(context: Context, entry: SyncSettings, wait: WaitOptions = Wa
     """Run one pass of a scheduled sync, and record its result or its error. The caller must hold the sync's lease."""
     source = await declare_sync(context, entry)
     if source is None:  # It cannot be loaded, and that has been recorded.
-        return PassEnd.FINISHED
+        return PassEnd.FAILED
     scheduled = Pass(
         context,
         source,
@@ -200,7 +214,7 @@ async def run_pass(context: Context, entry: SyncSettings, wait: WaitOptions = Wa
         return PassEnd.REPEAT
     except ApplyLedgerError as error:
         await record_failure(context, source.sync_target, describe_error(error))
-        return PassEnd.FINISHED
+        return PassEnd.FAILED
     is_declined = result.outcome == "declined"  # Nobody is asked, so the sync is paused or has a run in the queue.
     return PassEnd.REPEAT if is_declined else PassEnd.FINISHED
 
