@@ -139,8 +139,8 @@ class Worker:
             with suppress(StoreError):  # The writers report a ledger that does not respond.
                 await ledger.send_heartbeat(self._id, host=host, serves=serves, ttl=_HEARTBEAT_TTL)
             await wait_unless_stopped(stop, _HEARTBEAT_INTERVAL)
-        with suppress(StoreError):  # The heartbeat expires anyway.
-            await ledger.remove_worker(self._id)
+        with suppress(StoreError, TimeoutError):  # The heartbeat expires anyway.
+            await asyncio.wait_for(ledger.remove_worker(self._id), _HEARTBEAT_TTL)
 
 
 class _Supervisor:

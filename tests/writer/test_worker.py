@@ -343,6 +343,20 @@ async def test_shutdown_does_not_wait_for_a_destination_that_hangs(harness: Harn
     assert (await harness.steps(), await harness.open_commands()) == ([], ["commit"])
 
 
+async def test_shutdown_does_not_wait_to_remove_a_heartbeat_that_has_expired(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def hang(_worker_id: str) -> None:
+        await asyncio.Event().wait()
+
+    remove_worker = AsyncMock(side_effect=hang)
+    monkeypatch.setattr("ledger.store.ledger.Ledger.remove_worker", remove_worker)
+    async with serving(harness):
+        await wait_until_idle(harness)
+        monkeypatch.setattr("consumers.writer.worker._HEARTBEAT_TTL", 0.01)
+    remove_worker.assert_called_once()
+
+
 async def test_read_that_keeps_timing_out_is_given_up_after_one_lease(harness: Harness) -> None:
     def time_out() -> None:
         harness.clock.offset += harness.settings.request_timeout
