@@ -15,15 +15,13 @@ from dataclasses import replace
 
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
-from producers.planner.diff import is_removable
 from producers.planner.extract.exclusions import ExcludedRow
 from producers.planner.extract.records import ObjectRef
 from producers.planner.match.peers import PeerIndex
 from producers.planner.model import Matches, Need, PlanningContext, Row, StageHolds
 from producers.planner.order.deletes import DeletePlan
-from producers.planner.order.prune import is_protected_as_adopted
 from producers.planner.problems import Problems
-from producers.planner.skipped import find_skipped_nodes
+from producers.planner.unlinks import WantedDeletes
 
 _EXCLUDED = Hold(cause="source_changed", reason="it deletes objects that the source still has, but a filter excludes")
 
@@ -85,12 +83,7 @@ class _LinkSettler:
         self._index = index
         self._matches = matches
         self._problems = problems
-        self._dropped: set[str] = set()
-        skipped = find_skipped_nodes(context, matches, problems)
-        for node in matches.unmatched:
-            is_own = context.claims.get_last_claimant(node.id) == context.source
-            if is_own and node.id not in skipped and is_removable(context, matches, node):
-                self._dropped.add(node.id)
+        self._deletes = WantedDeletes(context, matches, problems)
 
     def settle(self, row: Row) -> Row:
         peers = dict(row.peers)
@@ -127,19 +120,13 @@ class _LinkSettler:
         kept, loses_peer = [], False
         for peer in node.get_pointers(name):
             if peer.id not in named:
-                loses_peer |= peer.id in self._dropped
-            elif self._is_pruned(peer.id):
+                loses_peer |= self._deletes.is_dropped(peer.id)
+            elif peer.id in self._deletes:  # ``unlinks`` keeps the link for as long as the delete is not made.
                 loses_peer = True
             elif not self._context.claims.has_other_link(node, name, peer):  # That source alone decides about it.
                 kept.append(self._matches.name_peer(peer))
         has_all_links = len(kept) == len(excluded)
         return tuple(kept) if loses_peer or has_all_links else None
-
-    def _is_pruned(self, node_id: str) -> bool:
-        context = self._context
-        if not context.options.prune_mode or node_id not in self._dropped:
-            return False
-        return not context.claims.is_used_by_others(node_id) and not is_protected_as_adopted(context, node_id)
 
     def _leave_alone(self, row: Row, name: str, excluded: Sequence[ExcludedRow]) -> None:
         # If filters divide ports among kinds, nothing shows which of them was meant to take the row.

@@ -64,7 +64,7 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
             candidates += _iter_removed_links(context, draft, draft.node)
             candidates += _iter_derived_renames(context, matches, names, draft, draft.node)
 
-    fates = _Fates(context, matches, ordered, problems, candidates)
+    fates = _Fates(context, WantedDeletes(context, matches, problems), ordered, candidates)
     known = {item.unlink for item in matches.skipped_unlinks}  # Each is skipped only once, so the rounds end.
     planned, skipped = [], []
     for unlink in candidates:
@@ -124,6 +124,53 @@ def _iter_derived_renames(
 # What becomes of the peer?
 
 
+class WantedDeletes:
+    """Knows which nodes the sync wants to delete, whether or not this pass can."""
+
+    def __init__(self, context: PlanningContext, matches: Matches, problems: Problems) -> None:
+        self._context = context
+        self._matches = matches
+        self._problems = problems
+
+    def __contains__(self, node_id: str) -> bool:
+        context = self._context
+        if not context.records_deletes or not self.is_dropped(node_id):
+            return False
+        # A pass without --prune, or an invalid row that might be the node's, changes nothing about its fate.
+        if node_id in self.requests:
+            return True
+        if not context.options.prune_mode or is_protected_as_adopted(context, node_id):
+            return False
+        return node_id not in self._still_in_source
+
+    def is_dropped(self, node_id: str) -> bool:
+        """Return whether this source was the last to map a node, and no row describes it or refers to it."""
+        node = self._unmatched.get(node_id)
+        return node is not None and is_own(self._context, node_id) and is_removable(self._context, self._matches, node)
+
+    @cached_property
+    def requests(self) -> Mapping[str, HeldChange]:
+        """The deletes that wait, are proposed or were rejected, by each node in their cascades."""
+        ledger = self._context.ledger
+        requests = {}
+        for held in [*ledger.waiting, *ledger.proposed, *ledger.rejected]:
+            if self._matches.get_row(held.target) is None:
+                for member in held.change.cascade:
+                    requests[member.id] = held
+        return requests
+
+    @cached_property
+    def _unmatched(self) -> Mapping[str, NodeRecord]:
+        return {node.id: node for node in self._matches.unmatched}
+
+    @cached_property
+    def _still_in_source(self) -> set[str]:
+        """The nodes whose own rows are invalid, or are in a nested list that is missing."""
+        matches = self._matches
+        reserved = find_reserved_nodes(self._context, matches.rows, matches.unidentified, self._problems)
+        return {*reserved, *matches.protected}
+
+
 class _Delay(NamedTuple):
     """Why a delete is not made. ``reason`` is the rest of a sentence about it."""
 
@@ -136,20 +183,14 @@ _BLOCKED = _Delay("has a problem", "problem")
 
 
 class _Fates:
-    """Knows the deletes that the sync wants, but does not make in this pass."""
+    """Knows why this pass does not make a delete that the sync wants."""
 
     def __init__(
-        self,
-        context: PlanningContext,
-        matches: Matches,
-        ordered: OrderedChanges,
-        problems: Problems,
-        unlinks: Sequence[Unlink],
+        self, context: PlanningContext, wanted: WantedDeletes, ordered: OrderedChanges, unlinks: Sequence[Unlink]
     ) -> None:
         self._context = context
-        self._matches = matches
+        self._wanted = wanted
         self._ordered = ordered
-        self._problems = problems
         self._unlinks = unlinks
 
     def find_delay(self, node_id: str) -> _Delay | None:
@@ -161,41 +202,10 @@ class _Fates:
             return _IN_GRACE
         if node_id in plan.blocked:
             return _BLOCKED
-        if not self._is_dropped(node_id):
+        if node_id not in self._wanted:
             return None
-        # A pass without --prune, or an invalid row that might be the node's, changes nothing about its fate.
-        if node_id in self._requested:
-            return self._requested[node_id]
-        is_pruned = self._context.options.prune_mode and not is_protected_as_adopted(self._context, node_id)
-        return _BLOCKED if is_pruned and node_id not in self._still_in_source else None
-
-    def _is_dropped(self, node_id: str) -> bool:
-        node = self._context.destination.nodes[node_id]
-        if node not in self._unmatched:
-            return False
-        return is_own(self._context, node_id) and is_removable(self._context, self._matches, node)
-
-    @cached_property
-    def _unmatched(self) -> set[NodeRecord]:
-        return set(self._matches.unmatched)
-
-    @cached_property
-    def _still_in_source(self) -> set[str]:
-        """The nodes whose own rows are invalid, or are in a nested list that is missing."""
-        matches = self._matches
-        reserved = find_reserved_nodes(self._context, matches.rows, matches.unidentified, self._problems)
-        return {*reserved, *matches.protected}
-
-    @cached_property
-    def _requested(self) -> Mapping[str, _Delay]:
-        """The nodes in the cascades of the deletes that wait, are proposed or were rejected."""
-        ledger = self._context.ledger
-        delays = {}
-        for held in [*ledger.waiting, *ledger.proposed, *ledger.rejected]:
-            if self._matches.get_row(held.target) is None:
-                for member in held.change.cascade:
-                    delays[member.id] = _describe_request(held)
-        return delays
+        request = self._wanted.requests.get(node_id)
+        return _BLOCKED if request is None else _describe_request(request)
 
     @cached_property
     def _rejected(self) -> Mapping[str, _Delay]:

@@ -114,6 +114,16 @@ async def test_delete_of_a_tagged_device_waits_as_a_whole(net: Network, has_ids:
 
 
 @pytest.mark.slow
+async def test_pass_without_prune_leaves_the_request_for_a_tagged_device(net: Network) -> None:
+    await net.sync()
+    request = await net.sync(tagged="d1")
+    await net.sync(options=KEEP, tagged="d1")
+    assert net.read() == WHOLE
+    await net.approve(request)
+    assert net.read() == WITHOUT_D1
+
+
+@pytest.mark.slow
 async def test_rejecting_the_device_keeps_a_part_to_which_no_delete_cascades(net: Network) -> None:
     await net.sync("d1 o1@p1 p1@d1")
     result = await net.sync("d1 o1@p1 p1@d1", tagged="d1")
