@@ -13,12 +13,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
+from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from producers.planner.extract.exclusions import ExcludedRow
 from producers.planner.extract.records import ObjectRef
 from producers.planner.match.peers import PeerIndex
-from producers.planner.model import Matches, Need, PlanningContext, Row, StageHolds
+from producers.planner.model import Matches, Need, PlanningContext, Row, StageHolds, Unlink
 from producers.planner.order.deletes import DeletePlan
 from producers.planner.problems import Problems
 from producers.planner.unlinks import WantedDeletes
@@ -48,6 +49,7 @@ def settle_exclusions(context: PlanningContext, index: PeerIndex, matches: Match
         rows=[changed.get(row, row) for row in matches.rows],
         rows_by_node={node_id: changed.get(row, row) for node_id, row in matches.rows_by_node.items()},
         excluded=node_ids,
+        excluded_links=settler.unlinks,
         holds=matches.holds.merge(StageHolds(deletes=dict.fromkeys(node_ids, _EXCLUDED))),
     )
 
@@ -84,6 +86,7 @@ class _LinkSettler:
         self._matches = matches
         self._problems = problems
         self._deletes = WantedDeletes(context, matches, problems)
+        self.unlinks: set[Unlink] = set()
 
     def settle(self, row: Row) -> Row:
         peers = dict(row.peers)
@@ -122,6 +125,7 @@ class _LinkSettler:
             if peer.id not in named:
                 loses_peer |= self._deletes.is_dropped(peer.id)
             elif peer.id in self._deletes:  # ``unlinks`` keeps the link for as long as the delete is not made.
+                self.unlinks.add(Unlink(PeerPointer(node.kind, node.id), name, peer))
                 loses_peer = True
             elif not self._context.claims.has_other_link(node, name, peer):  # That source alone decides about it.
                 kept.append(self._matches.name_peer(peer))

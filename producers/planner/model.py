@@ -251,6 +251,7 @@ class Matches:
         unmatched: The nodes of the kinds of ordinary entries that no row describes. A node is not among them if an
             invalid row has its name, unless that name passes to another object.
         excluded: The ids of the nodes whose rows are excluded with a parent, or are excluded and referred to.
+        excluded_links: The links that rows still have, and give up only because their excluded peers are to be deleted.
         displaced: The ids of those unmatched nodes whose key a renamed row takes. They must be deleted first.
         referenced: The nodes that rows refer to without describing them, each with a referring ``Kind.field``.
         holds: Those of the new keys that look accidental.
@@ -273,6 +274,7 @@ class Matches:
     unidentified: Sequence[SourceRecord] = ()
     unmatched: Sequence[NodeRecord] = ()
     excluded: Set[str] = frozenset()
+    excluded_links: Set[Unlink] = frozenset()
     displaced: Set[str] = frozenset()
     referenced: Mapping[str, str] = field(default_factory=dict)
     holds: StageHolds = field(default_factory=StageHolds)

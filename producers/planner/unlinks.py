@@ -58,13 +58,14 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
     if not context.is_sync or not context.records_deletes or not matches.unmatched:
         return Unlinks()
     names = DerivedNames(matches)
+    wanted = WantedDeletes(context, matches, problems)
     candidates: list[Unlink] = []
     for draft in ordered.drafts:
         if draft.node is not None:
-            candidates += _iter_removed_links(context, draft, draft.node)
+            candidates += _iter_removed_links(context, matches, wanted, draft, draft.node)
             candidates += _iter_derived_renames(context, matches, names, draft, draft.node)
 
-    fates = _Fates(context, WantedDeletes(context, matches, problems), ordered, candidates)
+    fates = _Fates(context, wanted, ordered, candidates)
     known = {item.unlink for item in matches.skipped_unlinks}  # Each is skipped only once, so the rounds end.
     planned, skipped = [], []
     for unlink in candidates:
@@ -81,15 +82,23 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
 # What does an update give up?
 
 
-def _iter_removed_links(context: PlanningContext, draft: Draft, node: NodeRecord) -> Iterator[Unlink]:
+def _iter_removed_links(
+    context: PlanningContext, matches: Matches, wanted: WantedDeletes, draft: Draft, node: NodeRecord
+) -> Iterator[Unlink]:
     for name in draft.list_changed_links():
         if name in draft.row.ref.identity:
             continue
         before, after = set(node.get_pointers(name)), set(draft.links[name])
-        for peer in sorted(before - after):
-            has_moved = not after.issubset(before) and _has_places(context, node.kind, name, peer)
-            if not has_moved and peer.id in context.destination.nodes:
-                yield Unlink(PeerPointer(node.kind, node.id), name, peer)
+        gained, lost = after - before, before - after
+        # If the far end of a cable is plugged into another port, that port does not replace the deleted end as well.
+        staying = [peer for peer in lost if peer.id not in wanted]
+        has_replacement = len(gained) > len(staying)
+        for peer in sorted(lost):
+            unlink = Unlink(PeerPointer(node.kind, node.id), name, peer)
+            may_have_moved = has_replacement if peer.id in wanted else bool(gained)
+            has_moved = may_have_moved and _has_places(context, node.kind, name, peer)
+            if unlink in matches.excluded_links or (not has_moved and peer.id in context.destination.nodes):
+                yield unlink
 
 
 def _has_places(context: PlanningContext, kind: str, name: str, peer: PeerPointer) -> bool:

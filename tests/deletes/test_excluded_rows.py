@@ -124,6 +124,14 @@ async def test_pass_without_prune_leaves_the_request_for_a_tagged_device(net: Ne
 
 
 @pytest.mark.slow
+async def test_new_peer_does_not_replace_an_excluded_one_that_the_row_still_has(net: Network) -> None:
+    net.keys["prune_after"] = "7d"
+    await net.sync(WHOLE.replace("c1@p1,p2", "c1@p1"))
+    await net.sync(tagged="d1")
+    assert net.read() == WHOLE
+
+
+@pytest.mark.slow
 async def test_rejecting_the_device_keeps_a_part_to_which_no_delete_cascades(net: Network) -> None:
     await net.sync("d1 o1@p1 p1@d1")
     result = await net.sync("d1 o1@p1 p1@d1", tagged="d1")

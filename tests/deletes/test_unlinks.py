@@ -292,6 +292,16 @@ async def test_cable_between_two_deleted_switches_keeps_the_end_that_is_spared(n
 
 
 @slow
+async def test_moving_the_far_end_of_a_cable_does_not_unplug_a_rejected_switch(net: Network) -> None:
+    net.delete("sw1")
+    await net.reject(await net.sync())
+    net.rows["c1"]["ends"] = ["sw3:1"]
+    await net.sync()
+
+    assert net.read()[CABLE]["ends"] == ["sw1:1", "sw3:1"]
+
+
+@slow
 async def test_many_cables_that_would_share_a_name_keep_their_nodes_and_names(net: Network) -> None:
     for number in range(2, 13):
         net.add("ports", f"sw1:{number}", device="sw1")
