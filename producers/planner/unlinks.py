@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 from ledger.infrahub.nodes import PeerPointer
 from ledger.lifecycle.held_changes import HeldChange, split_rejections
+from ledger.plan.coverage import AFTER_RELEASE
 from ledger.plan.dispositions import Disposition
 from ledger.plan.ids import TargetId
 from ledger.plan.split import find_reachable
@@ -30,6 +31,7 @@ from producers.planner.match.derived_names import DerivedNames
 from producers.planner.match.renames import has_doubted_id
 from producers.planner.model import Draft, Matches, Need, PlanningContext, SkippedUnlink, Unlink
 from producers.planner.order.changes import OrderedChanges
+from producers.planner.order.grace import find_due_dates
 from producers.planner.order.links import is_required_by_peer
 from producers.planner.order.prune import is_own, is_protected_as_adopted
 from producers.planner.ownership.kept_keys import withdraw_renames
@@ -148,9 +150,14 @@ class WantedDeletes:
         # A pass without --prune, or an invalid row that might be the node's, changes nothing about its fate.
         if node_id in self.requests:
             return True
-        if not context.options.prune_mode or is_protected_as_adopted(context, node_id):
+        if is_protected_as_adopted(context, node_id) or node_id in self._still_in_source:
             return False
-        return node_id not in self._still_in_source
+        return context.options.prune_mode or self.is_in_grace(node_id)
+
+    def is_in_grace(self, node_id: str) -> bool:
+        """Return whether an earlier pass has started a grace period for a dropped node, and that has yet to end."""
+        due_at = find_due_dates(self._context, [node_id]).get(node_id)
+        return due_at not in (None, AFTER_RELEASE)
 
     def is_dropped(self, node_id: str) -> bool:
         """Return whether this source was the last to map a node, and no row describes it or refers to it."""
@@ -213,8 +220,9 @@ class _Fates:
             return _BLOCKED
         if node_id not in self._wanted:
             return None
-        request = self._wanted.requests.get(node_id)
-        return _BLOCKED if request is None else _describe_request(request)
+        if request := self._wanted.requests.get(node_id):
+            return _describe_request(request)
+        return _IN_GRACE if self._wanted.is_in_grace(node_id) else _BLOCKED
 
     @cached_property
     def _rejected(self) -> Mapping[str, _Delay]:

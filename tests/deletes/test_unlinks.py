@@ -377,6 +377,18 @@ async def test_links_wait_out_the_grace_period(net: Network, monkeypatch: pytest
 
 
 @slow
+async def test_pass_without_prune_leaves_the_links_during_a_grace_period(net: Network) -> None:
+    before = net.read()
+    net.config["prune_after"] = "7d"
+    net.delete("sw1", hold=False)
+    await net.sync()
+    result = await net.sync(PlanOptions())
+
+    assert net.read() == before
+    assert read_lines(result)["ip"].disposition == "left_alone"
+
+
+@slow
 async def test_switch_that_returns_in_its_grace_period_needs_no_write(net: Network) -> None:
     rows = net.rows
     net.config["prune_after"] = "7d"
