@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 from ledger.infrahub.nodes import PeerPointer
 from ledger.lifecycle.held_changes import HeldChange, split_rejections
+from ledger.plan.coverage import AFTER_RELEASE
 from ledger.plan.dispositions import Disposition
 from ledger.plan.ids import TargetId
 from ledger.plan.split import find_reachable
@@ -30,6 +31,7 @@ from producers.planner.match.derived_names import DerivedNames
 from producers.planner.match.renames import has_doubted_id
 from producers.planner.model import Draft, Matches, Need, PlanningContext, SkippedUnlink, Unlink
 from producers.planner.order.changes import OrderedChanges
+from producers.planner.order.grace import find_due_dates
 from producers.planner.order.links import is_required_by_peer
 from producers.planner.order.prune import is_own, is_protected_as_adopted
 from producers.planner.ownership.kept_keys import withdraw_renames
@@ -58,13 +60,14 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
     if not context.is_sync or not context.records_deletes or not matches.unmatched:
         return Unlinks()
     names = DerivedNames(matches)
+    wanted = WantedDeletes(context, matches, problems)
     candidates: list[Unlink] = []
     for draft in ordered.drafts:
         if draft.node is not None:
-            candidates += _iter_removed_links(context, draft, draft.node)
+            candidates += _iter_removed_links(context, matches, wanted, draft, draft.node)
             candidates += _iter_derived_renames(context, matches, names, draft, draft.node)
 
-    fates = _Fates(context, matches, ordered, problems, candidates)
+    fates = _Fates(context, wanted, ordered, candidates)
     known = {item.unlink for item in matches.skipped_unlinks}  # Each is skipped only once, so the rounds end.
     planned, skipped = [], []
     for unlink in candidates:
@@ -81,15 +84,23 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
 # What does an update give up?
 
 
-def _iter_removed_links(context: PlanningContext, draft: Draft, node: NodeRecord) -> Iterator[Unlink]:
+def _iter_removed_links(
+    context: PlanningContext, matches: Matches, wanted: WantedDeletes, draft: Draft, node: NodeRecord
+) -> Iterator[Unlink]:
     for name in draft.list_changed_links():
         if name in draft.row.ref.identity:
             continue
         before, after = set(node.get_pointers(name)), set(draft.links[name])
-        for peer in sorted(before - after):
-            has_moved = not after.issubset(before) and _has_places(context, node.kind, name, peer)
-            if not has_moved and peer.id in context.destination.nodes:
-                yield Unlink(PeerPointer(node.kind, node.id), name, peer)
+        gained, lost = after - before, before - after
+        # If the far end of a cable is plugged into another port, that port does not replace the deleted end as well.
+        staying = [peer for peer in lost if peer.id not in wanted]
+        has_replacement = len(gained) > len(staying)
+        for peer in sorted(lost):
+            unlink = Unlink(PeerPointer(node.kind, node.id), name, peer)
+            may_have_moved = has_replacement if peer.id in wanted else bool(gained)
+            has_moved = may_have_moved and _has_places(context, node.kind, name, peer)
+            if unlink in matches.excluded_links or (not has_moved and peer.id in context.destination.nodes):
+                yield unlink
 
 
 def _has_places(context: PlanningContext, kind: str, name: str, peer: PeerPointer) -> bool:
@@ -124,6 +135,58 @@ def _iter_derived_renames(
 # What becomes of the peer?
 
 
+class WantedDeletes:
+    """Knows which nodes the sync wants to delete, whether or not this pass can."""
+
+    def __init__(self, context: PlanningContext, matches: Matches, problems: Problems) -> None:
+        self._context = context
+        self._matches = matches
+        self._problems = problems
+
+    def __contains__(self, node_id: str) -> bool:
+        context = self._context
+        if not context.records_deletes or not self.is_dropped(node_id):
+            return False
+        # A pass without --prune, or an invalid row that might be the node's, changes nothing about its fate.
+        if node_id in self.requests:
+            return True
+        if is_protected_as_adopted(context, node_id) or node_id in self._still_in_source:
+            return False
+        return context.options.prune_mode or self.is_in_grace(node_id)
+
+    def is_in_grace(self, node_id: str) -> bool:
+        """Return whether an earlier pass has started a grace period for a dropped node, and that has yet to end."""
+        due_at = find_due_dates(self._context, [node_id]).get(node_id)
+        return due_at not in (None, AFTER_RELEASE)
+
+    def is_dropped(self, node_id: str) -> bool:
+        """Return whether this source was the last to map a node, and no row describes it or refers to it."""
+        node = self._unmatched.get(node_id)
+        return node is not None and is_own(self._context, node_id) and is_removable(self._context, self._matches, node)
+
+    @cached_property
+    def requests(self) -> Mapping[str, HeldChange]:
+        """The deletes that wait, are proposed or were rejected, by each node in their cascades."""
+        ledger = self._context.ledger
+        requests = {}
+        for held in [*ledger.waiting, *ledger.proposed, *ledger.rejected]:
+            if self._matches.get_row(held.target) is None:
+                for member in held.change.cascade:
+                    requests[member.id] = held
+        return requests
+
+    @cached_property
+    def _unmatched(self) -> Mapping[str, NodeRecord]:
+        return {node.id: node for node in self._matches.unmatched}
+
+    @cached_property
+    def _still_in_source(self) -> set[str]:
+        """The nodes whose own rows are invalid, or are in a nested list that is missing."""
+        matches = self._matches
+        reserved = find_reserved_nodes(self._context, matches.rows, matches.unidentified, self._problems)
+        return {*reserved, *matches.protected}
+
+
 class _Delay(NamedTuple):
     """Why a delete is not made. ``reason`` is the rest of a sentence about it."""
 
@@ -136,20 +199,14 @@ _BLOCKED = _Delay("has a problem", "problem")
 
 
 class _Fates:
-    """Knows the deletes that the sync wants, but does not make in this pass."""
+    """Knows why this pass does not make a delete that the sync wants."""
 
     def __init__(
-        self,
-        context: PlanningContext,
-        matches: Matches,
-        ordered: OrderedChanges,
-        problems: Problems,
-        unlinks: Sequence[Unlink],
+        self, context: PlanningContext, wanted: WantedDeletes, ordered: OrderedChanges, unlinks: Sequence[Unlink]
     ) -> None:
         self._context = context
-        self._matches = matches
+        self._wanted = wanted
         self._ordered = ordered
-        self._problems = problems
         self._unlinks = unlinks
 
     def find_delay(self, node_id: str) -> _Delay | None:
@@ -161,41 +218,11 @@ class _Fates:
             return _IN_GRACE
         if node_id in plan.blocked:
             return _BLOCKED
-        if not self._is_dropped(node_id):
+        if node_id not in self._wanted:
             return None
-        # A pass without --prune, or an invalid row that might be the node's, changes nothing about its fate.
-        if node_id in self._requested:
-            return self._requested[node_id]
-        is_pruned = self._context.options.prune_mode and not is_protected_as_adopted(self._context, node_id)
-        return _BLOCKED if is_pruned and node_id not in self._still_in_source else None
-
-    def _is_dropped(self, node_id: str) -> bool:
-        node = self._context.destination.nodes[node_id]
-        if node not in self._unmatched:
-            return False
-        return is_own(self._context, node_id) and is_removable(self._context, self._matches, node)
-
-    @cached_property
-    def _unmatched(self) -> set[NodeRecord]:
-        return set(self._matches.unmatched)
-
-    @cached_property
-    def _still_in_source(self) -> set[str]:
-        """The nodes whose own rows are invalid, or are in a nested list that is missing."""
-        matches = self._matches
-        reserved = find_reserved_nodes(self._context, matches.rows, matches.unidentified, self._problems)
-        return {*reserved, *matches.protected}
-
-    @cached_property
-    def _requested(self) -> Mapping[str, _Delay]:
-        """The nodes in the cascades of the deletes that wait, are proposed or were rejected."""
-        ledger = self._context.ledger
-        delays = {}
-        for held in [*ledger.waiting, *ledger.proposed, *ledger.rejected]:
-            if self._matches.get_row(held.target) is None:
-                for member in held.change.cascade:
-                    delays[member.id] = _describe_request(held)
-        return delays
+        if request := self._wanted.requests.get(node_id):
+            return _describe_request(request)
+        return _IN_GRACE if self._wanted.is_in_grace(node_id) else _BLOCKED
 
     @cached_property
     def _rejected(self) -> Mapping[str, _Delay]:
