@@ -108,7 +108,7 @@ async def test_delete_of_a_tagged_device_waits_as_a_whole(net: Network, has_ids:
     await net.sync()
     result = await net.sync(WHOLE.removesuffix(" p3@d2"), tagged="d1")
     assert (list_causes(result), result.plan.findings) == ({"source_changed"}, ())
-    assert net.read().endswith("d1 d2 o1@p1 p1@d1 p2@d2")
+    assert net.read() == WHOLE.removesuffix(" p3@d2")
     await net.approve(result)
     assert net.read() == "a1 c1@p2 d2 p2@d2"
 
@@ -132,13 +132,13 @@ async def test_new_peer_does_not_replace_an_excluded_one_that_the_row_still_has(
 
 
 @pytest.mark.slow
-async def test_rejecting_the_device_keeps_a_part_to_which_no_delete_cascades(net: Network) -> None:
-    await net.sync("d1 o1@p1 p1@d1")
-    result = await net.sync("d1 o1@p1 p1@d1", tagged="d1")
+async def test_rejecting_the_device_keeps_its_links_and_a_part_to_which_no_delete_cascades(net: Network) -> None:
+    await net.sync()
+    result = await net.sync(tagged="d1")
     assert result.held_run is not None
     await net.app.reject(result.held_run.run_id, reason="It stays.", only=["d1"])
-    assert (await net.sync("d1 o1@p1 p1@d1", tagged="d1")).held_run is None
-    assert net.read() == "d1 o1@p1 p1@d1"
+    assert (await net.sync(tagged="d1")).held_run is None
+    assert net.read() == WHOLE
 
 
 @pytest.mark.slow
@@ -151,7 +151,7 @@ async def test_delete_still_waits_for_a_person_after_its_grace_period(
     assert not list_causes(await net.sync(tagged="d1"))
     clock.advance(days=8)
     result = await net.sync(tagged="d1")
-    assert list_causes(result) == {"source_changed"}
+    assert (list_causes(result), net.read()) == ({"source_changed"}, WHOLE)
     await net.approve(result)
     assert net.read() == WITHOUT_D1
 
