@@ -17,6 +17,7 @@ from ledger.events.catalog import Precedence, SchemaRecorded
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.rules import Conflict, ConflictStatus, ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
+from ledger.plan.claims import Claim
 from ledger.plan.manifest import DriftPolicies
 from ledger.projections.branches import Base, read_base
 from ledger.projections.claims import OWNERSHIP_KINDS
@@ -140,6 +141,11 @@ class OwnershipQueries(Projector, BindingQueries):
         """Return the release of each node that no source maps any more, apart from those that a branch inherits."""
         rows = await self._session.fetch_all("release_times", binding_id)
         return {row["node_id"]: Release(row["orphan_of"], row["released_at"], row["is_approved"]) for row in rows}
+
+    async def read_deleted_claims(self, binding_ids: Sequence[int], source: str) -> dict[str, tuple[str, Claim]]:
+        """Return the kind of each deleted node that an ``update_only`` row of a source had, and that row's claim."""
+        rows = await self._session.fetch_all("deleted_row_claims", binding_ids, source)
+        return {row["node_id"]: (row["kind"], Claim.model_validate_json(row["claim"])) for row in rows}
 
     async def read_time(self) -> datetime:
         """Return the present time by the clock that dates the events."""

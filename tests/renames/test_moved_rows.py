@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from ledger.app.sync.passes import SyncResult
 from ledger.core.exit_codes import ExitCode
+from producers.planner.request import PlanOptions
 from tests.support.harness.installation import Installation
 from tests.support.plans.planning import entry, mapped, write_config
 
@@ -31,3 +34,32 @@ async def test_move_stays_held_and_then_rejected_after_another_row_has_taken_its
 
     await sync_sheet(site, a="F9", x="F1")
     assert site.read() == {"a": "F9", "x": "F1"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_pruned", [True, False])
+async def test_row_that_is_behind_is_held_once_its_object_is_deleted(site: Installation, is_pruned: bool) -> None:
+    async def sync_inventory(**row_ids: int) -> None:
+        rows = [{"id": row_id, "name": name} for name, row_id in row_ids.items()]
+        mapping = [entry("BuiltinTag", "tags", ["name"], mapped("name"))]
+        destination = {"name": "infrahub", "settings": {"branch": site.cli.branch}}
+        config = write_config(site.cli.folder, {"tags": rows}, mapping, destination=destination, track_renames=True)
+        await site.app.sync(config.path, PlanOptions(prune=is_pruned))
+
+    await sync_inventory(a=1, b=2, c=3)
+    await sync_sheet(site, a="F1", b="F2")
+    await sync_inventory(x=1, b=2, c=3, a=4)
+    await sync_inventory(b=2, c=3, a=4)
+    if not is_pruned:
+        site.cli.sandbox.store.delete(site.find("x"), branch=site.cli.branch)
+
+    request = (await sync_sheet(site, a="F1", b="F3")).held_run
+    assert site.read() == {"a": None, "b": "F3", "c": None}
+    assert request is not None
+    assert (await sync_sheet(site, a="F1", b="F3")).outcome == "duplicate"
+    site.cli.expect(ExitCode.DONE, "reject", request.run_id, "--reason", "Old serial.")
+    for _ in range(2):
+        assert (await sync_sheet(site, a="F1", b="F3")).plan.dispositions == {"rejected": 1}
+
+    await sync_sheet(site, a="F9", b="F3")
+    assert site.read()["a"] == "F9"

@@ -49,7 +49,7 @@ from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecor
 from producers.planner.extract.references import Reference, RowId
 from producers.planner.match.duplicates import MAX_LISTED_ROWS
 from producers.planner.match.enriching_records import can_merge_records, list_disputed_fields, merge_records
-from producers.planner.match.moves import RowMemory, has_data, warn_about_rows_behind
+from producers.planner.match.moves import RowMemory, has_data, list_hardware_keys, warn_about_rows_behind
 from producers.planner.match.peers import PeerIndex, format_unique_id
 from producers.planner.model import Matches, PlanningContext, Row, encode_peer_ids
 from producers.planner.problems import Problems
@@ -377,14 +377,10 @@ class NodeFinder:
         return self._fits_apart_from_names(record, node)
 
     def _fits_apart_from_names(self, record: SourceRecord, node: NodeRecord) -> bool:
-        naming_fields = self._context.mapping.kinds[record.kind].identifiers
-        for name in record.entry.identifiers:
-            mapped = record.entry.get_field(name)
-            is_name = name in naming_fields or mapped.match == "hostname"
-            if mapped.attribute is not None and not is_name:
-                wanted = read_spelling(mapped.match, _encode_value(record.values.get(name)))
-                if not wanted.fits(read_spelling(mapped.match, _encode_node_part(node, name))):
-                    return False
+        for mapped in list_hardware_keys(self._context, record):
+            wanted = read_spelling(mapped.match, _encode_value(record.values.get(mapped.name)))
+            if not wanted.fits(read_spelling(mapped.match, _encode_node_part(node, mapped.name))):
+                return False
         return True
 
     def _check_rename(self, parent: SourceRecord, by_key: Candidates) -> Candidates:

@@ -12,11 +12,14 @@ The row is now     Result
 
 What the row said before is in the source's claim on the former node. ``enrichment`` decides with that which rows stay.
 Once the writes are known, :func:`hold_copies` finds those that copy an unchanged value.
+
+Once sw1-old is deleted, the row cannot stay. It moves, and its last claim on the deleted node shows what it would copy.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from functools import cached_property
 from typing import Any
 
 from ledger.core.text import format_count
@@ -39,6 +42,18 @@ def list_data_fields(record: SourceRecord) -> list[FieldMapping]:
     fields = []
     for mapped in entry.fields:
         if not (mapped.is_static or mapped.create_only or mapped.name in entry.unwritten_fields):
+            fields.append(mapped)
+    return fields
+
+
+def list_hardware_keys(context: PlanningContext, record: SourceRecord) -> list[FieldMapping]:
+    """Return the attributes that identify a row and are no names, such as a serial number."""
+    naming_fields = context.mapping.kinds[record.kind].identifiers
+    fields = []
+    for name in record.entry.identifiers:
+        mapped = record.entry.get_field(name)
+        is_name = name in naming_fields or mapped.match == "hostname"
+        if mapped.attribute is not None and not is_name:
             fields.append(mapped)
     return fields
 
@@ -91,6 +106,42 @@ class RowMemory:
                     return False
         return True
 
+    def find_deleted_origin(self, draft: Draft) -> NodeRecord | None:
+        """Return a deleted node from which an update would copy a value. It has only a kind and an id."""
+        for key in draft.record.row_keys:
+            for former in self._deleted_nodes.get((key.kind, key.text), ()):
+                if list_hardware_keys(self._context, draft.record):  # The same hardware has come back.
+                    return None
+                settled = self._get_recorded_claim(draft.desired.id).all_fields  # These have moved already.
+                if set(self.list_copied_fields(draft, former)).difference(settled):
+                    return former
+        return None
+
+    @cached_property
+    def _deleted_nodes(self) -> dict[tuple[str, str], list[NodeRecord]]:
+        """The deleted nodes that rows have described, by kind and row key."""
+        context = self._context
+        claims = dict(context.ledger.deleted_claims)
+        # A person has deleted these. One that never gave up its name is created again as the same device.
+        for node_id in context.claims.own.difference(context.destination.nodes):
+            state = context.claims.get(node_id)
+            if state is not None and state.former_identities:
+                claims[node_id] = state.kind, state.claims[context.source]
+
+        nodes: dict[tuple[str, str], list[NodeRecord]] = {}
+        for node_id, (kind, claim) in sorted(claims.items()):
+            for key in claim.row_keys:
+                nodes.setdefault((kind, key), []).append(NodeRecord(kind, node_id, values={}, one={}, many={}))
+        return nodes
+
+    def _get_recorded_claim(self, node_id: str) -> Claim:
+        context = self._context
+        if node_id in context.ledger.deleted_claims:
+            _, claim = context.ledger.deleted_claims[node_id]
+            return claim
+        state = context.claims.get(node_id)
+        return state.get_supplied(context.source) if state else Claim()
+
     def list_copied_fields(self, draft: Draft, former: NodeRecord) -> list[str]:
         """Return the fields in which an update gives its node a value or a peer that the row had for another."""
         record = draft.record
@@ -116,8 +167,7 @@ class RowMemory:
     def _list_earlier_cells(self, record: SourceRecord, node: NodeRecord, mapped: FieldMapping) -> list[Any]:
         """Return what a row has said in a field, as values or as sets of peer ids. The recorded one comes first."""
         index, name = self._context.claims, mapped.name
-        state = index.get(node.id)
-        claims = [state.get_supplied(index.source) if state else Claim()]
+        claims = [self._get_recorded_claim(node.id)]
         for claim in self._unapplied.get(node.id, ()):
             if any(key.text in claim.row_keys for key in record.row_keys):
                 claims.append(claim)
@@ -159,13 +209,11 @@ def warn_about_rows_behind(former_nodes: Mapping[SourceRecord, NodeRecord]) -> l
 
 def hold_copies(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> tuple[StageHolds, list[Need]]:
     """Return the holds of the moves that copy an unchanged value, and what must wait with them."""
-    if not matches.former_nodes:
-        return StageHolds(), []
     memory = RowMemory(context)
     holds = {}
     moves: dict[str, TargetId] = {}  # The held move to or from each node.
     for draft in drafts:
-        former = matches.former_nodes.get(draft.desired.id)
+        former = matches.former_nodes.get(draft.desired.id) or memory.find_deleted_origin(draft)
         if former is None or not memory.list_copied_fields(draft, former):
             continue
         reason = f"rows of {former.kind} follow their names to other objects, and would copy unchanged values to them"
@@ -183,7 +231,7 @@ def _iter_move_needs(
 ) -> Iterator[Need]:
     """Yield that the changes to both nodes of a move need it, and so do those to their descendants, such as ports."""
     nodes = context.destination.nodes
-    starts: dict[TargetId, list[str]] = {TargetId(node_id): [node_id] for node_id in nodes}
+    starts: dict[TargetId, list[str]] = {TargetId(node_id): [node_id] for node_id in (*nodes, *moves)}
     for draft in drafts:
         if draft.node is None:
             starts[draft.operation.target] = matches.get_ids(draft.row.parents)
