@@ -141,14 +141,15 @@ cross join lateral (
 
 -- name: deleted_row_claims
 -- The last claims that the update_only rows of source $2 had on the nodes that the bindings $1 have deleted.
+-- A row may have left its node before the delete, so that need not be the last version.
 select n.node_id, n.kind, o.claim
 from ledger.node n
 cross join lateral (
     select claims -> $2::text as claim from ledger.ownership
-    where binding_id = any($1::bigint[]) and node_id = n.node_id and not is_empty
+    where binding_id = any($1::bigint[]) and node_id = n.node_id and claims -> $2::text -> 'row_keys' is not null
     order by binding_id = n.binding_id desc, from_position desc limit 1
 ) o
-where n.binding_id = any($1::bigint[]) and n.deleted_position is not null and o.claim -> 'row_keys' is not null;
+where n.binding_id = any($1::bigint[]) and n.deleted_position is not null;
 
 -- name: runs_without_claims
 -- The runs of binding $1, and of its merged branches, whose plans were made without knowledge of ownership.

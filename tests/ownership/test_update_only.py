@@ -491,6 +491,15 @@ async def test_unchanged_row_stays_with_its_device_and_its_ports(team: AssetTeam
     assert list_held(displaced) == [("LabHost", "reassigned_ids"), ("LabPort", "reassigned_ids")]
 
 
+async def test_old_value_is_held_if_it_returns_after_the_row_has_moved_without_it(team: AssetTeam) -> None:
+    rows = [{"name": "SW1", "serial": "F1"}, {"name": "SW2", "serial": "F2"}]
+    await team.sync_sheet(*rows)
+    await team.sync_netbox(*REPLACED)
+    await team.sync_netbox("sw1-old", "sw2-old", "sw3", "sw1", "sw2")
+    await team.sync_sheet({"name": "SW1", "serial": ""}, {"name": "SW2", "note": "new"})
+    assert list_held(await team.plan("sheet", rows, [HOSTS])) == [("LabHost", "reassigned_ids")] * 2
+
+
 async def test_swapped_names_move_no_value_unasked(team: AssetTeam) -> None:
     first, second = {"name": "sw1", "note": "first"}, {"name": "sw2", "note": "second"}
     await team.sync_sheet(first, second)

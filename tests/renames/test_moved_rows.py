@@ -37,8 +37,10 @@ async def test_move_stays_held_and_then_rejected_after_another_row_has_taken_its
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_pruned", [True, False])
-async def test_row_that_is_behind_is_held_once_its_object_is_deleted(site: Installation, is_pruned: bool) -> None:
+@pytest.mark.parametrize(("is_pruned", "interim_cell"), [(True, "F1"), (False, "F1"), (True, "")])
+async def test_row_that_is_behind_is_held_once_its_object_is_deleted(
+    site: Installation, is_pruned: bool, interim_cell: str
+) -> None:
     async def sync_inventory(**row_ids: int) -> None:
         rows = [{"id": row_id, "name": name} for name, row_id in row_ids.items()]
         mapping = [entry("BuiltinTag", "tags", ["name"], mapped("name"))]
@@ -49,6 +51,7 @@ async def test_row_that_is_behind_is_held_once_its_object_is_deleted(site: Insta
     await sync_inventory(a=1, b=2, c=3)
     await sync_sheet(site, a="F1", b="F2")
     await sync_inventory(x=1, b=2, c=3, a=4)
+    await sync_sheet(site, a=interim_cell, b="F2")
     await sync_inventory(b=2, c=3, a=4)
     if not is_pruned:
         site.cli.sandbox.store.delete(site.find("x"), branch=site.cli.branch)

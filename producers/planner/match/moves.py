@@ -13,16 +13,19 @@ The row is now     Result
 What the row said before is in the source's claim on the former node. ``enrichment`` decides with that which rows stay.
 Once the writes are known, :func:`hold_copies` finds those that copy an unchanged value.
 
-Once sw1-old is deleted, the row cannot stay. It moves, and its last claim on the deleted node shows what it would copy.
+A row can also lose sw1-old without a new serial: that switch is deleted, or the row moves while its serial is blank or
+missing. So the first value that it gives to each field of the new switch is compared with such a *predecessor* too.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from functools import cached_property
 from typing import Any
 
 from ledger.core.text import format_count
+from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import Claim
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
@@ -106,35 +109,8 @@ class RowMemory:
                     return False
         return True
 
-    def find_deleted_origin(self, draft: Draft) -> NodeRecord | None:
-        """Return a deleted node from which an update would copy a value. It has only a kind and an id."""
-        for key in draft.record.row_keys:
-            for former in self._deleted_nodes.get((key.kind, key.text), ()):
-                if list_hardware_keys(self._context, draft.record):  # The same hardware has come back.
-                    return None
-                settled = self._get_recorded_claim(draft.desired.id).all_fields  # These have moved already.
-                if set(self.list_copied_fields(draft, former)).difference(settled):
-                    return former
-        return None
-
-    @cached_property
-    def _deleted_nodes(self) -> dict[tuple[str, str], list[NodeRecord]]:
-        """The deleted nodes that rows have described, by kind and row key."""
-        context = self._context
-        claims = dict(context.ledger.deleted_claims)
-        # A person has deleted these. One that never gave up its name is created again as the same device.
-        for node_id in context.claims.own.difference(context.destination.nodes):
-            state = context.claims.get(node_id)
-            if state is not None and state.former_identities:
-                claims[node_id] = state.kind, state.claims[context.source]
-
-        nodes: dict[tuple[str, str], list[NodeRecord]] = {}
-        for node_id, (kind, claim) in sorted(claims.items()):
-            for key in claim.row_keys:
-                nodes.setdefault((kind, key), []).append(NodeRecord(kind, node_id, values={}, one={}, many={}))
-        return nodes
-
-    def _get_recorded_claim(self, node_id: str) -> Claim:
+    def get_recorded_claim(self, node_id: str) -> Claim:
+        """Return what the source has supplied to a node, even to a deleted one."""
         context = self._context
         if node_id in context.ledger.deleted_claims:
             _, claim = context.ledger.deleted_claims[node_id]
@@ -167,7 +143,7 @@ class RowMemory:
     def _list_earlier_cells(self, record: SourceRecord, node: NodeRecord, mapped: FieldMapping) -> list[Any]:
         """Return what a row has said in a field, as values or as sets of peer ids. The recorded one comes first."""
         index, name = self._context.claims, mapped.name
-        claims = [self._get_recorded_claim(node.id)]
+        claims = [self.get_recorded_claim(node.id)]
         for claim in self._unapplied.get(node.id, ()):
             if any(key.text in claim.row_keys for key in record.row_keys):
                 claims.append(claim)
@@ -182,6 +158,55 @@ class RowMemory:
             if index.has_supplied_link(node, name, peer):
                 cells[0].add(peer.id)
         return cells
+
+
+class _OriginFinder:
+    """Finds the node from which an update would copy a value, also if its row no longer has that node."""
+
+    def __init__(self, context: PlanningContext, matches: Matches) -> None:
+        self._context = context
+        self._matches = matches
+        self._memory = RowMemory(context)
+
+    def find(self, draft: Draft) -> NodeRecord | None:
+        former = self._matches.former_nodes.get(draft.desired.id)
+        if former is not None and self._memory.list_copied_fields(draft, former):
+            return former
+        if not draft.record.entry.update_only or list_hardware_keys(self._context, draft.record):
+            return None
+        for predecessor in self._list_predecessors(draft):
+            copied = set(self._memory.list_copied_fields(draft, predecessor))
+            moved_earlier = self._memory.get_recorded_claim(draft.desired.id).all_fields
+            if copied.difference(moved_earlier):
+                return predecessor
+        return None
+
+    def _list_predecessors(self, draft: Draft) -> list[NodeRecord]:
+        if not self._predecessors:  # As in most passes, so save reading the claims.
+            return []
+        kind = draft.row.kind
+        names = [key.text for key in draft.record.row_keys]
+        if state := self._context.claims.get(draft.desired.id):
+            names += [canonical_json_text(state.claims[source].identity) for source in state.claimants]
+        node_ids: set[str] = set()
+        for name in names:
+            node_ids.update(self._predecessors.get((kind, name), ()))
+        # Only their claims are compared, so it does not matter whether they still exist.
+        return [NodeRecord(kind, node_id, values={}, one={}, many={}) for node_id in sorted(node_ids)]
+
+    @cached_property
+    def _predecessors(self) -> dict[tuple[str, str], list[str]]:
+        """The ids of the nodes that have lost both a name and their row, by kind and by that name or row key."""
+        claims = self._context.claims
+        node_ids = defaultdict(list)
+        for node_id, (kind, claim) in self._context.ledger.deleted_claims.items():
+            for key in claim.row_keys:
+                node_ids[kind, key].append(node_id)
+        for node_id in claims.own | claims.released:
+            if self._matches.get_row(node_id) is None and (state := claims.get(node_id)):
+                for identity in state.former_identities:
+                    node_ids[state.kind, canonical_json_text(identity)].append(node_id)
+        return node_ids
 
 
 def _can_mean_peers(choices: Sequence[Set[str]], peer_ids: Set[str]) -> bool:
@@ -209,12 +234,12 @@ def warn_about_rows_behind(former_nodes: Mapping[SourceRecord, NodeRecord]) -> l
 
 def hold_copies(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> tuple[StageHolds, list[Need]]:
     """Return the holds of the moves that copy an unchanged value, and what must wait with them."""
-    memory = RowMemory(context)
+    origins = _OriginFinder(context, matches)
     holds = {}
     moves: dict[str, TargetId] = {}  # The held move to or from each node.
     for draft in drafts:
-        former = matches.former_nodes.get(draft.desired.id) or memory.find_deleted_origin(draft)
-        if former is None or not memory.list_copied_fields(draft, former):
+        former = origins.find(draft)
+        if former is None:
             continue
         reason = f"rows of {former.kind} follow their names to other objects, and would copy unchanged values to them"
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=former.kind)
