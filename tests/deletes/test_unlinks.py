@@ -90,7 +90,7 @@ class Network:
         rows: dict[str, list[dict[str, Any]]] = {item["mapping"]: [] for item in mapping}
         for row in self.rows.values():
             rows[row["endpoint"]].append(row)
-        config |= {"name": "net", "destination": {"name": "infrahub"}, "track_renames": True}
+        config = {"name": "net", "destination": {"name": "infrahub"}, "track_renames": True} | config
         return write_config(self.cli.folder, rows, mapping, **config).path
 
     async def approve(self, result: SyncResult) -> None:
@@ -415,3 +415,17 @@ async def test_links_share_the_problem_of_a_blocked_delete(net: Network) -> None
     net.cli.sandbox.store.update(by_hand, {"port": None})
     await net.sync()
     assert {"sw1", CABLE}.isdisjoint(net.read())
+
+
+@slow
+async def test_cable_without_a_tracked_id_keeps_both_ends_while_its_switch_is_spared(net: Network) -> None:
+    net.config["track_renames"] = False
+    await net.sync()
+    net.delete("sw1")
+
+    result = await net.sync()
+    assert net.read()[CABLE]["ends"] == ["sw1:1", "sw2:1"]
+
+    await net.reject(result)
+    await net.sync()
+    assert net.read()[CABLE]["ends"] == ["sw1:1", "sw2:1"]
