@@ -44,7 +44,7 @@ class WriteRecord:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self._rows: dict[str, list[Row]] = defaultdict(list)
         self._peer_names: dict[tuple[str | None, str], str] = {}  # As last written, by node id and peer id.
-        self._unplugged: set[str] = set()  # The ports that a mutation has taken off their cables.
+        self._unplugged: list[str] = []  # A port for each time that a mutation has taken it off its cable.
         last_sent: dict[str, Mapping[str, Any]] = {}
         run_mutation, merge_branch = Engine._run_mutation, SandboxStore.merge_branch
 
@@ -61,7 +61,7 @@ class WriteRecord:
                     rows = _iter_writes(result["object"]["id"], mutation.data, before, after)
                     self._note_peer_names(request.branch.nodes, result["object"]["id"], mutation.data)
                     cabled = [node_id for node_id, fields in before.items() if fields.get("cable")]
-                    self._unplugged.update(node_id for node_id in cabled if not after[node_id]["cable"])
+                    self._unplugged.extend(node_id for node_id in cabled if not after[node_id]["cable"])
                 self._rows[branch] += rows
             return result
 
