@@ -58,6 +58,16 @@ async def test_name_stays_outgoing_from_a_lifted_rejection_until_the_next_pass(
     assert await list_claimants() == ["east", "west"]
 
 
+async def test_new_object_does_not_replace_the_values_of_one_whose_delete_is_rejected(site: Installation) -> None:
+    await sync(site, "west", {"z": "other"})  # Silence is recorded only for a kind that has a second source.
+    await sync(site, "east", {"a": "first"})
+    held = await sync(site, "east", {})
+    assert held is not None
+    await site.app.reject(held, reason="it still exists")
+    await sync(site, "west", {"z": "other", "a": "third"})
+    assert site.read() == {"a": "first", "z": "other"}
+
+
 @pytest.mark.parametrize(("text", "force"), [("first", False), ("other", True)], ids=["equal", "forced"])
 async def test_object_that_moves_to_another_source_keeps_its_node(site: Installation, text: str, force: bool) -> None:
     await sync(site, "east", {"a": "first"})

@@ -25,6 +25,8 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 
+from ledger.ownership.rules import decide_conflict
+from ledger.plan.claims import Claim
 from producers.errors import PlanningError
 from producers.planner.extract.exclusions import ExcludedRow
 from producers.planner.extract.records import ObjectRef, SourceRecord
@@ -185,7 +187,7 @@ class _Separator:
                 continue
             if context.claims.is_mapped(node.id) or self._find_known_nodes([row]):
                 continue
-            if self._has_open_conflict(row, node.id):
+            if self._has_other_values(row, node.id):
                 error = PlanningError(
                     f"{row.label} has the key of an object with other values, which {change}.",
                     next_action=f"{advice}. If both are one object, plan with --force-conflicts",
@@ -193,15 +195,20 @@ class _Separator:
                 self._problems.block(row.record, error, OUTGOING_KEY)
                 self._wait([row])
 
-    def _has_open_conflict(self, row: Row, node_id: str) -> bool:
+    def _has_other_values(self, row: Row, node_id: str) -> bool:
+        """Return whether a new row contradicts a node's owners, and no precedence settles that."""
         claims = self._context.claims
         state = claims.get_shared(node_id)
         if state is None or self._context.options.force_conflicts:
             return False
-        values = row.record.values
-        names = values.keys() - row.record.entry.create_only_fields
-        verdicts = (state.decide_write(claims.source, name, values[name], claims.precedence) for name in names)
-        return any(verdict.conflict == "open" for verdict in verdicts)
+        contested = state.find_contested(claims.source, Claim(values=dict(row.record.values)))
+        for name in contested.keys() - row.record.entry.create_only_fields:
+            owner = contested[name].owner
+            status = decide_conflict(claims.precedence, state.kind, name, owner=owner, source=claims.source)
+            # A source is silent while its delete waits, so even an overruled row would replace its value.
+            if status == "open" or (status == "overruled" and not state.list_holders(name)):
+                return True
+        return False
 
     def _wait(self, twin: _Twin) -> None:
         first = twin[0]
