@@ -7,7 +7,7 @@ A row knows the names that it means. Suppose that one means sw1, however it spel
    do so if the last pass has left no doubt about that node, and its spelling has not changed.
 3. If another row means sw1 too, the two are *duplicates*. Unless they have the same values, neither describes anything.
 4. If sw1 is not the only node that the row has described, the row may be *behind*, and describe an earlier one. That
-   ends once its tag has arrived on sw1 alone.
+   ends once its tag has arrived on sw1 alone. The rows of its ports stay with it, even if that device lacks them.
 """
 
 from __future__ import annotations
@@ -60,6 +60,7 @@ class SheetHistory:
         by_name = {target: node for node in nodes.values() if (target := _get_target(node, nodes))}
         named = {by_name[target].id for target in uses if target in by_name}
         earlier = {row: self._list_earlier_nodes(row, nodes, by_name) for row in rows}
+        behind = {row.target for row in rows if earlier[row]}
         taken = {by_name[row.target].id for row in rows if row.target in by_name and not earlier[row]}
         matches = SheetMatches(has_duplicates=len(uses) < len(rows))
         for row in rows:
@@ -74,7 +75,8 @@ class SheetHistory:
             else:
                 matches.possible[row] = set()
                 matches.disputed.add(node.id)
-            is_in_doubt = uses[row.target] > 1 or uses[Target(row.target.device)] > 1 or earlier[row]
+            host = Target(row.target.device)
+            is_in_doubt = any(uses[target] > 1 or target in behind for target in (row.target, host))
             if node is not None and node.id in matches.possible[row] and not is_in_doubt:
                 matches.certain[row] = node
         for row, node in list(matches.certain.items()):  # Through its former device, another row may find this port.
