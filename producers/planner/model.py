@@ -434,11 +434,10 @@ class Draft:
         """Return the changed fields that are relationships."""
         return [name for name in self.changed if name in self.links]
 
-    def list_staying_peers(self, name: str) -> tuple[ObjectRef, ...]:
+    def list_staying_peers(self, name: str) -> list[PeerPointer]:
         """Return the peers that a changed relationship has both before and after the write."""
         current = {pointer.id for pointer in self.node.get_pointers(name)} if self.node else set()
-        wanted = zip(self.desired.peers[name], self.links[name], strict=True)
-        return tuple(ref for ref, pointer in wanted if pointer.id in current)
+        return [pointer for pointer in self.links[name] if pointer.id in current]
 
 
 class Need(NamedTuple):

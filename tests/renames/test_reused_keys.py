@@ -5,8 +5,11 @@ from __future__ import annotations
 import pytest
 
 from ledger import PlanOptions
+from ledger.plan.model import NODE_ID
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.installation import Installation
+from tests.support.harness.lab import Inventory, Lab
+from tests.support.harness.pipeline import operations
 
 pytestmark = pytest.mark.slow
 
@@ -85,3 +88,15 @@ async def test_row_id_that_is_reused_after_a_denied_delete_is_held(site: Install
     await sync(site, "east", kept)
     assert await sync(site, "east", kept | {"d": "new"}) is not None
     assert site.read() == kept | {"c": "retired"}
+
+
+async def test_peer_that_takes_the_name_of_a_deleted_one_stays_linked_throughout(lab: Lab) -> None:
+    config = {"track_renames": True}
+    before: Inventory = {"Host": {"a": {"id": 1}, "b": {"id": 2}}, "Tag": {"t": {"hosts": ["a", "b"]}}}
+    after: Inventory = {"Host": {"b": {"id": 1}}, "Tag": {"t": {"hosts": ["b"]}}}
+    await lab.sync("east", before, config=config)
+    staying = lab.find("a").id
+    run = await lab.sync("east", after, config=config, prune=True, allow_rowcount_drop=True)
+    [hosts] = operations(run)[0].relationships or ()
+    assert list(hosts.peers) == [{NODE_ID: staying}]
+    assert lab.get_peers("t", "hosts") == {"b"}

@@ -84,7 +84,10 @@ def order_operations(
     result = assign_tiers(graph.edges, deferred_by_order)
     if result.deferred and not result.cycles:
         to_split = [draft for draft in drafts if draft.operation_id in result.deferred]
-        splits = [split_draft(context, dependencies, draft, result.deferred[draft.operation_id]) for draft in to_split]
+        splits = [
+            split_draft(context, matches, dependencies, draft, result.deferred[draft.operation_id])
+            for draft in to_split
+        ]
         graph = _add_steps(graph, result.tiers, splits, delete_plan)
         result = assign_tiers(graph.edges)
     if result.cycles:

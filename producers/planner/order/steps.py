@@ -33,7 +33,7 @@ from ledger.core.schema import TEMPLATE_FIELD
 from ledger.plan.model import PlannedOperation
 from ledger.plan.values import check_value
 from producers.planner.extract.records import ObjectRef
-from producers.planner.model import Draft, PlanningContext
+from producers.planner.model import Draft, Matches, PlanningContext
 from producers.planner.operations import build_operation
 from producers.planner.order.dependencies import Dependencies
 from producers.planner.order.links import list_link_changes
@@ -79,7 +79,9 @@ def can_defer(context: PlanningContext, dependencies: Dependencies, draft: Draft
     return has_enough_peers and all(change.peer_end.optional for change in list_link_changes(context, draft, name))
 
 
-def split_draft(context: PlanningContext, dependencies: Dependencies, draft: Draft, deferred: Set[str]) -> Split:
+def split_draft(
+    context: PlanningContext, matches: Matches, dependencies: Dependencies, draft: Draft, deferred: Set[str]
+) -> Split:
     """Split a draft into its main operation and a step. :func:`can_defer` must hold for the ``deferred`` fields."""
     interim = draft.desired  # The object between the two operations.
     nulled = []
@@ -89,7 +91,9 @@ def split_draft(context: PlanningContext, dependencies: Dependencies, draft: Dra
             interim = interim.with_field(name, None)
             nulled.append(name)
         elif _must_unlink_early(dependencies, draft, name):
-            interim = interim.with_field(name, draft.list_staying_peers(name))
+            # This write does not wait for their renames, so their new names may still be those of other nodes.
+            staying = tuple(matches.name_peer(peer) for peer in draft.list_staying_peers(name))
+            interim = interim.with_field(name, staying)
         else:
             omitted.append(name)
     main_fields = [name for name in draft.changed if name not in omitted]
