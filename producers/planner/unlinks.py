@@ -27,7 +27,7 @@ from ledger.plan.split import find_reachable
 from producers.planner.diff import is_removable
 from producers.planner.extract.records import NodeRecord
 from producers.planner.match.derived_names import DerivedNames
-from producers.planner.match.renames import has_doubted_id
+from producers.planner.match.renames import has_doubted_id, rests_on_doubted_id
 from producers.planner.model import Draft, Matches, Need, PlanningContext, SkippedUnlink, Unlink
 from producers.planner.order.changes import OrderedChanges
 from producers.planner.order.links import is_required_by_peer
@@ -55,7 +55,7 @@ class Unlinks(NamedTuple):
 
 def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedChanges, problems: Problems) -> Unlinks:
     """Return the unlinks in the updates of a sync. A document or a revert spells out each change, and has none."""
-    if not context.is_sync or not context.records_deletes or not matches.unmatched:
+    if not context.is_sync or not context.records_deletes or not (matches.unmatched or matches.holds.writes):
         return Unlinks()
     names = DerivedNames(matches)
     candidates: list[Unlink] = []
@@ -68,7 +68,8 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
     known = {item.unlink for item in matches.skipped_unlinks}  # Each is skipped only once, so the rounds end.
     planned, skipped = [], []
     for unlink in candidates:
-        delay = fates.find_delay(unlink.peer.id)
+        is_in_doubt = _has_doubted_successor(context, matches, unlink.peer.id)
+        delay = _IN_DOUBT if is_in_doubt else fates.find_delay(unlink.peer.id)
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
             reason = f"the change to {unlink.field} follows the delete of {peer.label}, which {delay.reason}"
@@ -133,6 +134,7 @@ class _Delay(NamedTuple):
 
 _IN_GRACE = _Delay("waits for a grace period", "left_alone")
 _BLOCKED = _Delay("has a problem", "problem")
+_IN_DOUBT = _Delay("depends on the decision about a reassigned row id", "held")
 
 
 class _Fates:
@@ -232,6 +234,14 @@ class _Fates:
             needless.update(node_ids & unlisted[draft.desired.id])
             needed.update(node_ids - unlisted[draft.desired.id])
         return needless - needed
+
+
+def _has_doubted_successor(context: PlanningContext, matches: Matches, node_id: str) -> bool:
+    """Return whether another row has taken over a port, say, only because its device may have a reused id."""
+    row = matches.get_row(node_id)
+    if row is None or row.record.row_id is None or node_id in context.get_tracked_nodes(row.record):
+        return False
+    return rests_on_doubted_id(matches, row.parents)
 
 
 def _describe_request(held: HeldChange) -> _Delay:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from ledger import PlanOptions
@@ -100,3 +102,21 @@ async def test_peer_that_takes_the_name_of_a_deleted_one_stays_linked_throughout
     [hosts] = operations(run)[0].relationships or ()
     assert list(hosts.peers) == [{NODE_ID: staying}]
     assert lab.get_peers("t", "hosts") == {"b"}
+
+
+async def test_child_keeps_its_links_while_the_row_id_of_its_parent_is_in_doubt(lab: Lab) -> None:
+    options: dict[str, Any] = {"config": {"track_renames": True}, "by_place": True, "prune": True}
+    before: Inventory = {
+        "Campus": {"ams": {"id": 1}, "fra": {"id": 2}},
+        "Host": {"sw1": {"id": 1, "place": {"id": 1}}},
+        "Tag": {"t": {"id": 1, "hosts": [{"id": 1}]}},
+    }
+    after: Inventory = {
+        "Campus": {"fra": {"id": 1}, "ams": {"id": 2}},
+        "Host": {"sw1": {"id": 9, "place": {"id": 1}}},
+        "Tag": {"t": {"id": 1, "hosts": []}},
+    }
+    await lab.sync("east", before, **options)
+    run = await lab.plan("east", after, **options)
+    planned = [operation for part in (run, run.held) if part for operation in operations(part)]
+    assert {operation.kind for operation in planned} == {"LabCampus"}
