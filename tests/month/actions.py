@@ -430,10 +430,11 @@ def _correct_sheet(model: Model) -> list[str]:
     undescribed = {Target.of(item) for item in model.select(DEVICE, PORT) if item.description is None}
     corrections = []
     for row in list(model.sheet):
+        is_lagging = row.target != Target.of(row.item)  # It may not describe the object that has its name now.
         if any(other.target == row.target for other in model.sheet if other is not row):
             model.sheet.remove(row)
             corrections.append(f"the duplicate {row.spelling}")
-        elif row.values["description"] and row.target not in undescribed:
+        elif row.values["description"] and (is_lagging or row.target not in undescribed):
             row.values = {**row.values, "description": None}
             corrections.append(f"the description of {row.spelling}")
     return corrections
