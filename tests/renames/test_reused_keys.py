@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from ledger import PlanOptions
+from ledger.plan.model import NODE_ID
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.installation import Installation
+from tests.support.harness.lab import Inventory, Lab
+from tests.support.harness.pipeline import operations
 
 pytestmark = pytest.mark.slow
 
@@ -58,6 +63,16 @@ async def test_name_stays_outgoing_from_a_lifted_rejection_until_the_next_pass(
     assert await list_claimants() == ["east", "west"]
 
 
+async def test_new_object_does_not_replace_the_values_of_one_whose_delete_is_rejected(site: Installation) -> None:
+    await sync(site, "west", {"z": "other"})  # Silence is recorded only for a kind that has a second source.
+    await sync(site, "east", {"a": "first"})
+    held = await sync(site, "east", {})
+    assert held is not None
+    await site.app.reject(held, reason="it still exists")
+    await sync(site, "west", {"z": "other", "a": "third"})
+    assert site.read() == {"a": "first", "z": "other"}
+
+
 @pytest.mark.parametrize(("text", "force"), [("first", False), ("other", True)], ids=["equal", "forced"])
 async def test_object_that_moves_to_another_source_keeps_its_node(site: Installation, text: str, force: bool) -> None:
     await sync(site, "east", {"a": "first"})
@@ -75,3 +90,33 @@ async def test_row_id_that_is_reused_after_a_denied_delete_is_held(site: Install
     await sync(site, "east", kept)
     assert await sync(site, "east", kept | {"d": "new"}) is not None
     assert site.read() == kept | {"c": "retired"}
+
+
+async def test_peer_that_takes_the_name_of_a_deleted_one_stays_linked_throughout(lab: Lab) -> None:
+    config = {"track_renames": True}
+    before: Inventory = {"Host": {"a": {"id": 1}, "b": {"id": 2}}, "Tag": {"t": {"hosts": ["a", "b"]}}}
+    after: Inventory = {"Host": {"b": {"id": 1}}, "Tag": {"t": {"hosts": ["b"]}}}
+    await lab.sync("east", before, config=config)
+    staying = lab.find("a").id
+    run = await lab.sync("east", after, config=config, prune=True, allow_rowcount_drop=True)
+    [hosts] = operations(run)[0].relationships or ()
+    assert list(hosts.peers) == [{NODE_ID: staying}]
+    assert lab.get_peers("t", "hosts") == {"b"}
+
+
+async def test_child_keeps_its_links_while_the_row_id_of_its_parent_is_in_doubt(lab: Lab) -> None:
+    options: dict[str, Any] = {"config": {"track_renames": True}, "by_place": True, "prune": True}
+    before: Inventory = {
+        "Campus": {"ams": {"id": 1}, "fra": {"id": 2}},
+        "Host": {"sw1": {"id": 1, "place": {"id": 1}}},
+        "Tag": {"t": {"id": 1, "hosts": [{"id": 1}]}},
+    }
+    after: Inventory = {
+        "Campus": {"fra": {"id": 1}, "ams": {"id": 2}},
+        "Host": {"sw1": {"id": 9, "place": {"id": 1}}},
+        "Tag": {"t": {"id": 1, "hosts": []}},
+    }
+    await lab.sync("east", before, **options)
+    run = await lab.plan("east", after, **options)
+    planned = [operation for part in (run, run.held) if part for operation in operations(part)]
+    assert {operation.kind for operation in planned} == {"LabCampus"}
