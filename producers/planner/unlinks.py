@@ -153,7 +153,7 @@ class WantedDeletes:
             return True
         if is_protected_as_adopted(context, node_id) or node_id in self._still_in_source:
             return False
-        return context.options.prune_mode or self.is_in_grace(node_id)
+        return context.options.prune_mode is not None or self.is_in_grace(node_id)
 
     def is_in_grace(self, node_id: str) -> bool:
         """Return whether an earlier pass has started a grace period for a dropped node, and that has yet to end."""

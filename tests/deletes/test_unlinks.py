@@ -35,7 +35,7 @@ class Network:
 
     def __init__(self, app: Application, context: Context, cli: CommandLine) -> None:
         self.app, self.context, self.cli = app, context, cli
-        self.config: dict[str, Any] = {}
+        self.config: dict[str, Any] = {"track_renames": True}
         self.lists_ports = False
         self.rows: dict[str, dict[str, Any]] = {}
         for name in ("old", "new", "spare"):
@@ -90,7 +90,7 @@ class Network:
         rows: dict[str, list[dict[str, Any]]] = {item["mapping"]: [] for item in mapping}
         for row in self.rows.values():
             rows[row["endpoint"]].append(row)
-        config = {"name": "net", "destination": {"name": "infrahub"}, "track_renames": True} | config
+        config |= {"name": "net", "destination": {"name": "infrahub"}}
         return write_config(self.cli.folder, rows, mapping, **config).path
 
     async def approve(self, result: SyncResult) -> None:
