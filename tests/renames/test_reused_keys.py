@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from ledger import PlanOptions
+from ledger.events.commit import Policy
 from ledger.plan.model import NODE_ID
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.installation import Installation
@@ -98,9 +99,10 @@ async def test_peer_that_takes_the_name_of_a_deleted_one_stays_linked_throughout
     after: Inventory = {"Host": {"b": {"id": 1}}, "Tag": {"t": {"hosts": ["b"]}}}
     await lab.sync("east", before, config=config)
     staying = lab.find("a").id
-    run = await lab.sync("east", after, config=config, prune=True, allow_rowcount_drop=True)
+    run = await lab.plan("east", after, config=config, prune=True, allow_rowcount_drop=True)
     [hosts] = operations(run)[0].relationships or ()
     assert list(hosts.peers) == [{NODE_ID: staying}]
+    await lab.pipeline.apply(run, policy=Policy(allow_deletes=True), ledger_position=len(lab.pipeline.log))
     assert lab.get_peers("t", "hosts") == {"b"}
 
 
