@@ -100,7 +100,7 @@ async def test_peer_that_takes_the_name_of_a_deleted_one_stays_linked_throughout
     await lab.sync("east", before, config=config)
     staying = lab.find("a").id
     run = await lab.plan("east", after, config=config, prune=True, allow_rowcount_drop=True)
-    [hosts] = operations(run)[0].relationships or ()
+    [hosts] = operations(run)[0].relationships or []
     assert list(hosts.peers) == [{NODE_ID: staying}]
     await lab.pipeline.apply(run, policy=Policy(allow_deletes=True), ledger_position=len(lab.pipeline.log))
     assert lab.get_peers("t", "hosts") == {"b"}
