@@ -6,11 +6,11 @@ import asyncio
 import json
 import re
 import shutil
+import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
 
-import duckdb
 import pyarrow.parquet as pq
 import pytest
 from cryptography.exceptions import InvalidSignature
@@ -169,12 +169,13 @@ def read_code_block(page: str, title: str) -> str:
     return str(code)
 
 
-def test_documented_query_lists_the_failures(signed: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_documented_query_lists_the_failures(signed: Path) -> None:
     query = read_code_block("how-to/audit.md", "failures-of-a-month")
     query = query.replace("2026-11-01", "2000-01-01").replace("2026-12", "2999-12")
-    monkeypatch.chdir(signed / "export")
-    errors = duckdb.sql(query).project("error").fetchall()
-    assert errors == [("ReadTimeout",), ("PeerNotFoundError",), ("ReadTimeout",)]
+    # On Python 3.14, DuckDB aborts at the exit of a process that has called gc.freeze(), as this one has.
+    program = "import duckdb, json, sys; print(json.dumps(duckdb.sql(sys.argv[1]).project('error').fetchall()))"
+    output = subprocess.check_output([sys.executable, "-c", program, query], cwd=signed / "export")
+    assert json.loads(output) == [["ReadTimeout"], ["PeerNotFoundError"], ["ReadTimeout"]]
 
 
 def run_documented_verifier(export: Path, key: PublicKey, monkeypatch: pytest.MonkeyPatch) -> None:
