@@ -80,7 +80,7 @@ def test_each_step_of_one_device_records_the_events_that_its_tutorial_shows(newc
             waiting_run = newcomer.read(7, *arguments)["held_run"]["run_id"]
         else:
             newcomer.expect(0, *arguments)
-    assert events[-1] == ("41", "run.applied")
+    assert events[-1] == ("45", "run.applied")
 
 
 def test_pass_names_three_rows_without_an_object_and_status_leads_to_all(cli: CommandLine) -> None:

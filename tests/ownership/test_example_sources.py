@@ -14,6 +14,7 @@ from ledger import Application
 from ledger.app.context import Context
 from producers.planner.request import PlanOptions
 from tests.support.harness.pipeline import Pipeline
+from tests.support.plans.artifacts import read_coverage
 from tests.support.plans.planning import LIBRARY, NETBOX, write_config
 
 pytestmark = pytest.mark.slow
@@ -68,7 +69,9 @@ async def test_day1_prunes_what_only_netbox_had(app: Application, example: Pipel
     result = await app.sync(day1, PlanOptions(prune=True, allow_rowcount_drop=True))
 
     assert before - set(branch.nodes) == set(dropped)
-    assert (result.plan.deletes_count, result.plan.counts["skip"]) == (9, 1)
+    # The AS number in use stays, and so does the link that one of NetBox's sites has to it.
+    skipped = sorted(line.kind for line in read_coverage(result.plan.run_dir) if line.action == "skip")
+    assert (result.plan.deletes_count, skipped) == (9, ["IpamASN", "LocationSite"])
     assert (await app.sync(day1, PlanOptions(prune=True))).outcome == "unchanged"
     taken_over = await app.plan(library, PlanOptions(prune=True))
     assert (taken_over.counts["update"], taken_over.deletes_count) == (1, 0)
