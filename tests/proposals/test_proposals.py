@@ -486,19 +486,26 @@ async def test_sync_is_failing_if_its_approved_run_fails_after_a_newer_run(site:
 
 
 async def test_held_change_that_needs_a_proposed_one_is_requested_after_the_merge(site: Installation) -> None:
-    await sync(site, "abc", a={"parent": "b"})
-    result = await propose(site, "a")  # Tag b can go only after a has let go of it.
+    await sync(site, "abcde", a={"parent": "b"})
+    result = await propose(site, "ae", a={"parent": "e"})  # Tag b can go only after a has moved away from it.
     assert result.held_run is not None
-    assert (result.held_run.planned, result.plan.backlog.postponed) == (1, 1)
+    assert (result.held_run.planned, result.plan.backlog.postponed) == (2, 1)
 
     merge(site)
-    held = (await propose(site, "a")).held_run
+    held = (await propose(site, "ae", a={"parent": "e"})).held_run
     assert held is not None
     for request in (result.held_run, held):
         await site.app.approve(request.run_id, reason="retired")
         await site.app.wait(request.run_id)
         merge(site)
-    assert list(site.read()) == ["a"]
+    assert sorted(site.read()) == ["a", "e"]
+
+
+async def test_unlink_is_not_proposed_while_its_delete_waits(site: Installation) -> None:
+    await sync(site, "abc", a={"parent": "b"})
+    result = await propose(site, "a")
+    assert result.held_run is not None
+    assert (result.held_run.planned, list_states(site)) == (3, [])
 
 
 @pytest.mark.parametrize("serial_branch", ["agnostic"])

@@ -61,7 +61,8 @@ def divide_changes(
     withdrawals = find_withdrawals(wanted, withdrawable, safe_content, held_content, repeated_run)
     if queue.backlog.proposal is None and queue.backlog.approved_run is None:  # Nothing may overtake those.
         safe_content = _replace_distrusted_ids(context, safe_content, held_content)
-        if context.is_sync and not context.options.only:
+        is_held_as_a_whole = context.ledger.destination_change is not None
+        if context.is_sync and not context.options.only and not is_held_as_a_whole:
             silent = silence_waiting_deletes(context, wanted.content, safe_content)
             safe_content = replace(safe_content, changes=[*safe_content.changes, *silent])
 
