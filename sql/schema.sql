@@ -2284,7 +2284,9 @@ create table ledger.schedule (
     pause_reason text,
     holder text,
     lease_expires_at timestamptz,
-    polled_at timestamptz
+    polled_at timestamptz,
+    -- Whether its passes prune. A pass by hand then leaves the links to dropped objects to them.
+    prune boolean not null default false
 ) with (fillfactor = 10);
 
 -- The latest pass of each source. The result of a committed plan is in the log.
@@ -2334,7 +2336,7 @@ create table ledger.receiver (
 -- Create or update a schedule. An empty p_url means that the worker could not read the sync's configuration.
 create function ledger.declare_schedule(
     p_name text, p_source text, p_url text, p_branch text, p_cron text, p_next_pass timestamptz,
-    p_approve_deletes boolean)
+    p_approve_deletes boolean, p_prune boolean)
 returns void
 language plpgsql strict security definer set search_path = pg_catalog, pg_temp as $$
 declare
@@ -2343,10 +2345,11 @@ begin
     -- A sync that was renamed stays paused.
     select * into v_former from ledger.schedule where (source, url, branch) = (p_source, p_url, p_branch)
     order by polled_at desc nulls last limit 1;
-    insert into ledger.schedule (name, source, url, branch, cron, approve_deletes, next_pass, paused_by, pause_reason)
-    values (p_name, p_source, p_url, p_branch, p_cron, p_approve_deletes, p_next_pass, v_former.paused_by,
+    insert into ledger.schedule (
+        name, source, url, branch, cron, approve_deletes, prune, next_pass, paused_by, pause_reason)
+    values (p_name, p_source, p_url, p_branch, p_cron, p_approve_deletes, p_prune, p_next_pass, v_former.paused_by,
             v_former.pause_reason)
-    on conflict (name) do update set approve_deletes = p_approve_deletes;
+    on conflict (name) do update set approve_deletes = p_approve_deletes, prune = p_prune;
     update ledger.schedule set cron = p_cron, next_pass = p_next_pass where name = p_name and cron <> p_cron;
     -- Correct the times that were stored while a clock was ahead. A p_next_pass that has passed meanwhile would repeat
     -- a pass. No pass is leased for more than 30 seconds (MAX_LEASE_TTL), so one that still runs keeps its lease.

@@ -260,10 +260,21 @@ class SyncQueries(RunQueries, ProposalQueries):
         return [row["name"] for row in await self._session.fetch_all("schedules_of_source", *target)]
 
     async def declare_schedule(
-        self, name: str, target: SyncTarget, cron: str, next_pass: datetime, *, approve_deletes: bool = True
+        self,
+        name: str,
+        target: SyncTarget,
+        cron: str,
+        next_pass: datetime,
+        *,
+        approve_deletes: bool = True,
+        prune: bool = False,
     ) -> None:
         """Create or update a schedule. ``next_pass`` only counts if ``cron`` is new, or the stored time is later."""
-        await self._session.fetch_value("declare_schedule", name, *target, cron, next_pass, approve_deletes)
+        await self._session.fetch_value("declare_schedule", name, *target, cron, next_pass, approve_deletes, prune)
+
+    async def has_pruning_schedule(self, source: str, url: str) -> bool:
+        """Return whether a schedule of a source prunes any branch of a server."""
+        return bool(await self._session.fetch_value("has_pruning_schedule", source, url))
 
     async def list_approve_deletes(self, binding_id: int) -> list[str]:
         """Return the sorted sources whose schedule has ``approve_deletes``."""

@@ -158,6 +158,7 @@ class LedgerState:
         proposed_claims: The nodes that other sources claim in their open proposals, each with its proposal.
         requested_claims: The nodes that other sources have asked to update, each with one such source.
         outgoing_keys: The nodes that other sources have asked to rename or delete, each with that request.
+        has_pruning_schedule: Whether the source's scheduled passes prune, even if this one does not.
         deliver: How the plans of this pass will reach the destination.
         requires_proposal: Whether the destination has every plan proposed, whatever its commit asks for.
         approval: The changes of this source for which the writer will require an approval.
@@ -193,6 +194,7 @@ class LedgerState:
     proposed_claims: Mapping[str, Proposal] = field(default_factory=dict)
     requested_claims: Mapping[str, str] = field(default_factory=dict)
     outgoing_keys: Mapping[str, Approval] = field(default_factory=dict)
+    has_pruning_schedule: bool = False
     deliver: Delivery = "direct"
     requires_proposal: bool = False
     approval: ApprovalPolicy = "never"

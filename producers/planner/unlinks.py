@@ -153,7 +153,8 @@ class WantedDeletes:
             return True
         if is_protected_as_adopted(context, node_id) or node_id in self._still_in_source:
             return False
-        return context.options.prune_mode is not None or self.is_in_grace(node_id)
+        prunes = context.options.prune_mode is not None or context.ledger.has_pruning_schedule
+        return prunes or self.is_in_grace(node_id)
 
     def is_in_grace(self, node_id: str) -> bool:
         """Return whether an earlier pass has started a grace period for a dropped node, and that has yet to end."""
@@ -196,6 +197,7 @@ class _Delay(NamedTuple):
 
 
 _IN_GRACE = _Delay("waits for a grace period", "left_alone")
+_SCHEDULED = _Delay("is left to the schedule, or to a pass with --prune", "left_alone")
 _BLOCKED = _Delay("has a problem", "problem")
 _IN_DOUBT = _Delay("depends on the decision about a reassigned row id", "held")
 
@@ -230,7 +232,9 @@ class _Fates:
             return None
         if request := self._wanted.requests.get(node_id):
             return _describe_request(request)
-        return _IN_GRACE if self._wanted.is_in_grace(node_id) else _BLOCKED
+        if self._wanted.is_in_grace(node_id):
+            return _IN_GRACE
+        return _BLOCKED if self._context.options.prune_mode else _SCHEDULED
 
     @cached_property
     def _rejected(self) -> Mapping[str, _Delay]:

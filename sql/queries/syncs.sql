@@ -1,12 +1,16 @@
 -- name: declare_schedule
 -- action: store the schedule
 -- Create or update a schedule. An unchanged expression keeps its next pass, unless that is too late.
-select ledger.declare_schedule($1, $2, $3, $4, $5, $6, $7);
+select ledger.declare_schedule($1, $2, $3, $4, $5, $6, $7, $8);
 
 -- name: approve_deletes
 -- The sources of binding $1 whose schedule makes their deletes wait for approval.
 select distinct s.source from ledger.schedule s join ledger.binding b using (url, branch)
 where b.id = $1 and s.approve_deletes order by s.source;
+
+-- name: has_pruning_schedule
+-- Whether a schedule of source $1 prunes at the URL $2. Any branch counts, because it may be merged.
+select exists (select from ledger.schedule where source = $1 and url = $2 and prune);
 
 -- name: schedule_clock
 -- The database's time, if the schedule exists.

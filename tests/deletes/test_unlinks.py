@@ -12,7 +12,9 @@ from pydantic import SecretStr
 from ledger import Application, PlanOptions
 from ledger.app.context import Context
 from ledger.app.reports.drift import check_drift
+from ledger.app.settings import SyncSettings
 from ledger.app.sync.passes import SyncResult
+from ledger.app.sync.schedules import declare_sync, forget_sync
 from ledger.app.tokens import Role, create_token
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.coverage import CoverageLine
@@ -180,6 +182,21 @@ async def test_pass_without_prune_leaves_the_links_and_their_request(net: Networ
 
     await net.approve(request)
     assert {"sw1", "old", CABLE}.isdisjoint(net.read())
+
+
+@slow
+async def test_pass_by_hand_leaves_the_links_to_a_schedule_that_prunes(net: Network) -> None:
+    before = net.read()
+    schedule = SyncSettings(name="nightly-net", config_file=net.write(), schedule="@daily", prune=True)
+    await declare_sync(net.context, schedule)
+    net.delete("sw1", "old", hold=False)
+    result = await net.sync(PlanOptions())
+    assert net.read() == before
+    assert read_lines(result)["ip"].disposition == "left_alone"
+
+    await forget_sync(net.context, schedule.name)
+    await net.sync(PlanOptions())
+    assert net.read()["ip"]["port"] == []
 
 
 @slow

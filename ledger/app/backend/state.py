@@ -60,6 +60,7 @@ async def read_state(
         ownership=ownership,
         deleted_claims=await ledger.read_deleted_claims([known.id for known in (row, base) if known], source),
         releases=await _read_releases(ledger, row, base, source, ownership),
+        has_pruning_schedule=await ledger.has_pruning_schedule(source, binding.url),
         missed_nodes=await _read_missed_nodes(ledger, binding, branch.base, source),
         fingerprints=(baseline.source_fingerprints or {}) if baseline else {},
         mapping_version=baseline.mapping_version if baseline else None,

@@ -88,14 +88,19 @@ async def declare_sync(context: Context, entry: SyncSettings) -> ResolvedSource 
         source = await asyncio.to_thread(resolve_source, context.settings, get_scheduled_source(entry))
     except ApplyLedgerError as error:
         await ledger.declare_schedule(
-            entry.name, SyncTarget(entry.name), cron, next_pass, approve_deletes=entry.approve_deletes
+            entry.name,
+            SyncTarget(entry.name),
+            cron,
+            next_pass,
+            approve_deletes=entry.approve_deletes,
+            prune=entry.prune,
         )
         await record_sync_error(context, entry.name, describe_error(error))
         return None
     is_new = entry.name not in await ledger.list_schedule_names(source.sync_target)
     paused = await _find_paused_predecessor(context, source) if is_new else None
     await ledger.declare_schedule(
-        entry.name, source.sync_target, cron, next_pass, approve_deletes=entry.approve_deletes
+        entry.name, source.sync_target, cron, next_pass, approve_deletes=entry.approve_deletes, prune=entry.prune
     )
     if paused is not None and paused.pauser is not None:  # Otherwise a rename would let the next pass undo a revert.
         await ledger.control_schedule(entry.name, "pause", paused.pauser, paused.pause_reason or "")

@@ -71,6 +71,7 @@ class _Revisions(BaseModel):
         source: A hash of the source's revision, and of the settings with which it was read.
         heads: The position and hash of the last event of the destination and of its default branch, by branch.
         approve_deletes: Whether a schedule makes the source's deletes wait. No event records that.
+        has_pruning_schedule: Whether a schedule of the source prunes. No event records that either.
         rival_lifts: The runs of other sources whose rejection was lifted. A pass ends that, even without an event.
     """
 
@@ -79,6 +80,7 @@ class _Revisions(BaseModel):
     source: str
     heads: dict[str, tuple[int, str]]
     approve_deletes: bool
+    has_pruning_schedule: bool
     rival_lifts: list[str]
     deployment_id: str | None
 
@@ -234,6 +236,7 @@ class Shortcut:
             heads=heads,
             deployment_id=deployment_id,
             approve_deletes=row is not None and self.source.name in await ledger.list_approve_deletes(row.id),
+            has_pruning_schedule=await ledger.has_pruning_schedule(self.source.name, self.source.sync_target.url),
             rival_lifts=[approval.run_id for approval in lifts],
         )
 
@@ -326,6 +329,8 @@ class Shortcut:
 
     async def _has_ledger_changed(self, saved: _SavedPass, revisions: _Revisions, rules: EditRules) -> bool:
         if revisions.approve_deletes != saved.revisions.approve_deletes:
+            return True
+        if revisions.has_pruning_schedule != saved.revisions.has_pruning_schedule:
             return True
         if revisions.rival_lifts != saved.revisions.rival_lifts:
             return True
