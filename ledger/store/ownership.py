@@ -14,7 +14,9 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
 from ledger.database.log import BindingQueries
 from ledger.events.catalog import Precedence, SchemaRecorded
+from ledger.lifecycle.transfers import RecordedTransfer, TransferHistory
 from ledger.ownership.field_history import FieldHistory
+from ledger.ownership.row_history import FormerValue, RowName
 from ledger.ownership.rules import Conflict, ConflictStatus, ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim
@@ -142,10 +144,22 @@ class OwnershipQueries(Projector, BindingQueries):
         rows = await self._session.fetch_all("release_times", binding_id)
         return {row["node_id"]: Release(row["orphan_of"], row["released_at"], row["is_approved"]) for row in rows}
 
-    async def read_deleted_claims(self, binding_ids: Sequence[int], source: str) -> dict[str, tuple[str, Claim]]:
-        """Return the kind of each deleted node that an ``update_only`` row of a source had, and that row's claim."""
-        rows = await self._session.fetch_all("deleted_row_claims", binding_ids, source)
-        return {row["node_id"]: (row["kind"], Claim.model_validate_json(row["claim"])) for row in rows}
+    async def list_former_values(
+        self, binding_ids: Sequence[int], source: str, names: Sequence[RowName]
+    ) -> list[FormerValue]:
+        """Return what a source, or one that was transferred to it, has last stated under some names for other nodes.
+
+        ``binding_ids`` has a binding, followed by its default branch if it is another branch.
+        """
+        transfers = []
+        for binding_id in reversed(binding_ids):
+            transfers += [RecordedTransfer(*row) for row in await self._session.fetch_all("transfers", binding_id)]
+        sources = [source, *TransferHistory(transfers).list_former_names(source)]
+        rows = await self._session.fetch_all("former_values", binding_ids, sources, json.dumps(names))
+        values = []
+        for node_id, former_id, kind, field, claim in rows:
+            values.append(FormerValue(node_id, former_id, kind, field, Claim.model_validate_json(claim)))
+        return values
 
     async def read_time(self) -> datetime:
         """Return the present time by the clock that dates the events."""

@@ -47,6 +47,7 @@ from ledger.core.errors import ConfigurationError, UsageError
 from ledger.database.log import UNREGISTERED_ID
 from ledger.events.catalog import MAX_BODY_BYTES
 from ledger.events.commit import LedgerPosition, PlanCommit, RunId, SourceName
+from ledger.ownership.row_history import RowName
 from ledger.plan.manifest import PlanManifest
 from ledger.store.syncs import SyncTarget
 from ledger.web.auth import (
@@ -169,6 +170,7 @@ _RunId = Annotated[RunId, Body(embed=True)]
 _Position = Annotated[LedgerPosition, Body()]
 _Branch = Annotated[str | None, Body(embed=True)]
 _Ids = Annotated[list[str], Body(embed=True)]
+_RowNames = Annotated[list[RowName], Body(embed=True)]
 _Text = Annotated[str, Body(max_length=64 * 1024)]
 
 
@@ -217,6 +219,13 @@ async def _find_read_times(
     call: Call, destination: Destination, source: _Source, node_keys: _Ids, base_branch: _Branch = None
 ) -> Response:
     return await call.answer(await call.backend.find_read_times(destination.binding, base_branch, source, node_keys))
+
+
+@_queries.post("/former-values")
+async def _list_former_values(
+    call: Call, destination: Destination, source: _Source, names: _RowNames, base_branch: _Branch = None
+) -> Response:
+    return await call.answer(await call.backend.list_former_values(destination.binding, base_branch, source, names))
 
 
 @_queries.post("/source")

@@ -136,6 +136,9 @@ async def decide_plan(
     if complete is not None:
         computed = await in_thread(complete, computed)
 
+    # Would a row copy a value from the object that it had before?
+    computed = await hold_copies(context, computed, reporter)
+
     # Which row ids are absent? The next pass must know that, even if this plan is refused.
     await _record_missed_nodes(context, extracted, computed.matches, request, reporter)
 
@@ -257,9 +260,6 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
     undone = find_undone_edits(context, diff.matches, ordered.drafts)
     needs = [*ordered.needs, *undone.needs, *list_doubted_ancestor_needs(diff.matches, ordered.drafts)]
     needs += unlinks.list_needs()
-    move_holds, move_needs = hold_copies(context, diff.matches, ordered.drafts)
-    holds = holds.merge(move_holds)
-    needs += move_needs
     if isinstance(extracted, Declaration):
         needs += list_first_delete_needs(context, diff, ordered.drafts, extracted.deleted_first)
     else:

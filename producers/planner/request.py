@@ -20,8 +20,8 @@ from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.held_changes import HeldChange, HeldClaim, RejectedMatch
 from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.retries import FailedWrite, RetryPolicy, UnstableWrite
+from ledger.ownership.row_history import ListFormerValues
 from ledger.ownership.rules import ObjectOwnership, Ownership
-from ledger.plan.claims import Claim
 from ledger.plan.coverage import OnConflict
 from ledger.plan.holds import HOLD_CAUSES, HoldCause
 from ledger.plan.manifest import PruneMode, ServerRecord, SourceRevision
@@ -142,7 +142,7 @@ class LedgerState:
         remapped_plans: The checksums of its waiting and proposed plans that were made with a changed mapping.
         ownership: The claims of all sources.
         releases: Since when the objects that they have dropped are without a claim.
-        deleted_claims: The kind of each deleted node that one of its ``update_only`` rows had, and that row's claim.
+        list_former_values: Looks up what its ``update_only`` rows have said about other nodes. See ``match.moves``.
         server: The server that answers, as the manifest records it.
         destination_change: How the server or the log was replaced or restored, until the source has applied a repair.
         past_writes: None unless the destination is a default branch.
@@ -178,7 +178,7 @@ class LedgerState:
     remapped_plans: Set[str] = frozenset()
     ownership: Ownership = field(default_factory=Ownership)
     releases: Releases = field(default_factory=Releases)
-    deleted_claims: Mapping[str, tuple[str, Claim]] = field(default_factory=dict)
+    list_former_values: ListFormerValues | None = None
     server: ServerRecord | None = None
     destination_change: str | None = None
     past_writes: PastWrites | None = None

@@ -139,17 +139,41 @@ cross join lateral (
     order by binding_id = $1 desc, from_position desc limit 1
 ) o;
 
--- name: deleted_row_claims
--- The last claims that the update_only rows of source $2 had on the nodes that the bindings $1 have deleted.
--- A row may have left its node before the delete, so that need not be the last version.
-select n.node_id, n.kind, o.claim
-from ledger.node n
+-- name: former_values
+-- For each node and name in $3, the last value of each field that the update_only rows of the sources $2 have stated
+-- under that name, if that was for another node. $1 has a binding, followed by its default branch if it has one.
+with life as materialized (
+    select binding_id, start_position from ledger.present_life where binding_id = any($1::bigint[])
+), wanted as materialized (
+    select pair ->> 0 as node_id, pair -> 1 as name from jsonb_array_elements($3::text::jsonb) pair
+)
+select wanted.node_id, latest.node_id as former_id, latest.kind, latest.field,
+       json_build_object(latest.part, json_build_object(latest.field, latest.value)) as claim
+from wanted
 cross join lateral (
-    select claims -> $2::text as claim from ledger.ownership
-    where binding_id = any($1::bigint[]) and node_id = n.node_id and claims -> $2::text -> 'row_keys' is not null
-    order by binding_id = n.binding_id desc, from_position desc limit 1
-) o
-where n.binding_id = any($1::bigint[]) and n.deleted_position is not null;
+    select distinct on (o.kind, item.key) o.node_id, o.kind, part, item.key as field, item.value
+    from (
+        select * from ledger.ownership
+        where claims::text like '%"row_keys":%'
+          and jsonb_path_query_array(claims::jsonb, '$.*.row_keys[*]')
+              || jsonb_path_query_array(claims::jsonb, '$.*.identity') @> jsonb_build_array(wanted.name)
+        offset 0  -- This keeps the lookup on ownership_by_row_name.
+    ) o
+    join life on life.binding_id = o.binding_id and life.start_position <= o.from_position
+    cross join lateral json_each(o.claims) claim
+    cross join unnest(array['values', 'links', 'peers']) part
+    cross join lateral json_each(claim.value -> part) item
+    where claim.key = any($2::text[])
+      -- Any source may have given the node its identity, but a row key must be the source's own.
+      and (jsonb_typeof(wanted.name) = 'object' or (claim.value -> 'row_keys')::jsonb @> wanted.name)
+      and not coalesce((claim.value -> 'unstated')::jsonb ? item.key, false)
+      -- A value that has lost a conflict on the node has not arrived there. Lists have no owner.
+      and (o.node_id <> wanted.node_id or part = 'peers' or o.owners ->> item.key = claim.key)
+    order by o.kind, item.key, array_position($1::bigint[], o.binding_id), o.to_position desc nulls first,
+             o.node_id = wanted.node_id desc, o.node_id
+) latest
+where latest.node_id <> wanted.node_id
+order by wanted.node_id, latest.node_id, latest.field;
 
 -- name: runs_without_claims
 -- The runs of binding $1, and of its merged branches, whose plans were made without knowledge of ownership.

@@ -308,6 +308,7 @@ class History:
             is_first = self._interested[node.id] == {source} and node.identity in self._exported[source]
             self._forget_sheet_owner([(node.id, field)])
             if source == ASSETS:
+                self.sheet.note_write(node, field, value)
                 is_first = any(node.id == other.id for other in self.sheet.matches.certain.values())
             if is_first and value is not None and field not in TAGS:
                 self._owners[node.id, field] = source

@@ -200,6 +200,13 @@ def duplicate_rows_write_nothing(history: History, writes: Writes) -> Violations
                 yield f"The sheet has written {node}, although two of its rows mean that."
 
 
+def an_unchanged_value_stays_with_its_node(history: History, writes: Writes) -> Violations:
+    """What a row of the sheet has given to one node reaches another only with an approval."""
+    for node, field, value in writes.list_values() if writes.source == ASSETS else ():
+        if value is not None and node.id not in writes.approved and history.sheet.is_copy(node, field, value):
+            yield f"The sheet has copied the {field} {value} from another node to {node} without approval."
+
+
 ON_WRITES = (
     a_node_stays_with_its_object,
     a_node_gets_only_the_data_of_its_object,
@@ -216,6 +223,7 @@ ON_WRITES = (
     the_sheet_only_updates,
     a_blank_of_the_sheet_clears_only_its_own_value,
     duplicate_rows_write_nothing,
+    an_unchanged_value_stays_with_its_node,
 )
 
 

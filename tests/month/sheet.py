@@ -8,6 +8,9 @@ A row knows the names that it means. Suppose that one means sw1, however it spel
 3. If another row means sw1 too, the two are *duplicates*. Unless they have the same values, neither describes anything.
 4. If sw1 is not the only node that the row has described, the row may be *behind*, and describe an earlier one. That
    ends once its tag has arrived on sw1 alone. The rows of its ports stay with it, even if that device lacks them.
+
+Whichever node a row describes, a value is a *copy* if the row has written it to another node and has had no other value
+since. A blank or a gap in between changes nothing.
 """
 
 from __future__ import annotations
@@ -52,6 +55,9 @@ class SheetHistory:
         self._said: dict[tuple[str, str], set[Any]] = defaultdict(set)  # By node id and field.
         self._ever_described: dict[Target, set[str]] = defaultdict(set)
         self._remembered: dict[Target, str] = {}  # The node id by a row's spelling, while that is beyond doubt.
+        self._authors: dict[tuple[str, str, Any], set[Target]] = defaultdict(set)  # By node id, field and value.
+        # The ids of the nodes to which a row has written an unchanged value, by row and field, and then by value.
+        self._recipients: dict[tuple[Target, str], dict[Any, set[str]]] = defaultdict(dict)
 
     def match(self, nodes: Nodes) -> SheetMatches:
         """Return what the present rows describe among some nodes."""
@@ -115,11 +121,37 @@ class SheetHistory:
             for node_id in node_ids:
                 for name, value in row.values.items():
                     self._said[node_id, name].add(value)
+                    self._authors[node_id, name, value].add(row.target)
+        self._forget_changed_values()
         for node_id in self.matches.disputed:  # Duplicates release nothing, so one of them may remember its node.
             if target := _get_target(nodes[node_id], nodes):
                 self._ever_described[target].add(node_id)
         confirmed = {(row.spelling, node.id) for row, node in self.matches.certain.items()}
         self._remembered = dict(confirmed & self._remembered.items())
+
+    def _forget_changed_values(self) -> None:
+        served = defaultdict(set)
+        for row in self.matches.possible:
+            for name, value in row.values.items():
+                if value is not None:
+                    served[row.target, name].add(value)
+        for cell, values in served.items():
+            for value in self._recipients[cell].keys() - values:
+                del self._recipients[cell][value]
+
+    def note_write(self, node: Node, name: str, value: Any) -> None:
+        """Note that the sheet has given a node a value."""
+        for target in self._authors[node.id, name, value]:
+            self._recipients[target, name].setdefault(value, set()).add(node.id)
+
+    def is_copy(self, node: Node, name: str, value: Any) -> bool:
+        """Return whether each row that can have given a node a value has so far written it only to other nodes."""
+        authors = self._authors[node.id, name, value]
+        for target in authors:
+            recipients = self._recipients[target, name].get(value)
+            if recipients is None or node.id in recipients:
+                return False
+        return bool(authors)
 
     def note_arrival(self, nodes: Nodes) -> None:
         """Note that a pass has left nothing waiting. A row whose tag is on its node has then been recorded."""
@@ -136,6 +168,10 @@ class SheetHistory:
         """Note that a revert has brought a node back under a new id, with its values."""
         for name in new.values:
             self._said[new.id, name] |= self._said[old.id, name]
+        for by_value in self._recipients.values():
+            for recipients in by_value.values():
+                if old.id in recipients:
+                    recipients.add(new.id)
 
     def has_said(self, node: Node, name: str, value: Any) -> bool:
         """Return whether a row has ever had a value, or a blank for None, while it could describe a node."""

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -80,7 +82,10 @@ class AssetTeam:
     async def plan(self, source: str, rows: Rows | Mapping[str, Rows], mapping: Rows, **options: Any) -> Plan:
         endpoints = rows if isinstance(rows, Mapping) else {"hosts": rows}
         loaded = write_config(self.lab.pipeline.folder, endpoints, mapping, name=source, **options.pop("config", {}))
-        return await self.lab.pipeline.plan_loaded(loaded, ownership=await self.lab.read_ownership(), **options)
+        pipeline = self.lab.pipeline
+        async with pipeline.open_ledger() as ledger:
+            options.setdefault("list_former_values", partial(ledger.list_former_values, [pipeline.binding_id], source))
+            return await pipeline.plan_loaded(loaded, ownership=await self.lab.read_ownership(), **options)
 
     async def sync(self, source: str, rows: Rows | Mapping[str, Rows], mapping: Rows, **options: Any) -> Plan:
         """Plan and apply, and check that another pass would neither write nor claim anything."""
@@ -499,6 +504,41 @@ async def test_old_value_is_held_if_it_returns_after_the_row_has_moved_without_i
     await team.sync_netbox("sw1-old", "sw2-old", "sw3", "sw1", "sw2")
     await team.sync_sheet({"name": "SW1", "serial": ""}, {"name": "SW2", "note": "new"})
     assert list_held(await team.plan("sheet", rows, [HOSTS])) == [("LabHost", "reassigned_ids")] * 2
+
+
+async def test_old_value_is_held_after_a_blank_row_has_taken_its_device(team: AssetTeam) -> None:
+    row, blank_row = {"name": "SW1", "serial": "F1"}, {"name": "sw1-old", "serial": ""}
+    await team.sync_sheet(row)
+    await team.sync_netbox("sw1-old", "sw2", "sw3")
+    await team.sync_sheet(row, blank_row)
+    await team.sync_netbox(*REPLACED)
+    for spelling in ("SW1", "sw1.corp.example"):
+        plan = await team.plan("sheet", [row | {"name": spelling}, blank_row], [HOSTS])
+        assert list_held(plan) == [("LabHost", "reassigned_ids")]
+
+    for serial in ("F9", "", "F1"):  # Once the row has had another value, the old one is a change.
+        await team.sync_sheet(row | {"serial": serial}, blank_row)
+    assert team.read("serial")["sw1"] == "F1"
+
+
+async def test_old_value_is_held_if_another_source_has_kept_it_off_the_new_device(team: AssetTeam) -> None:
+    await team.sync_sheet({"name": "sw1", "serial": "F1"})
+    await team.sync_netbox(*REPLACED)
+    await team.sync("scanner", [{"name": "sw1", "serial": "F9"}], [HOSTS])
+    row = {"name": "sw1", "serial": "F1", "note": "new"}
+    await team.sync_sheet(row)
+    await team.sync("scanner", [{"name": "sw1", "serial": ""}], [HOSTS])
+    assert list_held(await team.plan("sheet", [row], [HOSTS])) == [("LabHost", "reassigned_ids")]
+
+
+async def test_history_is_read_only_for_the_first_value_of_a_row(team: AssetTeam) -> None:
+    await team.sync_sheet({"name": "sw1", "serial": "F1"})
+    look_up = mock.AsyncMock(return_value=[])
+    await team.sync_netbox("sw1", "sw2", "sw3", "sw4", list_former_values=look_up)
+    await team.sync_sheet({"name": "sw1", "serial": "F2"}, list_former_values=look_up)
+    look_up.assert_not_awaited()
+    await team.sync_sheet({"name": "sw1", "serial": "F2", "note": "first"}, list_former_values=look_up)
+    look_up.assert_awaited_once()
 
 
 async def test_swapped_names_move_no_value_unasked(team: AssetTeam) -> None:

@@ -34,6 +34,7 @@ from tests.support.harness.cli import (
     reviewed,
     run_main,
 )
+from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.servers.logged_source import serve_sites
 from tests.support.servers.postgres import run_in_thread
 from tests.support.servers.sandbox import RunningSandbox
@@ -244,6 +245,19 @@ def test_restored_infrahub_is_noticed_from_past_writes(remote: CommandLine) -> N
     remote.sync("--prune")
     branches["main"] = backup
     assert "1 deleted object came back" in remote.expect(0, *PLAN, "--prune")
+
+
+def test_value_of_a_replaced_object_is_held(remote: CommandLine) -> None:
+    store, branch = remote.sandbox.store, remote.branch
+    mapping = [entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("description"), update_only=True)]
+    destination = {"name": "infrahub", "settings": {"branch": branch}}
+    rows = [{"name": "sw1", "description": "F1"}]
+    path = str(write_config(remote.folder, {"tags": rows}, mapping, destination=destination).path)
+    old_id = store.create("BuiltinTag", {"name": "sw1"}, branch=branch)
+    remote.expect(0, "sync", "--yes", "--config-file", path)
+    store.delete(old_id, branch=branch)
+    store.create("BuiltinTag", {"name": "sw1"}, branch=branch)
+    assert "would copy unchanged values" in " ".join(remote.expect(0, "plan", "--config-file", path).split())
 
 
 def run_workflow_job(remote: CommandLine, job: str, token: str) -> int:

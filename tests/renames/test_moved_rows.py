@@ -67,3 +67,23 @@ async def test_row_that_is_behind_is_held_once_its_object_is_deleted(
 
     await sync_sheet(site, a="F9", b="F3")
     assert site.read()["a"] == "F9"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_pass_in_between", [False, True])
+async def test_unchanged_row_is_held_after_a_person_has_replaced_its_object(
+    site: Installation, has_pass_in_between: bool
+) -> None:
+    store, branch = site.cli.sandbox.store, site.cli.branch
+    for name in "abc":
+        store.create("BuiltinTag", {"name": name}, branch=branch)
+    await sync_sheet(site, a="F1", b="F2", c="F3")
+    store.delete(site.find("a"), branch=branch)
+    if has_pass_in_between:
+        await sync_sheet(site, a="F1", b="F2", c="F3")
+    store.create("BuiltinTag", {"name": "a"}, branch=branch)
+
+    request = (await sync_sheet(site, a="F1", b="F2", c="F4")).held_run
+    assert site.read() == {"a": None, "b": "F2", "c": "F4"}
+    assert request is not None
+    assert (await sync_sheet(site, a="F1", b="F2", c="F4")).outcome == "duplicate"

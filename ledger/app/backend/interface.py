@@ -18,6 +18,7 @@ from ledger.events.commit import PlanCommit, SourceName
 from ledger.infrahub.branches import Branch
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.lifecycle.run import Run
+from ledger.ownership.row_history import FormerValue, RowName
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.read import PlanArtifact
@@ -102,6 +103,11 @@ class Backend(Protocol):
         A key is a node id, or an object key in hex. For a node that the source has never written, its first run counts.
         The time is the ``source_log_time`` of that run's plan or, if it has none, its ``created_at``.
         """
+
+    async def list_former_values(
+        self, binding: DestinationBinding, base_branch: str | None, source: str, names: Sequence[RowName]
+    ) -> Sequence[FormerValue]:
+        """Return what the ``update_only`` rows of a source have last stated under some names for other nodes."""
 
     async def find_concurrent_run(self, binding: DestinationBinding, position: int) -> str | None:
         """Return the run in flight, or else the last one that wrote after ``position``."""

@@ -34,6 +34,7 @@ from ledger.events.run_state import RunState
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.run import Run
+from ledger.ownership.row_history import FormerValue, RowName
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.files import COVERAGE_FILE
 from ledger.plan.manifest import PlanManifest
@@ -83,9 +84,19 @@ class LocalBackend:
         self, binding: DestinationBinding, base_branch: str | None, source: str, node_keys: Sequence[str]
     ) -> Mapping[str, datetime]:
         ledger = await self.context.get_ledger()
+        return await ledger.find_read_times(await self._list_binding_ids(binding, base_branch), source, node_keys)
+
+    async def list_former_values(
+        self, binding: DestinationBinding, base_branch: str | None, source: str, names: Sequence[RowName]
+    ) -> Sequence[FormerValue]:
+        ledger = await self.context.get_ledger()
+        return await ledger.list_former_values(await self._list_binding_ids(binding, base_branch), source, names)
+
+    async def _list_binding_ids(self, binding: DestinationBinding, base_branch: str | None) -> list[int]:
+        ledger = await self.context.get_ledger()
         bindings = [binding] if base_branch is None else [binding, binding.with_branch(base_branch)]
         rows = [await ledger.get_binding(item) for item in bindings]
-        return await ledger.find_read_times([row.id for row in rows if row], source, node_keys)
+        return [row.id for row in rows if row]
 
     async def find_concurrent_run(self, binding: DestinationBinding, position: int) -> str | None:
         ledger = await self.context.get_ledger()

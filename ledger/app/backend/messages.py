@@ -217,7 +217,7 @@ _CODECS = {
 # The fields are derived from the class, so that a new one cannot be left behind. A producer of another version fails on
 # a missing or unknown field, instead of planning without it.
 _FIELD_TYPES = get_type_hints(LedgerState) | {name: codec.message_type for name, codec in _CODECS.items()}
-del _FIELD_TYPES["past_writes"]  # It has functions, which become further requests.
+del _FIELD_TYPES["past_writes"], _FIELD_TYPES["list_former_values"]  # Functions become further requests.
 _StateFields = create_model("StateFields", __config__=ConfigDict(extra="forbid", defer_build=True), **_FIELD_TYPES)
 
 
@@ -242,7 +242,7 @@ class StateMessage(View):
         )
 
     def decode(self) -> LedgerState:
-        """Return the state without its ``past_writes``."""
+        """Return the state without its ``past_writes`` and ``list_former_values``."""
         values: dict[str, Any] = dict(self.state)
         for name, codec in _CODECS.items():
             values[name] = codec.decode(values[name])

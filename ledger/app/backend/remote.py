@@ -32,6 +32,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.lifecycle.run import Run
+from ledger.ownership.row_history import FormerValue, RowName
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact
@@ -89,6 +90,12 @@ class RemoteBackend:
     ) -> Mapping[str, datetime]:
         arguments = {"binding": binding, "base_branch": base_branch, "source": source, "node_keys": node_keys}
         return await self._call("read-times", dict[str, datetime], **arguments)
+
+    async def list_former_values(
+        self, binding: DestinationBinding, base_branch: str | None, source: str, names: Sequence[RowName]
+    ) -> Sequence[FormerValue]:
+        arguments = {"binding": binding, "base_branch": base_branch, "source": source, "names": names}
+        return await self._call("former-values", list[FormerValue], **arguments)
 
     async def find_concurrent_run(self, binding: DestinationBinding, position: int) -> str | None:
         return await self._call("concurrent-run", str, binding=binding, position=position) or None

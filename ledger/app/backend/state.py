@@ -58,7 +58,6 @@ async def read_state(
         position=0 if row is None else row.head_position,
         revision=revision,
         ownership=ownership,
-        deleted_claims=await ledger.read_deleted_claims([known.id for known in (row, base) if known], source),
         releases=await _read_releases(ledger, row, base, source, ownership),
         has_pruning_schedule=await ledger.has_pruning_schedule(source, binding.url),
         missed_nodes=await _read_missed_nodes(ledger, binding, branch.base, source),

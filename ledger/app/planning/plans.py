@@ -156,9 +156,11 @@ async def read_ledger_state(
         source=source.name, branch=await reader.read_branch(), deployment_id=await reader.branches.read_deployment_id()
     )
     infrahub = source.build_infrahub_settings(context.settings)
-    state = await get_backend(context).read_state(source.destination, query, infrahub, apply_here=apply_here)
+    backend = get_backend(context)
+    state = await backend.read_state(source.destination, query, infrahub, apply_here=apply_here)
     warn_about_misspelt_source(context, source.name, state.ownership)
-    return state
+    list_former_values = partial(backend.list_former_values, source.destination.binding, query.branch.base, source.name)
+    return replace(state, list_former_values=list_former_values)
 
 
 async def run_planner(context: Context, source: ResolvedSource, request: PlanRequest) -> Plan:

@@ -13,19 +13,19 @@ The row is now     Result
 What the row said before is in the source's claim on the former node. ``enrichment`` decides with that which rows stay.
 Once the writes are known, :func:`hold_copies` finds those that copy an unchanged value.
 
-A row can also lose sw1-old without a new serial: that switch is deleted, or the row moves while its serial is blank or
-missing. So the first value that it gives to each field of the new switch is compared with such a *predecessor* too.
+That claim may be gone by then: sw1-old is deleted, another row has taken it, or the row has moved while its serial was
+blank. So a row's *first* value in each field of a node is also compared with the last one that the source has stated
+under the same name, whatever has become of that node. The ledger looks those up in the history of ownership.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
-from functools import cached_property
+from dataclasses import replace
 from typing import Any
 
 from ledger.core.text import format_count
-from ledger.plan.canonical import canonical_json_text
+from ledger.ownership.row_history import FormerValue, RowName
 from ledger.plan.claims import Claim
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
@@ -33,7 +33,10 @@ from ledger.plan.report import MAX_EXAMPLES
 from ledger.plan.values import is_blank, same_value
 from producers.planner.extract.mapping import FieldMapping
 from producers.planner.extract.records import NodeRecord, SourceRecord
-from producers.planner.model import Draft, Matches, Need, PlanningContext, StageHolds
+from producers.planner.model import ComputedPlan, Draft, Matches, Need, PlanningContext, StageHolds
+from producers.planner.request import ProgressReporter
+
+_NAMES_PER_LOOKUP = 5_000
 
 FindPeerIds = Callable[[SourceRecord, FieldMapping], Sequence[Set[str]]]
 """Returns for each reference in a field of a row the ids of the nodes that it can mean."""
@@ -109,17 +112,11 @@ class RowMemory:
                     return False
         return True
 
-    def get_recorded_claim(self, node_id: str) -> Claim:
-        """Return what the source has supplied to a node, even to a deleted one."""
-        context = self._context
-        if node_id in context.ledger.deleted_claims:
-            _, claim = context.ledger.deleted_claims[node_id]
-            return claim
-        state = context.claims.get(node_id)
-        return state.get_supplied(context.source) if state else Claim()
+    def list_copied_fields(self, draft: Draft, former: NodeRecord, recorded: Claim | None = None) -> list[str]:
+        """Return the fields in which an update gives its node a value or a peer that the row had for another.
 
-    def list_copied_fields(self, draft: Draft, former: NodeRecord) -> list[str]:
-        """Return the fields in which an update gives its node a value or a peer that the row had for another."""
+        ``recorded`` is an earlier claim on that node, to use instead of the present one.
+        """
         record = draft.record
         names = []
         for mapped in list_data_fields(record):
@@ -127,23 +124,33 @@ class RowMemory:
             if name not in draft.changed or draft.node is None:
                 continue
             if mapped.attribute is not None:
-                is_copy = not is_blank(_get_cell(record, name)) and self._repeats_value(record, former, mapped)
+                has_value = not is_blank(_get_cell(record, name))
+                is_copy = has_value and self._repeats_value(record, former, mapped, recorded)
             else:
                 added = {peer.id for peer in draft.links[name]} - {peer.id for peer in draft.node.get_pointers(name)}
-                is_copy = any(added & peer_ids for peer_ids in self._list_earlier_cells(record, former, mapped))
+                earlier = self._list_earlier_cells(record, former, mapped, recorded)
+                is_copy = any(added & peer_ids for peer_ids in earlier)
             if is_copy:
                 names.append(name)
         return names
 
-    def _repeats_value(self, record: SourceRecord, node: NodeRecord, mapped: FieldMapping) -> bool:
+    def _repeats_value(
+        self, record: SourceRecord, node: NodeRecord, mapped: FieldMapping, recorded: Claim | None = None
+    ) -> bool:
         attribute = self._context.schema.kinds[node.kind].attributes[mapped.name]
         cell = _get_cell(record, mapped.name)
-        return any(same_value(attribute, cell, value) for value in self._list_earlier_cells(record, node, mapped))
+        earlier = self._list_earlier_cells(record, node, mapped, recorded)
+        return any(same_value(attribute, cell, value) for value in earlier)
 
-    def _list_earlier_cells(self, record: SourceRecord, node: NodeRecord, mapped: FieldMapping) -> list[Any]:
+    def _list_earlier_cells(
+        self, record: SourceRecord, node: NodeRecord, mapped: FieldMapping, recorded: Claim | None = None
+    ) -> list[Any]:
         """Return what a row has said in a field, as values or as sets of peer ids. The recorded one comes first."""
         index, name = self._context.claims, mapped.name
-        claims = [self.get_recorded_claim(node.id)]
+        if recorded is None:
+            state = index.get(node.id)
+            recorded = state.get_supplied(self._context.source) if state else Claim()
+        claims = [recorded]
         for claim in self._unapplied.get(node.id, ()):
             if any(key.text in claim.row_keys for key in record.row_keys):
                 claims.append(claim)
@@ -158,55 +165,6 @@ class RowMemory:
             if index.has_supplied_link(node, name, peer):
                 cells[0].add(peer.id)
         return cells
-
-
-class _OriginFinder:
-    """Finds the node from which an update would copy a value, also if its row no longer has that node."""
-
-    def __init__(self, context: PlanningContext, matches: Matches) -> None:
-        self._context = context
-        self._matches = matches
-        self._memory = RowMemory(context)
-
-    def find(self, draft: Draft) -> NodeRecord | None:
-        former = self._matches.former_nodes.get(draft.desired.id)
-        if former is not None and self._memory.list_copied_fields(draft, former):
-            return former
-        if not draft.record.entry.update_only or list_hardware_keys(self._context, draft.record):
-            return None
-        for predecessor in self._list_predecessors(draft):
-            copied = set(self._memory.list_copied_fields(draft, predecessor))
-            moved_earlier = self._memory.get_recorded_claim(draft.desired.id).all_fields
-            if copied.difference(moved_earlier):
-                return predecessor
-        return None
-
-    def _list_predecessors(self, draft: Draft) -> list[NodeRecord]:
-        if not self._predecessors:  # As in most passes, so save reading the claims.
-            return []
-        kind = draft.row.kind
-        names = [key.text for key in draft.record.row_keys]
-        if state := self._context.claims.get(draft.desired.id):
-            names += [canonical_json_text(state.claims[source].identity) for source in state.claimants]
-        node_ids: set[str] = set()
-        for name in names:
-            node_ids.update(self._predecessors.get((kind, name), ()))
-        # Only their claims are compared, so it does not matter whether they still exist.
-        return [NodeRecord(kind, node_id, values={}, one={}, many={}) for node_id in sorted(node_ids)]
-
-    @cached_property
-    def _predecessors(self) -> dict[tuple[str, str], list[str]]:
-        """The ids of the nodes that have lost both a name and their row, by kind and by that name or row key."""
-        claims = self._context.claims
-        node_ids = defaultdict(list)
-        for node_id, (kind, claim) in self._context.ledger.deleted_claims.items():
-            for key in claim.row_keys:
-                node_ids[kind, key].append(node_id)
-        for node_id in claims.own | claims.released:
-            if self._matches.get_row(node_id) is None and (state := claims.get(node_id)):
-                for identity in state.former_identities:
-                    node_ids[state.kind, canonical_json_text(identity)].append(node_id)
-        return node_ids
 
 
 def _can_mean_peers(choices: Sequence[Set[str]], peer_ids: Set[str]) -> bool:
@@ -232,13 +190,86 @@ def warn_about_rows_behind(former_nodes: Mapping[SourceRecord, NodeRecord]) -> l
     return [warning]
 
 
-def hold_copies(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> tuple[StageHolds, list[Need]]:
-    """Return the holds of the moves that copy an unchanged value, and what must wait with them."""
-    origins = _OriginFinder(context, matches)
+async def hold_copies(context: PlanningContext, computed: ComputedPlan, reporter: ProgressReporter) -> ComputedPlan:
+    """Return a plan in which the moves that copy an unchanged value are held, with what must wait for them."""
+    if not any(entry.update_only for entry in context.mapping.entries):
+        return computed
+    former_values: list[FormerValue] = []
+    if context.ledger.list_former_values is not None:
+        names = await reporter.run_in_thread(_list_names_to_look_up, context, computed.drafts)
+        for start in range(0, len(names), _NAMES_PER_LOOKUP):
+            former_values += await context.ledger.list_former_values(names[start : start + _NAMES_PER_LOOKUP])
+    origins = await reporter.run_in_thread(_find_origins, context, computed, former_values)
+    return await reporter.run_in_thread(_hold_moves, context, computed, origins)
+
+
+def _find_first_fields(context: PlanningContext, draft: Draft) -> set[str]:
+    """Return the fields that an update writes, and in which its node has no value of this row yet."""
+    record = draft.record
+    fields = {mapped.name for mapped in list_data_fields(record) if mapped.name in draft.changed}
+    state = context.claims.get(draft.desired.id)
+    if state is None or context.source not in state.claims:
+        return fields
+    claim = state.claims[context.source].stated
+    if any(key.text not in claim.row_keys for key in record.row_keys):  # The claim is that of another row.
+        return fields
+    owned = [name for name in claim.fields if state.owners.get(name) == context.source]
+    return fields.difference(owned, claim.peers)
+
+
+def _list_names_to_look_up(context: PlanningContext, drafts: Sequence[Draft]) -> list[RowName]:
+    names = []
+    for draft in drafts:
+        record, node_id = draft.record, draft.desired.id
+        # A row that finds its node by a serial number describes the same hardware, whichever node that is.
+        if not record.entry.update_only or list_hardware_keys(context, record):
+            continue
+        if not _find_first_fields(context, draft):
+            continue
+        names += [RowName(node_id, key.text) for key in record.row_keys]
+        # The row may have had another spelling, so the names that sources give to the node count too.
+        state = context.claims.get(node_id)
+        for claim in state.claims.values() if state else ():
+            if claim.identity:
+                names.append(RowName(node_id, claim.identity))
+    return names
+
+
+def _find_origins(
+    context: PlanningContext, computed: ComputedPlan, former_values: Sequence[FormerValue]
+) -> dict[str, NodeRecord]:
+    """Return the node from which an update would copy a value, by the id of the node that it writes."""
+    memory = RowMemory(context)
+    drafts: dict[str, Draft] = {draft.desired.id: draft for draft in computed.drafts}
+    origins = {}
+    for node_id, former in computed.matches.former_nodes.items():
+        if node_id in drafts and memory.list_copied_fields(drafts[node_id], former):
+            origins[node_id] = former
+
+    history, schema = context.ledger.ownership.field_history, context.mapping.schema
+    kind_renames = history.find_kind_renames(schema)
+    for value in former_values:
+        draft = drafts[value.node_id]
+        kind, _, field = history.find_present_path(f"{value.kind}.{value.field}", schema, kind_renames).partition(".")
+        if value.node_id in origins or kind != draft.row.kind:
+            continue
+        state = context.claims.get(value.node_id)
+        if state is not None and value.former_id in state.former_ids:  # A revert has brought the same object back.
+            continue
+        # Only its claim is compared, so it does not matter whether the node still exists.
+        former = NodeRecord(kind, value.former_id, values={}, one={}, many={})
+        copied = memory.list_copied_fields(draft, former, value.claim.rename_fields({value.field: field}))
+        if _find_first_fields(context, draft).intersection(copied):
+            origins[value.node_id] = former
+    return origins
+
+
+def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mapping[str, NodeRecord]) -> ComputedPlan:
+    matches, drafts = computed.matches, computed.drafts
     holds = {}
     moves: dict[str, TargetId] = {}  # The held move to or from each node.
     for draft in drafts:
-        former = origins.find(draft)
+        former = origins.get(draft.desired.id)
         if former is None:
             continue
         reason = f"rows of {former.kind} follow their names to other objects, and would copy unchanged values to them"
@@ -247,8 +278,9 @@ def hold_copies(context: PlanningContext, matches: Matches, drafts: Sequence[Dra
         if matches.get_row(former.id) is None:  # Until the move is made, its claim must remember the row.
             moves[former.id] = draft.operation.target
     if not moves:
-        return StageHolds(), []
-    return StageHolds(writes=holds), list(_iter_move_needs(context, matches, drafts, moves))
+        return computed
+    needs = [*computed.needs, *_iter_move_needs(context, matches, drafts, moves)]
+    return replace(computed, holds=StageHolds(writes=holds).merge(computed.holds), needs=needs)
 
 
 def _iter_move_needs(
