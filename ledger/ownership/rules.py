@@ -37,7 +37,7 @@ from ledger.ownership.baseline import Baseline
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.releases import add_values, select_standing, subtract_values
 from ledger.plan.canonical import Identity, canonical_json_text, same_bytes
-from ledger.plan.claims import Claim, OwnedValue, Restoration, rename_keys
+from ledger.plan.claims import Claim, OwnedValue, Restoration, hash_value, rename_keys
 from ledger.plan.kinds import KindRenames
 from ledger.plan.manifest import DriftPolicies
 from ledger.plan.values import is_blank, omit_blanks
@@ -181,7 +181,13 @@ class ObjectOwnership(BaseModel):
     def _replaces_unconfirmed(self, source: str, field: str, value: Any) -> bool:
         if self.list_other_holders(source, field):
             return False
-        return not same_bytes(value, self.get_last_said(source).get(field))
+        said = self.get_last_said(source).get(field)
+        if said is not None:
+            return not same_bytes(value, said)
+        last_row = self.claims.get(source, Claim())
+        if not last_row.has_row:
+            last_row = self.dropped_rows.get(source, last_row)
+        return hash_value(value) != last_row.unmapped.get(field)
 
     def get_value(self, field: str) -> Any:
         """Return the owner's value of an owned field."""
@@ -440,6 +446,7 @@ class ObjectOwnership(BaseModel):
             links=_omit(previous.links, fields) | written.links,
             peers=_omit(previous.peers, fields) | written.peers,
             unstated=[field for field in previous.unstated if field not in fields],
+            unmapped=_omit(previous.unmapped, fields),
         )
         # The destination has the new value, so the source owns each field that it overwrote.
         overwritten = [
@@ -662,6 +669,7 @@ def _merge_claims(old: Claim, new: Claim) -> Claim:
         values=both.values,
         links=both.links,
         peers=both.peers,
+        unmapped=old.unmapped | new.unmapped,
     )
     return stated.add_unstated(add_values(old, new))
 

@@ -41,6 +41,8 @@ class Claim(StrictModel):
         update_only: Whether the source only enriches the object. Such a claim has no identity, and blocks no delete.
         row_keys: The canonical JSON of the identifiers by which each ``update_only`` row has found the object.
         unstated: The sorted fields that the source is silent about. They have what it said before.
+        unmapped: For each field that has left the mapping, the :func:`hash_value` of its last value or single link.
+            It asserts nothing, and only shows whether a value is new when the field is mapped again.
         unwritten: Ignored. Plans of version 0.3.0 can have it.
     """
 
@@ -53,6 +55,7 @@ class Claim(StrictModel):
     update_only: bool = False
     row_keys: list[str] = Field(default_factory=list)
     unstated: list[str] = Field(default_factory=list)
+    unmapped: dict[str, str] = Field(default_factory=dict)
     unwritten: list[str] = Field(default_factory=list)
 
     @property
@@ -80,7 +83,7 @@ class Claim(StrictModel):
     @property
     def is_empty(self) -> bool:
         """Whether the claim says nothing about its object."""
-        return self == Claim(update_only=self.update_only, unstated=self.unstated)
+        return self == Claim(update_only=self.update_only, unstated=self.unstated, unmapped=self.unmapped)
 
     def get(self, field: str) -> Any:
         """Return the asserted value or peer of a field, or None."""
@@ -137,8 +140,14 @@ class Claim(StrictModel):
                 "links": rename_keys(self.links, names),
                 "peers": rename_keys(self.peers, names),
                 "unstated": sorted(rename_keys(dict.fromkeys(self.unstated), names)),
+                "unmapped": rename_keys(self.unmapped, names),
             }
         )
+
+
+def hash_value(value: Any) -> str:
+    """Return 16 hex digits by which to recognise a value that later plans should no longer carry."""
+    return hashlib.sha256(canonical_json_bytes(value)).hexdigest()[:16]
 
 
 def rename_keys(values: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, Any]:
@@ -166,6 +175,7 @@ def merge_claims(*, base: Claim, preferred: Claim, other: Claim) -> Claim:
         values=values,
         links=links,
         peers=peers,
+        unmapped=_merge_fields(base.unmapped, preferred.unmapped, other.unmapped),
     )
     return merged.with_unstated(unstated)
 

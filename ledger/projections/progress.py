@@ -306,6 +306,7 @@ def build_claim(run: RunProgress, change: ClaimChange, previous: Claim) -> Claim
         values=_keep_previous(planned.values, previous.values, waiting),
         links=_keep_previous(links, previous.links, waiting),
         peers=_keep_previous(_resolve_lists(run, planned), previous.peers, waiting),
+        unmapped=_keep_previous(planned.unmapped, previous.unmapped, waiting),
     )
     claim = claim.with_unstated((set(planned.unstated) - waiting) | (set(previous.unstated) & waiting))
     if waiting and claim.is_empty:  # All that it claims is waiting.

@@ -113,6 +113,29 @@ async def test_cleared_values_are_withdrawn_when_they_are_back(site: Installatio
     assert (await count_requests(site), set(site.read().values())) == ((0, 0), {"right"})
 
 
+@pytest.mark.parametrize("cell", [{}, {"description": ""}], ids=["missing", "blank"])
+@pytest.mark.parametrize("is_approved", [False, True])
+async def test_lost_values_count_as_stated_until_the_loss_is_approved(
+    site: Installation, cell: dict[str, str], is_approved: bool
+) -> None:
+    await export(site, NAMES)
+    site.cli.source({"name": "f", "description": "right"}, *({"name": name, **cell} for name in "abcde"))
+    run = (await site.app.sync(site.cli.folder / "config.yml")).held_run
+    assert run is not None
+    assert (await sync_rival(site, "a")).plan.conflicts["open"] == 1
+
+    if is_approved:
+        await site.app.approve(run.run_id, reason="retired")
+        await site.app.wait(run.run_id)
+        # The rival's value for "a" is no longer new, so it needs a blank to win.
+        assert await list_taken(site) == ("abcde" if cell else "bcde")
+    else:
+        await site.app.reject(run.run_id, reason="bad export")
+        await site.app.sync(site.cli.folder / "config.yml")
+        await sync_rival(site)
+        assert set(site.read().values()) == {"right"}
+
+
 async def test_truncated_document_is_held(site: Installation) -> None:
     await sync_rival(site)
     assert [hold.cause for hold in (await sync_rival(site, "a")).plan.holds] == ["mass_delete"]

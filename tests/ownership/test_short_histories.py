@@ -153,3 +153,30 @@ async def test_passes_follow_the_model(lab: Lab, turns: str, ranks: tuple[int, .
             assert ("".join(lab.get_peers(host, "place")), owners.get("place")) == (field.value, get_owner(field)), host
             assert bool(lab.get_peers(host, "tags")) == bool(members[host].value), host
     assert await lab.list_drift() == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("history", "update_only"),
+    [
+        ("a:x b:y b:dropped a:silent b:y b:z", False),  # The value had lost before it left the mapping.
+        ("a:x a:dropped b:y b:silent a:silent a:x", True),  # It has lost since.
+        ("a:x b:y b:dropped b: a:silent b:y", False),  # After a blank, it is new again.
+    ],
+)
+async def test_field_that_is_mapped_again_follows_the_model(lab: Lab, history: str, update_only: bool) -> None:
+    peers: Inventory = {"Campus": {"x": {}, "y": {}, "z": {}}, "Tag": {"t": {}}}
+    await lab.sync("inventory", peers | {"Host": {"sw1": {}, "sw2": {}}})
+    field = create_field((0, 0, 0))
+
+    for step in history.split():
+        source, statement = step.split(":")
+        rows = {"sw1": build_row(statement), "sw2": build_row(BLANK)}
+        if statement == DROPPED:  # The lab maps only the fields that some row has.
+            rows = {"sw1": {"mtu": 1500}, "sw2": {}}
+        await lab.sync(source, peers | {"Host": rows}, entries={"Host": {"update_only": update_only}})
+
+        field = apply_pass(field, SOURCES.index(source), statement)
+        owners = (await lab.get_state("sw1")).owners
+        assert (lab.find("sw1").read("note"), owners.get("note")) == (field.value, get_owner(field)), step
+        assert (lab.get_peers("sw1", "place"), owners.get("place")) == ({field.value}, get_owner(field)), step

@@ -154,6 +154,7 @@ class _ChangeBuilder:
         if previous is not None and self._untouched:
             claim = _carry_over(context, object_id, previous, stated, self._untouched)
         claim = self._silence.keep_unstated(object_id, claim, stated)
+        claim = self._silence.remember_unmapped(object_id, claim)
 
         # A field changes its owner only when a claim is recorded, so a takeover records even an unchanged claim.
         state, node = context.claims.get(object_id), context.destination.nodes.get(object_id)

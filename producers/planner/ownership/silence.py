@@ -27,7 +27,7 @@ from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership.releases import select_standing, subtract_values
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.changes import Change, PlanContent
-from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.claims import Claim, ClaimChange, hash_value
 from ledger.plan.describe import format_object
 from ledger.plan.model import collect_removed
 from ledger.plan.report import MAX_EXAMPLES
@@ -85,6 +85,38 @@ class SilenceFinder:
             claim = claim.model_copy(update={"row_keys": row_keys})
         claim = claim.add_unstated(previous.select(silent))
         return claim.with_unstated([*claim.unstated, *silent])
+
+    def remember_unmapped(self, node_id: str, claim: Claim | None) -> Claim | None:
+        """Return the new claim on a node, with what the source last said in the fields that have left its mapping.
+
+        Otherwise a value that has lost would return as a new one, and win while the owner is silent.
+        """
+        node = self._nodes.get(node_id)
+        previous = self._get_previous_claim(node_id, claim)
+        if node is None or claim is None or previous is None or not self._context.is_sync:
+            return claim
+        hashes = dict(previous.unmapped)
+        if claim.has_row:  # The ledger remembers a dropped row as a whole.
+            hashes.update(self._hash_omitted_fields(node, previous, claim))
+
+        unmapped = {}
+        for name, value_hash in hashes.items():
+            if name not in claim.fields and not self._has_cell(node_id, name):
+                unmapped[name] = value_hash
+        return claim if unmapped == claim.unmapped else claim.model_copy(update={"unmapped": unmapped})
+
+    def _hash_omitted_fields(self, node: NodeRecord, previous: Claim, claim: Claim) -> dict[str, str]:
+        names = set(previous.fields).difference(claim.fields)
+        if not names:
+            return {}
+        omitted = previous.select(names)
+        hashes = {name: hash_value(value) for name, value in omitted.values.items()}
+        for name, peer in self._list_links(omitted):
+            reverse = self._claims.find_reverse_name(node, name, peer)
+            is_mapped_on_peer = reverse is not None and self._context.mapping.has_field(peer.kind, reverse)
+            if not is_mapped_on_peer:
+                hashes[name] = hash_value(peer.id)
+        return hashes
 
     def _get_previous_claim(self, node_id: str, claim: Claim | None) -> Claim | None:
         has_ordinary_row = claim is not None and claim.identity is not None
