@@ -7,6 +7,7 @@ its ends lose the port of sw1, and its name loses the words ``sw1:eth0``. Nobody
   skipped together.
 * If the delete is in a grace period, blocked or rejected, the pipeline plans again as if the row still had that link
   and that name. The cable's other fields then keep syncing, for however long that lasts.
+* It does the same if a new switch has the row id of sw1, until a person has decided whether that is a rename.
 
 A link that moves to another peer is no unlink. Neither is one to a node that this sync would not delete anyway.
 """
@@ -14,7 +15,7 @@ A link that moves to another peer is no unlink. Neither is one to a node that th
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 from typing import NamedTuple
@@ -59,20 +60,20 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
     """Return the unlinks in the updates of a sync. A document or a revert spells out each change, and has none."""
     if not context.is_sync or not context.records_deletes or not (matches.unmatched or matches.holds.writes):
         return Unlinks()
-    names = DerivedNames(matches)
+    doubted = _find_doubted_nodes(matches)
+    names = DerivedNames([*matches.unmatched, *doubted.values()])
     wanted = WantedDeletes(context, matches, problems)
     candidates: list[Unlink] = []
     for draft in ordered.drafts:
         if draft.node is not None:
-            candidates += _iter_removed_links(context, matches, wanted, draft, draft.node)
+            candidates += _iter_removed_links(context, matches, wanted, doubted, draft, draft.node)
             candidates += _iter_derived_renames(context, matches, names, draft, draft.node)
 
     fates = _Fates(context, matches, wanted, ordered, candidates)
     known = {item.unlink for item in matches.skipped_unlinks}  # Each is skipped only once, so the rounds end.
     planned, skipped = [], []
     for unlink in candidates:
-        is_in_doubt = _has_doubted_successor(context, matches, unlink.peer.id)
-        delay = _IN_DOUBT if is_in_doubt else fates.find_delay(unlink.peer.id)
+        delay = _IN_DOUBT if unlink.peer.id in doubted else fates.find_delay(unlink.peer.id)
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
             reason = f"the change to {unlink.field} follows the delete of {peer.label}, which {delay.reason}"
@@ -86,7 +87,12 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
 
 
 def _iter_removed_links(
-    context: PlanningContext, matches: Matches, wanted: WantedDeletes, draft: Draft, node: NodeRecord
+    context: PlanningContext,
+    matches: Matches,
+    wanted: WantedDeletes,
+    doubted: Container[str],
+    draft: Draft,
+    node: NodeRecord,
 ) -> Iterator[Unlink]:
     for name in draft.list_changed_links():
         if name in draft.row.ref.identity:
@@ -94,11 +100,11 @@ def _iter_removed_links(
         before, after = set(node.get_pointers(name)), set(draft.links[name])
         gained, lost = after - before, before - after
         # If the far end of a cable is plugged into another port, that port does not replace the deleted end as well.
-        staying = [peer for peer in lost if peer.id not in wanted]
+        staying = {peer for peer in lost if peer.id not in wanted and peer.id not in doubted}
         has_replacement = len(gained) > len(staying)
         for peer in sorted(lost):
             unlink = Unlink(PeerPointer(node.kind, node.id), name, peer)
-            may_have_moved = has_replacement if peer.id in wanted else bool(gained)
+            may_have_moved = bool(gained) if peer in staying else has_replacement
             has_moved = may_have_moved and _has_places(context, node.kind, name, peer)
             if unlink in matches.excluded_links or (not has_moved and peer.id in context.destination.nodes):
                 yield unlink
@@ -273,12 +279,17 @@ class _Fates:
         return needless - needed
 
 
-def _has_doubted_successor(context: PlanningContext, matches: Matches, node_id: str) -> bool:
-    """Return whether another row has taken over a port, say, only because its device may have a reused id."""
-    row = matches.get_row(node_id)
-    if row is None or row.record.row_id is None or node_id in context.get_tracked_nodes(row.record):
-        return False
-    return rests_on_doubted_id(matches, row.parents)
+def _find_doubted_nodes(matches: Matches) -> dict[str, NodeRecord]:
+    """Return the nodes that have a row only thanks to a doubted id, by node id. A rejection leaves them dropped."""
+    if not matches.holds.writes:
+        return {}
+    source_refs = {row.source_ref for row in matches.rows}
+    doubted = {}
+    for node_id, row in matches.rows_by_node.items():
+        node = matches.destination.nodes[node_id]
+        if node.ref not in source_refs and rests_on_doubted_id(matches, [row.ref]):
+            doubted[node_id] = node
+    return doubted
 
 
 def _describe_request(held: HeldChange) -> _Delay:

@@ -39,6 +39,7 @@ class Network:
         self.app, self.context, self.cli = app, context, cli
         self.config: dict[str, Any] = {"track_renames": True}
         self.lists_ports = False
+        self.port_key = ["name"]
         self.rows: dict[str, dict[str, Any]] = {}
         for name in ("old", "new", "spare"):
             self.add("tags", name)
@@ -81,12 +82,12 @@ class Network:
         config = dict(self.config)
         name, note = mapped("name"), mapped("note")
         ports = [mapped("ports", reference="LabPort")] if self.lists_ports else []
-        ends = mapped("ends", reference="LabPort")
+        port, ends = (mapped(field, reference="LabPort") | {"reference_by": "id"} for field in ("port", "ends"))
         mapping = [
             entry("LabTag", "tags", ["name"], name, filters=config.pop("filters", [])),
             entry("LabDevice", "devices", ["name"], name, note, mapped("tags", reference="LabTag"), *ports),
-            entry("LabPort", "ports", ["name"], name, mapped("device", reference="LabDevice")),
-            entry("LabAddress", "addresses", ["name"], name, note, mapped("port", reference="LabPort")),
+            entry("LabPort", "ports", self.port_key, name, mapped("device", reference="LabDevice")),
+            entry("LabAddress", "addresses", ["name"], name, note, port),
             entry("LabCable", "cables", ["name"], name | {"qualify": True}, note, ends, transforms=[CABLE_NAME]),
         ]
         rows: dict[str, list[dict[str, Any]]] = {item["mapping"]: [] for item in mapping}
@@ -359,6 +360,75 @@ async def test_later_edits_sync_after_a_rule_has_held_the_unlinks_themselves(net
         net.rows[row]["note"] = expected[node]["note"] = "later"
         net.run_command(ExitCode.DONE)
         assert net.read() == expected
+
+
+# While a row id is in doubt
+
+
+async def reuse_id(net: Network, port: str = "sw1:1", port_id: str = "sw1:1") -> SyncResult:
+    """Delete sw1 with a grace period, and give its id to the new sw9, which has one ``port``."""
+    net.config["prune_after"] = "7d"
+    net.delete("sw1", hold=False)
+    await net.sync()
+    net.add("devices", "sw9", id="sw1", tags=[])
+    net.add("ports", port, id=port_id, device="sw9")
+    request = await net.sync()
+    assert "reassigned_ids" in {hold.cause for part in request.plan.parts for hold in part.holds}
+    return request
+
+
+@pytest.fixture
+async def nested(app: Application, context: Context, cli: CommandLine) -> Network:
+    """Return a network in which the key of a port includes its device."""
+    network = Network(app, context, cli)
+    network.port_key = ["device", "name"]
+    assert not (await network.sync()).plan.findings
+    return network
+
+
+@slow
+@pytest.mark.parametrize("name", ["sw1:1", "sw9:1"], ids=["same name", "other name"])
+@pytest.mark.parametrize("row_id", ["sw1:1", "sw9:1"], ids=["same id", "other id"])
+async def test_switch_stays_whole_if_its_id_is_reused(nested: Network, name: str, row_id: str) -> None:
+    before = nested.read()
+    request = await reuse_id(nested, name, row_id)
+    assert nested.read() == before
+
+    await nested.reject(request)
+    nested.rows[name]["name"] = "sw9:1"  # This schema allows each name only once.
+    for _ in range(2):
+        await nested.sync()
+        assert {key: nested.read().get(key) for key in before} == before
+    assert nested.read()["sw9"]["ports"] == ["sw9:1"]
+
+
+@slow
+async def test_reused_id_of_a_switch_casts_no_doubt_on_its_many_cables(nested: Network) -> None:
+    for number in range(12):
+        nested.add("cables", f"k{number}", label="", ends=[], unmapped_ends=[f"panel:{number}", f"sw1:{number}"])
+    await nested.sync()
+    before = nested.read()
+
+    await nested.reject(await reuse_id(nested, "sw9:1", "sw9:1"))
+
+    assert (await nested.sync()).held_run is None
+    assert nested.read().keys() ^ before.keys() == {"sw9", "sw9:1"}
+
+
+@slow
+@pytest.mark.parametrize("is_recabled", [False, True])
+async def test_cables_follow_once_a_doubted_rename_is_approved(nested: Network, is_recabled: bool) -> None:
+    request = await reuse_id(nested)
+    if is_recabled:
+        nested.add("cables", "c3", label="patch", ends=["sw1:1", "sw3:1"], unmapped_ends=[])
+        await nested.sync()
+
+    await nested.approve(request)
+    await nested.sync()
+
+    assert {"sw1", CABLE, POWER}.isdisjoint(nested.read())
+    assert nested.read()["sw1:1"]["cable"] == (["patch"] if is_recabled else [])
+    assert await nested.list_drift() == []
 
 
 # Grace periods and problems

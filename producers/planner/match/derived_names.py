@@ -16,14 +16,14 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import cached_property
 from itertools import combinations
 from typing import Any
 
 from ledger.plan.describe import is_reference
 from producers.planner.extract.records import NodeRecord
-from producers.planner.model import Matches, Row
+from producers.planner.model import Row
 
 _WORD = re.compile(r"[^\W_]+")
 _MAX_WORDS = 64
@@ -31,10 +31,10 @@ _MAX_WORDS = 64
 
 
 class DerivedNames:
-    """Finds the nodes without a row that the renames of other objects follow."""
+    """Finds the dropped nodes that the renames of other objects follow."""
 
-    def __init__(self, matches: Matches) -> None:
-        self._dropped = {node.id: node for node in matches.unmatched}
+    def __init__(self, dropped: Iterable[NodeRecord]) -> None:
+        self._dropped = {node.id: node for node in dropped}
 
     def find_followed(self, row: Row, node: NodeRecord, identifier: str) -> set[str]:
         """Return the ids of the dropped nodes because of which an identifier differs between a row and its node."""

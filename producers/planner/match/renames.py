@@ -181,8 +181,8 @@ def _hold_reassigned_ids(
     if not by_id:
         return StageHolds()
     former_addresses = find_former_addresses(context, matches)
-    mass_rename = _explain_mass_rename(context, matches, by_id)
     missed = find_missed_nodes(context)
+    mass_rename = _explain_mass_rename(context, matches, by_id, missed)
     waiting: list[HeldItem] = [*context.ledger.waiting, *context.ledger.waiting_claims]
     undecided = {held.target for held in waiting if held.is_doubted_rename}
     writes: dict[SourceRecord, Hold] = {}
@@ -217,11 +217,18 @@ def _has_new_key(context: PlanningContext, rename: Rename) -> bool:
     return dropped is None or dropped.identity != rename.row.source_ref.identity
 
 
-def _explain_mass_rename(context: PlanningContext, matches: Matches, renames: Sequence[Rename]) -> str | None:
+def _explain_mass_rename(
+    context: PlanningContext, matches: Matches, renames: Sequence[Rename], missed: Container[str]
+) -> str | None:
     """Return the sign that the source was rebuilt, if there is one. It casts doubt on the renames of all kinds."""
     tracked = Counter(row.kind for row in matches.rows if context.get_tracked_nodes(row.record))
     # To retire a switch can rename most cables. To reject that must not say that their ids are wrong.
-    names = DerivedNames(matches)
+    dropped = list(matches.unmatched)
+    for node_id in matches.rows_by_node:
+        node = context.destination.nodes[node_id]
+        if node_id in missed and node.ref not in matches.refs:  # A new switch may have its id.
+            dropped.append(node)
+    names = DerivedNames(dropped)
     renamed: Counter[str] = Counter()
     for rename in renames:
         is_derived = any(names.find_followed(rename.row, rename.node, name) for name in rename.row.ref.identity)
