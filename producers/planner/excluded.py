@@ -22,7 +22,7 @@ from producers.planner.match.peers import PeerIndex
 from producers.planner.model import Matches, Need, PlanningContext, Row, StageHolds, Unlink
 from producers.planner.order.deletes import DeletePlan
 from producers.planner.problems import Problems
-from producers.planner.unlinks import WantedDeletes
+from producers.planner.unlinks import DroppedNodes
 
 _EXCLUDED = Hold(cause="source_changed", reason="it deletes objects that the source still has, but a filter excludes")
 
@@ -85,7 +85,7 @@ class _LinkSettler:
         self._index = index
         self._matches = matches
         self._problems = problems
-        self._deletes = WantedDeletes(context, matches, problems)
+        self._deletes = DroppedNodes(context, matches, problems)
         self.unlinks: set[Unlink] = set()
 
     def settle(self, row: Row) -> Row:

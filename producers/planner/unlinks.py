@@ -62,7 +62,7 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
         return Unlinks()
     doubted = _find_doubted_nodes(matches)
     names = DerivedNames([*matches.unmatched, *doubted.values()])
-    wanted = WantedDeletes(context, matches, problems)
+    wanted = DroppedNodes(context, matches, problems)
     candidates: list[Unlink] = []
     for draft in ordered.drafts:
         if draft.node is not None:
@@ -89,7 +89,7 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
 def _iter_removed_links(
     context: PlanningContext,
     matches: Matches,
-    wanted: WantedDeletes,
+    wanted: DroppedNodes,
     doubted: Container[str],
     draft: Draft,
     node: NodeRecord,
@@ -142,7 +142,7 @@ def _iter_derived_renames(
 # What becomes of the peer?
 
 
-class WantedDeletes:
+class DroppedNodes:
     """Knows which nodes the sync wants to delete, whether or not this pass can."""
 
     def __init__(self, context: PlanningContext, matches: Matches, problems: Problems) -> None:
@@ -215,7 +215,7 @@ class _Fates:
         self,
         context: PlanningContext,
         matches: Matches,
-        wanted: WantedDeletes,
+        wanted: DroppedNodes,
         ordered: OrderedChanges,
         unlinks: Sequence[Unlink],
     ) -> None:
