@@ -1973,6 +1973,9 @@ create index run_pending on ledger.run (binding_id)
 create index run_of_sync on ledger.run (binding_id, source, committed_at, run_id);
 create index run_needing_attention on ledger.run (binding_id, source, state, committed_at, run_id)
     where state in ('waiting', 'rejected', 'failed', 'interrupted');
+create index run_with_failure on ledger.run (binding_id, source, position)
+    where status = 'refused'
+       or details @? '$.timeline[*].kind ? (@ == "run.failed" || @ == "run.interrupted" || @ == "delivery.failed")';
 create index run_with_creates on ledger.run (binding_id, source, committed_at) where created > 0;
 -- For counting runs.
 create index run_on_foreign_branch on ledger.run (binding_id)
@@ -2313,6 +2316,9 @@ create table ledger.last_pass (
     failed_since timestamptz,
     -- See PassSummary in ledger/store/syncs.py.
     summary jsonb not null default '{}' check (octet_length(summary::text) <= 4000000),
+    -- The latest error and its time, which later passes leave in place.
+    last_error text,
+    last_error_at timestamptz,
     primary key (source, url, branch)
 ) with (fillfactor = 10);
 
@@ -2419,6 +2425,10 @@ begin
     set checked_at = clock_timestamp(), error = left(p_error, 2000), forgotten = false, warnings = v_warnings,
         problems = coalesce(nullif(p_problems, '')::json, problems),
         summary = coalesce(v_summary, summary),
+        last_error = case when p_error <> '' then left(p_error, 2000) else last_error end,
+        -- A pass that only marks the summary as outdated repeats the stored error, but has not failed itself.
+        last_error_at = case when p_error = '' or (p_error = error and v_summary ->> 'is_outdated' = 'true')
+                             then last_error_at else clock_timestamp() end,
         idle_at = case when p_idle then clock_timestamp() else idle_at end,
         succeeded_at = case when p_idle and v_has_failed_write is not true then clock_timestamp() else succeeded_at end,
         -- checked_at is still the time of the previous call, which precedes the first run that skips the write.

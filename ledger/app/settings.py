@@ -10,6 +10,7 @@ import os
 import shlex
 import tomllib
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, Any, Literal, Self, get_args
@@ -439,7 +440,18 @@ class Settings(BaseSettings):
 
     def build_review_url(self, binding_id: int, run_id: str) -> str:
         """Return the address of a run's review in the dashboard, which is at ``server`` if that is set."""
-        return f"{self.server or self.dashboard_url}/bindings/{binding_id}/runs/{run_id}/review"
+        return f"{self.server or self._find_dashboard_url()}/bindings/{binding_id}/runs/{run_id}/review"
+
+    @property
+    def dashboard_url_file(self) -> Path:
+        """The file in which a running dashboard leaves its address, unless ``dashboard_url`` is set."""
+        return self.cache_dir / ".dashboard-url"
+
+    def _find_dashboard_url(self) -> str:
+        if "dashboard_url" not in self.model_fields_set:
+            with suppress(OSError):
+                return self.dashboard_url_file.read_text(encoding="utf-8") or self.dashboard_url
+        return self.dashboard_url
 
     def get_precedence(self, binding: DestinationBinding) -> Precedence:
         """Return the precedence that is declared for a destination. It is empty if there is none."""

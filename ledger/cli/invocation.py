@@ -8,6 +8,7 @@ A command parses its options, calls the application and prints the result::
 from __future__ import annotations
 
 import asyncio
+import logging
 import signal
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
@@ -18,17 +19,29 @@ from typing import TypeVar
 
 import typer
 
-from ledger.app.context import Context
+from ledger.app.context import Context, LogReporter
 from ledger.app.daily import get_daily_backend
 from ledger.app.daily.interface import DailyBackend
 from ledger.app.settings import Settings, load_settings
 from ledger.cli.output import TerminalReporter, reserve_stdout
-from ledger.core.telemetry import configure_logging, export_spans
+from ledger.core.telemetry import configure_logging, export_spans, log_notice
 
 T = TypeVar("T")
 
 _SERVICES = ("work", "up", "serve")
 """The long-running commands, whose logs are structured."""
+
+
+class ServiceReporter(LogReporter):
+    """The reporter of a long-running command, whose notices are lines of its log."""
+
+    def info(self, message: str) -> None:
+        """Log a notice."""
+        log_notice(message)
+
+    def warning(self, message: str) -> None:
+        """Log a warning."""
+        log_notice(message, logging.WARNING)
 
 
 @dataclass
@@ -64,10 +77,12 @@ def call_app(
 
     With ``traced``, spans are exported to the OpenTelemetry collector that the environment names.
     """
-    settings = get_settings(context)
+    invocation: Invocation = context.obj
+    settings = invocation.settings
+    reporter = ServiceReporter() if invocation.command in _SERVICES else TerminalReporter()
 
     async def call() -> T:
-        async with Context.open(settings, reporter=TerminalReporter(), actor=actor) as app:
+        async with Context.open(settings, reporter=reporter, actor=actor) as app:
             return await use_case(app)
 
     with reserve_stdout(), export_spans() if traced else nullcontext():

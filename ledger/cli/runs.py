@@ -392,6 +392,8 @@ def _format_binding(binding: BindingView) -> Text:
     parts = [f"{binding.head_position:,} events"]
     if writer.live:
         parts.append(f"writer {writer.host}, epoch {writer.epoch}, lease expires in {writer.lease_expires_in:.0f} s")
+    elif binding.worker_host is not None:
+        parts.append(f"served by a worker on {shorten_text(binding.worker_host)}")
     else:
         parts.append("no active writer")
     if marker is not None:

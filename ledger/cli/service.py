@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import asdict
 from datetime import datetime
 from functools import partial
@@ -18,6 +20,7 @@ import typer
 from ledger.app import tokens
 from ledger.app.admin import database
 from ledger.app.context import Context, get_embedded_server
+from ledger.app.settings import Settings
 from ledger.app.tokens import Role
 from ledger.cli.invocation import call_app, create_stop_event, get_settings
 from ledger.cli.options import OutputOption
@@ -30,6 +33,7 @@ from ledger.cli.output import (
     write_rows,
 )
 from ledger.core.errors import UsageError
+from ledger.core.telemetry import log_notice
 from ledger.database.migrate import get_schema_state
 from ledger.store.tokens import StoredToken
 
@@ -105,7 +109,7 @@ def work(
             await run_service(app, options, stop)
 
     call_app(context, run, traced=True)
-    stderr.print("The service has stopped; open runs are left for the next writer.")
+    log_notice("The service has stopped; open runs are left for the next writer.")
 
 
 def up(
@@ -127,16 +131,21 @@ def up(
         dashboard = partial(_run_server, app, listener, local=local)
         async with database.stop_if_started(app), database.keep_running(app, stop):
             if not app.settings.destination and not app.settings.sync:
-                print_warning("No destination is declared, so only the dashboard runs.")
-                print_next("add a [[destination]] and a [[sync]] to apply-ledger.toml")
+                app.reporter.warning(
+                    "No destination is declared, so only the dashboard runs."
+                    " Add a [[destination]] and a [[sync]] to apply-ledger.toml."
+                )
                 await dashboard(stop)
                 return
             options = ServiceOptions(metrics_port=metrics_port, metrics_host=metrics_host, dashboard=dashboard)
             await run_service(app, options, stop)
 
-    with listen(host, port, local=local) as listener:
+    with (
+        listen(host, port, local=local) as listener,
+        _publish_url(get_settings(context), get_listener_url(listener)),
+    ):
         call_app(context, lambda app: run(app, listener), traced=True)
-    stderr.print("Stopped. Open runs continue at the next start.")
+    log_notice("Stopped. Open runs continue at the next start.")
 
 
 def down(
@@ -228,7 +237,7 @@ def serve(
 
     The server queues commands but does not execute them. Run `work` for that.
     """
-    from ledger.core.http_server import Certificate, listen
+    from ledger.core.http_server import Certificate, get_listener_url, listen
 
     if (certificate is None) != (key is None):
         raise UsageError("--tls-certificate and --tls-key must be used together.", next_action="pass both files")
@@ -239,9 +248,30 @@ def serve(
         async with database.keep_running(app, stop):
             await _run_server(app, listener, stop, local=local, read_only=read_only, tls=tls)
 
-    with listen(host, port, local=local) as listener:
+    with (
+        listen(host, port, local=local) as listener,
+        _publish_url(get_settings(context), get_listener_url(listener, tls=tls is not None)),
+    ):
         call_app(context, lambda app: run(app, listener), traced=True)
-    stderr.print("Server stopped.")
+    log_notice("Server stopped.")
+
+
+@contextmanager
+def _publish_url(settings: Settings, url: str) -> Iterator[None]:
+    """Make the links of other commands lead to ``url`` during the block, unless the settings name an address."""
+    if "dashboard_url" in settings.model_fields_set:
+        yield
+        return
+    file = settings.dashboard_url_file
+    with suppress(OSError):  # A server needs no writable folder.
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(url, encoding="utf-8")
+    try:
+        yield
+    finally:
+        with suppress(OSError):
+            if file.read_text(encoding="utf-8") == url:  # Otherwise it is that of a later server.
+                file.unlink()
 
 
 async def _run_server(
@@ -253,7 +283,7 @@ async def _run_server(
     read_only: bool = False,
     tls: Certificate | None = None,
 ) -> None:
-    """Print the address and how to log in, then serve the dashboard and the API until ``stop`` is set."""
+    """Log the address and how to log in, then serve the dashboard and the API until ``stop`` is set."""
     from ledger.core.http_server import get_listener_url, is_loopback, serve_until
     from ledger.web.application import open_app
 
@@ -262,8 +292,8 @@ async def _run_server(
     dsns = await app.get_dsns()
     async with open_app(dsns, settings, commands=None if read_only else app, local=local) as web_app:
         url = get_listener_url(listener, tls=tls is not None)
-        stderr.print(f"API: {url}/api/v1")
-        stderr.print(f"Dashboard: {url}/")
+        reporter.info(f"API: {url}/api/v1")
+        reporter.info(f"Dashboard: {url}/")
         if tls is None and not settings.api.secure_cookies and not is_loopback(listener.getsockname()[0]):
             reporter.warning(
                 "Tokens and pages are sent unencrypted. Use `serve` with --tls-certificate and --tls-key, or set"
@@ -273,11 +303,10 @@ async def _run_server(
             access = "can read the ledger" if read_only else "has the operator role"
             reporter.warning(f"Authentication is disabled: every user of this machine {access}.")
         elif settings.oidc is not None:
-            stderr.print(f"People sign in at {settings.dashboard_url}/login, through {settings.oidc.issuer}.")
+            reporter.info(f"People sign in at {settings.dashboard_url}/login, through {settings.oidc.issuer}.")
         else:
-            stderr.print("Log in with a token. To create one, run this in another terminal:")
-            stderr.print("  apply-ledger token create NAME --role operator  # or reader, or approver", no_wrap=True)
-        stderr.print("Press Ctrl-C to stop.")
+            reporter.info("Log in with a token. To create one, run `apply-ledger token create NAME --role operator`.")
+        reporter.info("Press Ctrl-C to stop.")
         await serve_until(stop, web_app, listener, shutdown_timeout=5, certificate=tls)
 
 

@@ -26,12 +26,11 @@ LogLevel = Literal["error", "warning", "info"]
 
 
 def configure_logging(level: LogLevel, *, structured: bool = True) -> None:
-    """Log to stderr. Libraries log warnings and errors only.
+    """Log to stderr. Libraries log warnings and errors only, in the same style.
 
     A ``structured`` log has timestamps, and is JSON unless stderr is a terminal. Otherwise, entries look like the other
     messages of a command.
     """
-    logging.basicConfig(level=logging.WARNING, stream=sys.stderr, format="%(levelname)s %(name)s: %(message)s")
     renderer: structlog.typing.Processor = structlog.processors.JSONRenderer()
     if not structured:
         renderer = _render_plain
@@ -40,17 +39,29 @@ def configure_logging(level: LogLevel, *, structured: bool = True) -> None:
         renderer = structlog.dev.ConsoleRenderer(
             colors="NO_COLOR" not in os.environ, exception_formatter=structlog.dev.plain_traceback
         )
+    processors: list[structlog.typing.Processor] = [
+        structlog.contextvars.merge_contextvars,
+        structlog.processors.add_log_level,
+        structlog.processors.TimeStamper(fmt="iso", utc=True),
+        structlog.processors.format_exc_info,
+    ]
+    formatter = structlog.stdlib.ProcessorFormatter(
+        renderer, foreign_pre_chain=[structlog.stdlib.add_logger_name, *processors]
+    )
+    library_handler = logging.StreamHandler(sys.stderr)
+    library_handler.setFormatter(formatter)
+    logging.basicConfig(level=logging.WARNING, handlers=[library_handler])
     structlog.configure(
-        processors=[
-            structlog.contextvars.merge_contextvars,
-            structlog.processors.add_log_level,
-            structlog.processors.TimeStamper(fmt="iso", utc=True),
-            structlog.processors.format_exc_info,
-            renderer,
-        ],
+        processors=[*processors, renderer],
         wrapper_class=structlog.make_filtering_bound_logger(logging.getLevelNamesMapping()[level.upper()]),
         logger_factory=structlog.PrintLoggerFactory(sys.stderr),
     )
+
+
+def log_notice(message: str, level: int = logging.INFO) -> None:
+    """Log what the operator of a service must see at any log level, such as its address."""
+    logger = structlog.wrap_logger(None, wrapper_class=structlog.make_filtering_bound_logger(logging.NOTSET))
+    logger.log(level, escape_text(message))
 
 
 def _render_plain(_logger: object, _method: str, entry: structlog.typing.EventDict) -> str:

@@ -16,6 +16,7 @@ from ledger.core.errors import SafeText, format_sentence
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import SCHEDULER, Principal, read_principal
 from ledger.database.connections import Record
+from ledger.events.catalog import EventKind
 from ledger.events.commit import RunId
 from ledger.events.run_state import RunState
 from ledger.lifecycle.proposals import Proposal
@@ -34,6 +35,7 @@ SyncAction = Literal["trigger", "retry", "pause", "unpause", "forget"]
 _MAX_WARNINGS = 20
 _MAX_LISTED_RUNS = 100
 _MAX_PROBLEMS = 100
+_FAILURE_KINDS = (EventKind.RUN_FAILED, EventKind.RUN_INTERRUPTED, EventKind.DELIVERY_FAILED, EventKind.PLAN_REFUSED)
 
 
 class SyncTarget(NamedTuple):
@@ -98,6 +100,14 @@ class LastPass(NamedTuple):
     summary: PassSummary = PassSummary()
     error: str = ""
     warnings: Sequence[str] = ()
+
+
+class SyncFailure(NamedTuple):
+    """A failure of a pass, or of the run ``run_id``. Its ``cause`` may quote a server or a source."""
+
+    at: datetime
+    cause: str
+    run_id: str | None = None
 
 
 class SyncStatus(BaseModel):
@@ -343,6 +353,27 @@ class SyncQueries(RunQueries, ProposalQueries):
         """Return what the last pass of a source has recorded, which is empty if there was none."""
         row = await self._session.fetch_optional("last_pass", *target)
         return LastPass() if row is None else LastPass(_parse_summary(row["summary"]), row["error"], row["warnings"])
+
+    async def find_last_failure(self, sync: SyncStatus) -> SyncFailure | None:
+        """Return the latest failure of a sync's passes and runs, even if it has recovered since."""
+        failures = []
+        row = await self._session.fetch_optional("last_pass_error", sync.source, sync.url, sync.branch, sync.name)
+        if row is not None:
+            failures.append(SyncFailure(row["last_error_at"], row["last_error"]))
+        if sync.binding_id is not None and (failure := await self._find_run_failure(sync.binding_id, sync.source)):
+            failures.append(failure)
+        return max(failures, key=lambda failure: failure.at, default=None)
+
+    async def _find_run_failure(self, binding_id: int, source: str) -> SyncFailure | None:
+        run_id = await self._session.fetch_value("last_failed_run", binding_id, source)
+        run = None if run_id is None else await self.get_run(binding_id, run_id)
+        if run is None:
+            return None
+        failed_at = max((step.at for step in run.timeline if step.kind in _FAILURE_KINDS), default=run.committed_at)
+        cause = run.message
+        if cause is None:  # A run forgets its failure when it is resumed.
+            cause = await self._session.fetch_value("last_write_error", run.outcome_binding_id, run_id)
+        return SyncFailure(failed_at, cause or "The run ended early.", run_id)
 
     async def list_open_problems(self, target: SyncTarget) -> Sequence[OpenProblem]:
         """Return the problems that the last complete pass of a source found."""

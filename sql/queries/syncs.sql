@@ -162,6 +162,27 @@ order by r.committed_at desc, r.run_id desc;
 select summary::text, error, warnings from ledger.last_pass
 where (source, url, branch) = ($1, $2, $3) and not forgotten;
 
+-- name: last_pass_error
+-- The latest error of a pass of source $1 at URL $2 and branch $3. Until the configuration of a schedule has been read
+-- once, its errors are stored under its name, $4, without a destination.
+select last_error, last_error_at from ledger.last_pass
+where (source, url, branch) in (($1, $2, $3), ($4, '', '')) and last_error is not null
+order by last_error_at desc limit 1;
+
+-- name: last_failed_run
+-- The latest run of source $2 that is refused or has ever failed. The condition is that of the index run_with_failure.
+select run_id from ledger.run
+where (binding_id, source) = ($1, $2)
+  and (status = 'refused'
+       or details @? '$.timeline[*].kind ? (@ == "run.failed" || @ == "run.interrupted" || @ == "delivery.failed")')
+order by position desc limit 1;
+
+-- name: last_write_error
+-- The message of the latest write of run $2 that did not succeed, even if a later attempt did.
+select message from ledger.operation
+where (binding_id, run_id) = ($1, $2) and outcome in ('failed', 'unknown')
+order by ordinal desc, position desc limit 1;
+
 -- name: record_missed_nodes
 -- action: record the missing rows
 -- Replace what missed_nodes returns.

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import signal
+import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 import httpx
 import pytest
 
+from tests.service.workers import run_worker
 from tests.support.harness.cli import CommandLine
 from tests.support.servers.webhook import SECRET, Webhook
 from tests.support.web.visitors import hidden_fields
@@ -21,8 +23,8 @@ def _serving(cli: CommandLine, *options: str) -> Iterator[str]:
     process = cli.start("serve", "--port", "0", *options)
     assert process.stderr is not None
     line = process.stderr.readline()
-    assert line.startswith("API: "), line + process.stderr.read()
-    yield line.removeprefix("API: ").strip()
+    assert "API: " in line, line + process.stderr.read()
+    yield json.loads(line)["event"].removeprefix("API: ")
     process.send_signal(signal.SIGTERM)
     _, stderr = process.communicate(timeout=60)
     assert process.returncode == 0, stderr
@@ -71,8 +73,33 @@ def test_up_schedules_notifies_and_stops_its_database(cli: CommandLine) -> None:
     assert link.endswith("/syncs/tags")
     assert f"Dashboard: {link.removesuffix('syncs/tags')}" in stderr
     assert "apply-ledger token create" in stderr
-    assert not any(text in stderr for text in (SECRET, "Traceback", "WARNING apprise"))
+    assert not any(text in stderr for text in (SECRET, "Traceback", '"logger": "apprise'))
     assert "was not running" in down.stderr
+
+
+@pytest.mark.slow
+def test_commands_know_of_a_running_up_whose_log_has_one_style(cli: CommandLine) -> None:
+    (cli.folder / "apply-ledger.toml").write_text(
+        f'[[destination]]\nurl = "{cli.sandbox.url}"\nbranch = "{cli.branch}"\nrequire_approval = "always"\n'
+    )
+    cli.source({"name": "one"})
+    cli.apply(cli.plan())
+
+    def describe_destination() -> str:
+        return next(line for line in cli.run("runs").stderr.splitlines() if f"[{cli.branch}]" in line)
+
+    with run_worker(cli, ("up", "--local", "--port")) as worker:
+        worker.wait_until(lambda: "served by a worker" in describe_destination())
+        assert f"http://127.0.0.1:{worker.port}/bindings/" in cli.expect(0, "status")
+        with socket.create_connection(("127.0.0.1", worker.port)) as connection:
+            connection.sendall(b"This makes a library log a warning.\r\n\r\n")
+            connection.recv(1)
+    assert "no active writer" in describe_destination()
+    assert "http://127.0.0.1:8400/bindings/" in cli.expect(0, "status")
+
+    entries = [json.loads(line) for line in worker.log.read_text().splitlines()]
+    assert all({"timestamp", "level", "event"} <= entry.keys() for entry in entries)
+    assert any(entry.get("logger") == "uvicorn.error" for entry in entries)
 
 
 def test_tokens_are_created_listed_and_revoked(cli: CommandLine) -> None:

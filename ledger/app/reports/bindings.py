@@ -33,6 +33,9 @@ class BindingView(View):
     head_position: Position
     head_hash: Sha256
     writer: WriterView
+    worker_host: str | None = Field(
+        default=None, description="The host of a worker that serves it. An idle worker holds no lease."
+    )
     in_flight: InFlightView | None
     settle_for: float = Field(description="Seconds left in the settle period that follows a lost response.")
     projected_position: Position = Field(description="The last event that the projection tables include.")
@@ -53,6 +56,7 @@ async def list_bindings(ledger: Ledger) -> list[BindingView]:
 async def describe_binding(ledger: Ledger, row: BindingRow) -> BindingView:
     """Return the status of a binding. It omits the lease owner, which together with the epoch authorizes writes."""
     commands = await ledger.list_open_commands(row.id)
+    worker = await ledger.find_worker(row.binding)
     lags = await ledger.get_projection_lags(row.id)
     return BindingView(
         id=row.id,
@@ -68,6 +72,7 @@ async def describe_binding(ledger: Ledger, row: BindingRow) -> BindingView:
             lease_expires_in=row.lease_expires_in,
             live=row.has_live_lease,
         ),
+        worker_host=worker.host if worker else None,
         in_flight=InFlightView.model_validate(row.in_flight) if row.in_flight else None,
         settle_for=row.settle_for,
         projected_position=max(0, row.head_position - lags[row.id]),

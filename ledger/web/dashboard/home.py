@@ -16,11 +16,13 @@ from ledger.app.sync.schedules import pause_sync, trigger_sync, unpause_sync
 from ledger.audit.verify import VerifyReport
 from ledger.core.errors import NotFoundError
 from ledger.core.text import format_count, format_duration
+from ledger.lifecycle.run import Run
 from ledger.plan.errors import OwnershipConflictError
 from ledger.store.ledger import Ledger
-from ledger.store.syncs import SyncStatus
+from ledger.store.runs import RunFilter
+from ledger.store.syncs import SyncFailure, SyncStatus
 from ledger.web.auth import CAN_AUDIT, CAN_OPERATE, CAN_READ, CSRF_CHECK, CurrentCaller, get_caller
-from ledger.web.dashboard.rendering import PageQuery, href, is_refresh, render
+from ledger.web.dashboard.rendering import PageQuery, href, is_refresh, render, sanitize_local_url
 from ledger.web.parameters import MAX_BIGINT, SyncName
 from ledger.web.service import Service, WebService
 
@@ -55,15 +57,40 @@ async def show_home(
         current="/",
         activity=activity,
         syncs=syncs,
-        attention=list_attention(syncs, datetime.now(UTC)),
+        attention=await list_attention(ledger, syncs, datetime.now(UTC)),
         bindings=await list_bindings(ledger),
         runs=await ledger.list_runs(limit=LATEST_RUNS),
     )
 
 
+class SyncDetails(NamedTuple):
+    """What the page of a sync shows for one destination."""
+
+    sync: SyncStatus
+    requests: list[Run]
+    latest_runs: list[Run]
+    last_failure: SyncFailure | None
+
+
+async def _load_details(ledger: Ledger, sync: SyncStatus) -> SyncDetails:
+    latest_runs = []
+    if sync.binding_id is not None:
+        own_runs = RunFilter(binding_id=sync.binding_id, source=sync.source)
+        latest_runs = await ledger.list_runs(own_runs, limit=LATEST_RUNS)
+    return SyncDetails(sync, await _list_requests(ledger, sync), latest_runs, await ledger.find_last_failure(sync))
+
+
+async def _list_requests(ledger: Ledger, sync: SyncStatus) -> list[Run]:
+    """Return the runs of a sync that wait for a decision, oldest first."""
+    if not sync.waiting_runs:
+        return []
+    runs = await ledger.list_runs(RunFilter(binding_id=sync.binding_id, run_ids=sync.waiting_runs), limit=None)
+    return sorted(runs, key=lambda run: sync.waiting_runs.index(run.run_id))
+
+
 @router.get("/syncs/{name}")
 async def show_sync(request: Request, service: Service, caller: CurrentCaller, name: SyncName) -> Response:
-    """Show everything about a sync that needs attention. A source without a schedule can have several destinations."""
+    """Show a sync with its controls, needs and runs. A source without a schedule can have several destinations."""
     syncs = [sync for sync in await service.list_syncs(caller) if sync.name == name]
     if not syncs:
         raise NotFoundError(f"There is no sync '{name}'.", next_action="choose one on the overview")
@@ -73,7 +100,7 @@ async def show_sync(request: Request, service: Service, caller: CurrentCaller, n
         fragment="_sync.html",
         title=name,
         current="/",
-        syncs=syncs,
+        destinations=[await _load_details(service.ledger, sync) for sync in syncs],
         conflict_code=OwnershipConflictError.code,
     )
 
@@ -84,16 +111,18 @@ async def control_sync(
     caller: CurrentCaller,
     name: SyncName,
     command: Annotated[Literal["trigger", "pause", "unpause"], Form()],
+    reason: Annotated[str, Form()] = "",
+    next_url: Annotated[str, Form(alias="next")] = "/",
 ) -> Response:
     """Start a pass, or pause or unpause a schedule."""
     context = service.act_as(caller)
     if command == "pause":
-        await pause_sync(context, name, reason="Paused in the dashboard")
+        await pause_sync(context, name, reason=reason)
     elif command == "unpause":
         await unpause_sync(context, name)
     else:
         await trigger_sync(context, name)
-    return RedirectResponse("/", status_code=303)
+    return RedirectResponse(sanitize_local_url(next_url), status_code=303)
 
 
 @router.get("/status")
@@ -141,12 +170,17 @@ class Attention(NamedTuple):
     summary: str
     duration: str
 
+    @property
+    def has_conflicts(self) -> bool:
+        """Whether one of the sync's problems is a conflict with another source."""
+        return _count_conflicts(self.sync) > 0
 
-def list_attention(syncs: Sequence[SyncStatus], now: datetime) -> list[Attention]:
+
+async def list_attention(ledger: Ledger, syncs: Sequence[SyncStatus], now: datetime) -> list[Attention]:
     """Return a line for each sync that needs attention, the most urgent first."""
     lines = []
     for sync in syncs:
-        phrases = _describe_needs(sync)
+        phrases = _describe_needs(sync, await _list_requests(ledger, sync))
         if phrases:
             states = sorted(phrases, key=_URGENCY.index)
             summary = ", ".join(phrases[state] for state in states)
@@ -157,21 +191,21 @@ def list_attention(syncs: Sequence[SyncStatus], now: datetime) -> list[Attention
 _URGENCY = ("failing", "waiting", "proposed", "no_worker", "problems", "rejected", "paused", "warning")
 
 
-def _describe_needs(sync: SyncStatus) -> dict[str, str]:
+def _describe_needs(sync: SyncStatus, requests: Sequence[Run]) -> dict[str, str]:
     """Return a phrase for each state of ``_URGENCY`` that applies."""
     phrases = {}
     if sync.error:
         phrases["failing"] = "its last pass or run failed"
-    if len(sync.waiting_runs) > 1:
-        phrases["waiting"] = f"{len(sync.waiting_runs)} requests wait for a decision"
-    elif sync.waiting_run:
-        phrases["waiting"] = "changes wait for a decision"
+    if requests:
+        phrases["waiting"] = requests[0].summary
+    if len(requests) > 1:
+        phrases["waiting"] += f", {format_count(len(requests) - 1, 'more request')}"
     if sync.proposal:
         phrases["proposed"] = "changes wait for a merge"
     if sync.is_unattended:
         phrases["no_worker"] = "no worker checks it"
     if sync.problems:
-        phrases["problems"] = format_count(len(sync.problems), "problem")
+        phrases["problems"] = _describe_problems(sync)
     if sync.rejected_runs:
         phrases["rejected"] = "asks for changes that were rejected"
     if sync.paused:
@@ -179,6 +213,16 @@ def _describe_needs(sync: SyncStatus) -> dict[str, str]:
     if sync.warnings:
         phrases["warning"] = format_count(len(sync.warnings), "warning")
     return phrases
+
+
+def _describe_problems(sync: SyncStatus) -> str:
+    others = [problem for problem in sync.problems if problem.code != OwnershipConflictError.code]
+    counts = {"conflict": _count_conflicts(sync), "problem": len(others)}
+    return ", ".join(format_count(count, noun) for noun, count in counts.items() if count)
+
+
+def _count_conflicts(sync: SyncStatus) -> int:
+    return sum(problem.count for problem in sync.problems if problem.code == OwnershipConflictError.code)
 
 
 def _describe_duration(sync: SyncStatus, state: str, now: datetime) -> str:

@@ -1,0 +1,102 @@
+"""The page of a sync, and its line under "Needs attention"."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+
+import pytest
+
+from ledger.app.tokens import Role
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
+from tests.support.harness.installation import NAME, Installation
+from tests.support.web.api import Served, served
+from tests.support.web.visitors import Visitor, visitor
+
+PAGE = f"/syncs/{NAME}"
+
+
+@pytest.fixture
+async def server(site: Installation, private_dsns: dict[str, str]) -> AsyncIterator[Served]:
+    async with served(private_dsns, commands=site.context) as running:
+        yield running
+
+
+@pytest.fixture
+async def operator(server: Served) -> AsyncIterator[Visitor]:
+    async with visitor(server, Role.OPERATOR) as user:
+        yield user
+
+
+async def read_attention(user: Visitor) -> str:
+    return (await user.get("/")).text.partition('id="attention"')[2].partition("</section>")[0]
+
+
+async def read_last_failure(user: Visitor) -> str:
+    return (await user.get(PAGE)).text.partition("Last failure")[2].partition("</dd>")[0]
+
+
+@pytest.mark.parametrize("missing", ["data", pytest.param("config.yml", marks=pytest.mark.slow)])
+async def test_failed_pass_is_shown_after_recovery(
+    site: Installation, server: Served, operator: Visitor, missing: str
+) -> None:
+    path = site.cli.folder / missing
+    moved = path.rename(path.with_name("away"))
+    await site.sync()
+    assert f"/{missing}" in await read_attention(operator)
+    assert "Sync now" in (await operator.get(PAGE)).text
+
+    moved.rename(path)
+    assert (await site.sync()).state == "in_sync"
+    assert f"/{missing}" not in await read_attention(operator)
+    failure = await read_last_failure(operator)
+    assert "<time" in failure
+    assert f"/{missing}" in failure
+    async with visitor(server, Role.READER) as reader:
+        page = (await reader.get(PAGE)).text
+    assert f"/{missing}" not in page
+    assert "Sync now" not in page
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_resumed", [False, True])
+async def test_failed_run_is_shown_after_recovery(site: Installation, operator: Visitor, is_resumed: bool) -> None:
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, branch=site.cli.branch))
+    plan = site.cli.plan()
+    site.cli.apply(plan)
+    if is_resumed:
+        site.cli.expect(0, "resume", plan["run_id"])
+    site.write(description="new")
+    assert (await site.sync()).state == "in_sync"
+
+    failure = await read_last_failure(operator)
+    assert plan["run_id"] in failure
+    assert "The value is not valid" in failure
+
+
+@pytest.mark.slow
+async def test_page_shows_schedule_runs_and_what_a_request_would_do(site: Installation, operator: Visitor) -> None:
+    await site.sync()
+    site.write("a")
+    status = await site.sync()
+    page = (await operator.get(PAGE)).text
+    assert f"<code>{status.schedule}</code>" in page
+    assert "tags: 3 created" in page
+    assert "to delete" in await read_attention(operator)
+    assert "<time" not in await read_last_failure(operator)
+
+
+@pytest.mark.slow
+async def test_controls_return_to_the_page(site: Installation, operator: Visitor) -> None:
+    await site.sync()
+
+    async def press(command: str) -> None:
+        assert f'name="command" value="{command}"' in (await operator.get(PAGE)).text
+        response = await operator.send(PAGE, await operator.form(PAGE) | {"command": command, "reason": "CHG-7"})
+        assert response.headers["location"] == PAGE
+
+    await press("pause")
+    assert (await site.get_status()).pause_reason == "CHG-7"
+    await press("unpause")
+    await press("trigger")
+    status = await site.get_status()
+    assert (status.paused, status.triggered) == (False, True)
