@@ -43,8 +43,8 @@ demo-kafka: $(PRODUCT) ## commit through Kafka, and kill a worker during a run (
 	@$(RUN) -m examples.demo.kafka --state $(STATE)
 
 dashboard: PORT = 8400
-dashboard: $(PRODUCT) ## serve the ledger of make demo (PORT=8400)
-	@$(RUN) -m examples.demo.dashboard --state .state/demo --port $(PORT)
+dashboard: $(PRODUCT) ## decide on a delete, a conflict and a manual edit in the browser (PORT=8400)
+	@$(RUN) -m examples.demo.dashboard --state $(STATE) --port $(PORT)
 
 sandbox: PORT = 8000
 sandbox: SCHEMA = examples/data/schema-api.json

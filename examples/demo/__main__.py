@@ -225,7 +225,7 @@ def main() -> None:
         logging.basicConfig(filename=state / "demo.log", filemode="w")
         asyncio.run(run_demo(sandbox, state / "apply-ledger.toml"))
         write_report(state)
-    print_step(f"Done in {time.monotonic() - started_at:.0f} s. Run `make dashboard` to browse this ledger.")
+    print_step(f"Done in {time.monotonic() - started_at:.0f} s. Run `make dashboard` to decide in the browser.")
 
 
 if __name__ == "__main__":

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import fcntl
 import hashlib
 import os
 import secrets
@@ -109,6 +110,18 @@ class Sandbox:
         httpx.post(f"{self.url}/sandbox/faults", headers=self._headers, json=rule, timeout=60).raise_for_status()
         yield
         httpx.delete(f"{self.url}/sandbox/faults", headers=self._headers, timeout=60).raise_for_status()
+
+
+@contextmanager
+def lock_state(state: Path) -> Iterator[None]:
+    """Exit if another demo uses the folder, because a new installation would delete its ledger."""
+    state.mkdir(parents=True, exist_ok=True)
+    with (state / "lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            sys.exit("This demo is already running. Use that one, or stop it with Ctrl-C.")
+        yield
 
 
 @contextmanager

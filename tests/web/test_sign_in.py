@@ -22,14 +22,9 @@ from ledger.core.errors import ConfigurationError, ForbiddenError
 from ledger.core.http_server import get_listener_url, listen
 from ledger.store.ledger import Ledger
 from ledger.web.oidc import CALLBACK_PATH, read_person, verify_id_token
+from scripts.servers.identity_provider import CLIENT_ID, run_provider
 from tests.support.harness.cli import CommandLine, accept_test_cluster
-from tests.support.servers.identity_providers import (
-    CLIENT_ID,
-    CLIENT_SECRET,
-    PASSWORD,
-    run_keycloak,
-    run_light_provider,
-)
+from tests.support.servers.identity_providers import CLIENT_SECRET, GROUPS, PASSWORD, run_keycloak
 from tests.support.web.api import BASE, ORIGIN, Served, listening, served
 from tests.support.web.visitors import Visitor, visitor
 from tests.web.browser import NARROW, TIMEOUT, MonitoredPage, chromium, open_window
@@ -56,7 +51,7 @@ def build_settings(issuer: str, dsns: dict[str, str], **changes: Any) -> Setting
 
 @pytest.fixture
 async def issuer() -> AsyncIterator[str]:
-    async with run_light_provider() as url:
+    async with run_provider(GROUPS, CLIENT_SECRET) as url:
         yield url
 
 
@@ -177,6 +172,9 @@ async def sign_in(window: MonitoredPage, name: str, path: str) -> None:
     page = window.page
     await window.open(path)
     await page.get_by_role("link", name="Sign in with single sign-on").click()
+    if not KEYCLOAK_HOME:
+        await page.get_by_role("button", name=f"Sign in as {name}").click()
+        return
     await page.locator("[name=username]").fill(name)
     await page.locator("[name=password]").fill(PASSWORD)
     await page.get_by_role("button", name="Sign In").click()

@@ -1,0 +1,1 @@
+"""A running installation with three things to decide: ``make dashboard``."""

@@ -1,0 +1,93 @@
+"""``make dashboard``, as a visitor with a narrow screen sees it."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import psutil
+import pytest
+from playwright.async_api import expect
+
+from examples.demo.dashboard.scenario import DISPUTED_SWITCH, EDITED_SWITCH, RETIRED_ROUTER
+from examples.demo.environment import get_ledger_directory
+from scripts.paths import ROOT
+from tests.web.browser import NARROW, TIMEOUT, MonitoredPage, chromium, open_window
+
+
+@contextmanager
+def run_demo(state: Path) -> Iterator[str]:
+    """Yield the demo's URL. Check that it listens only on loopback, and that Ctrl-C stops all of it."""
+    command = [sys.executable, "-m", "examples.demo.dashboard", "--state", str(state), "--port", "0"]
+    ledger = get_ledger_directory(state)
+    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, process_group=0) as demo:
+        try:
+            assert demo.stdout is not None
+            invitation = next(line for line in demo.stdout if "http://" in line)
+            servers = [psutil.Process(demo.pid), *psutil.Process(demo.pid).children()]
+            for server in servers:
+                listeners = [item for item in server.net_connections() if item.status == psutil.CONN_LISTEN]
+                assert {listener.laddr.ip for listener in listeners} == {"127.0.0.1"}
+            [database_pid_file] = ledger.glob("*/postmaster.pid")
+            yield re.findall(r"http://[\d.:]+", invitation)[0]
+        finally:
+            os.killpg(demo.pid, signal.SIGINT)
+            demo.communicate()
+    assert demo.returncode == 0
+    assert not any(server.is_running() for server in servers)
+    assert not database_pid_file.exists()
+    shutil.rmtree(ledger)
+
+
+async def sign_in(window: MonitoredPage, name: str) -> None:
+    await window.page.get_by_role("link", name="single sign-on").click()
+    await window.page.get_by_role("button", name=f"Sign in as {name}").click()
+    await expect(window.page.locator("#attention li")).to_have_count(3)
+
+
+async def attend_to(window: MonitoredPage, sync: str, subject: str) -> None:
+    """Follow the button of a sync under "Needs attention", which must lead to a page about ``subject``."""
+    await window.open("/")
+    await window.page.locator("#attention li", has_text=f"{sync}:").locator(".button").click()
+    await expect(window.page.locator("main")).to_contain_text(subject)
+    await window.require_no_sideways_scroll()
+
+
+async def decide(window: MonitoredPage, button: str) -> None:
+    await window.page.get_by_label("Reason").fill("Checked on site")
+    await window.page.get_by_role("button", name=button).click()
+    await expect(window.page.locator("main")).to_contain_text("grace (signed in)")
+
+
+@pytest.mark.browser
+@pytest.mark.timeout(300)
+async def test_visitor_decides_what_needs_attention(tmp_path: Path) -> None:
+    expect.set_options(timeout=TIMEOUT)
+    with run_demo(tmp_path) as url:
+        async with chromium() as browser, open_window(browser, url) as window:
+            page = window.page
+            await page.set_viewport_size({"width": NARROW[0], "height": NARROW[1]})
+            await window.open("/")
+            await sign_in(window, "ada")
+            await attend_to(window, "netbox", RETIRED_ROUTER)
+            await expect(page.locator("button[value=approve]")).to_have_count(0)
+            await page.get_by_role("button", name="Log out").click()
+
+            await sign_in(window, "grace")
+            await attend_to(window, "netbox", RETIRED_ROUTER)
+            await decide(window, "Approve and apply")
+            await attend_to(window, "assets", EDITED_SWITCH)
+            await decide(window, "Approve and apply")
+            await attend_to(window, "discovery", DISPUTED_SWITCH)
+
+            await window.open("/")
+            await expect(page.locator("#attention li")).to_have_text([re.compile("discovery: 1 conflict")])
+            await expect(page.locator("#latest")).to_contain_text(re.compile(r"netbox: \d+ deleted"))
+            await expect(page.locator("#latest")).to_contain_text("assets: 1 updated")
