@@ -11,7 +11,7 @@ from typing import Any
 
 from starlette.applications import Starlette
 from starlette.requests import Request
-from starlette.responses import JSONResponse, Response
+from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
@@ -48,6 +48,7 @@ class Sandbox:
                 Route("/api/schema", self._get_schema, methods=["GET"]),
                 Route("/api/schema/summary", self._get_summary, methods=["GET"]),
                 Route("/api/info", self._get_info, methods=["GET"]),
+                Route("/objects/{path:path}", _explain_missing_page, methods=["GET"]),
                 *admin.build_routes(),
             ],
             exception_handlers={404: _handle_not_found},
@@ -107,6 +108,12 @@ def _render_schema(model: SchemaModel) -> bytes:
 
 def _hash(content: Any) -> str:
     return hashlib.md5(json.dumps(content, sort_keys=True).encode(), usedforsecurity=False).hexdigest()
+
+
+def _explain_missing_page(_request: Request) -> Response:
+    """Answer a visitor who has followed "Open in Infrahub" in the dashboard."""
+    text = "A real Infrahub shows the object here. This sandbox has no pages: go back, and search the dashboard for it."
+    return PlainTextResponse(text, status_code=404)
 
 
 def _handle_not_found(request: Request, _error: Exception) -> Response:
