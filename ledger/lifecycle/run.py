@@ -329,11 +329,6 @@ class Run(View):
         """The URL and branch as one name."""
         return str(DestinationBinding.model_construct(url=self.url, branch=self.branch))
 
-    @property
-    def summary(self) -> str:
-        """The title without the name of the source, for a place that shows this name already."""
-        return self.title.removeprefix(f"{self.source}: ")
-
     # The state
 
     @computed_field  # type: ignore[prop-decorator]

@@ -148,6 +148,7 @@ class SyncStatus(BaseModel):
     waiting_runs: tuple[str, ...] = Field(default=(), description="The runs that wait for a decision, oldest first.")
     waiting_since: datetime | None = Field(default=None, description="When the oldest of these changes began to wait.")
     proposal: Proposal | None = Field(default=None, description="The open Proposed Change.")
+    waiting_titles: dict[str, str] = Field(default={}, description="What each of `waiting_runs` would do, by run id.")
     rejected_runs: tuple[str, ...] = Field(
         default=(),
         description="The latest rejected runs whose changes the source asks for.",
@@ -454,6 +455,7 @@ def _add_runs(status: SyncStatus, runs: _NotableRuns, summary: PassSummary, idle
     requests = sorted((run.approval for run in runs.waiting if run.approval), key=lambda request: request.seniority)
     if requests:
         facts.update(waiting_run=requests[0].run_id, waiting_runs=[request.run_id for request in requests])
+        facts["waiting_titles"] = {run.run_id: run.title.partition(": ")[2] for run in runs.waiting}
         facts["waiting_since"] = requests[0].waiting_since
     rejected = [run for run in runs.rejected if _keeps_changes_out(run, summary)]
     facts["rejected_runs"] = [run.run_id for run in rejected]

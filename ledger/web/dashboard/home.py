@@ -57,7 +57,7 @@ async def show_home(
         current="/",
         activity=activity,
         syncs=syncs,
-        attention=await list_attention(ledger, syncs, datetime.now(UTC)),
+        attention=list_attention(syncs, datetime.now(UTC)),
         bindings=await list_bindings(ledger),
         runs=await ledger.list_runs(limit=LATEST_RUNS),
     )
@@ -67,7 +67,6 @@ class SyncDetails(NamedTuple):
     """What the page of a sync shows for one destination."""
 
     sync: SyncStatus
-    requests: list[Run]
     latest_runs: list[Run]
     last_failure: SyncFailure | None
 
@@ -77,15 +76,7 @@ async def _load_details(ledger: Ledger, sync: SyncStatus) -> SyncDetails:
     if sync.binding_id is not None:
         own_runs = RunFilter(binding_id=sync.binding_id, source=sync.source)
         latest_runs = await ledger.list_runs(own_runs, limit=LATEST_RUNS)
-    return SyncDetails(sync, await _list_requests(ledger, sync), latest_runs, await ledger.find_last_failure(sync))
-
-
-async def _list_requests(ledger: Ledger, sync: SyncStatus) -> list[Run]:
-    """Return the runs of a sync that wait for a decision, oldest first."""
-    if not sync.waiting_runs:
-        return []
-    runs = await ledger.list_runs(RunFilter(binding_id=sync.binding_id, run_ids=sync.waiting_runs), limit=None)
-    return sorted(runs, key=lambda run: sync.waiting_runs.index(run.run_id))
+    return SyncDetails(sync, latest_runs, await ledger.find_last_failure(sync))
 
 
 @router.get("/syncs/{name}")
@@ -176,11 +167,11 @@ class Attention(NamedTuple):
         return _count_conflicts(self.sync) > 0
 
 
-async def list_attention(ledger: Ledger, syncs: Sequence[SyncStatus], now: datetime) -> list[Attention]:
+def list_attention(syncs: Sequence[SyncStatus], now: datetime) -> list[Attention]:
     """Return a line for each sync that needs attention, the most urgent first."""
     lines = []
     for sync in syncs:
-        phrases = _describe_needs(sync, await _list_requests(ledger, sync))
+        phrases = _describe_needs(sync)
         if phrases:
             states = sorted(phrases, key=_URGENCY.index)
             summary = ", ".join(phrases[state] for state in states)
@@ -191,15 +182,15 @@ async def list_attention(ledger: Ledger, syncs: Sequence[SyncStatus], now: datet
 _URGENCY = ("failing", "waiting", "proposed", "no_worker", "problems", "rejected", "paused", "warning")
 
 
-def _describe_needs(sync: SyncStatus, requests: Sequence[Run]) -> dict[str, str]:
+def _describe_needs(sync: SyncStatus) -> dict[str, str]:
     """Return a phrase for each state of ``_URGENCY`` that applies."""
     phrases = {}
     if sync.error:
         phrases["failing"] = "its last pass or run failed"
-    if requests:
-        phrases["waiting"] = requests[0].summary
-    if len(requests) > 1:
-        phrases["waiting"] += f", {format_count(len(requests) - 1, 'more request')}"
+    if sync.waiting_run:
+        phrases["waiting"] = sync.waiting_titles[sync.waiting_run]
+    if len(sync.waiting_runs) > 1:
+        phrases["waiting"] += f", {format_count(len(sync.waiting_runs) - 1, 'more request')}"
     if sync.proposal:
         phrases["proposed"] = "changes wait for a merge"
     if sync.is_unattended:
