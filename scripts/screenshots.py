@@ -33,7 +33,7 @@ async def take_pictures(sandbox: Sandbox, state: Path) -> None:
         open_window(browser, dashboard.url) as window,
     ):
         page = window.page
-        await page.set_viewport_size({"width": 1400, "height": 900})  # The header then fits on one line.
+        await page.set_viewport_size({"width": 1440, "height": 900})  # The header then fits on one line.
         await window.open("/login/oidc")
         await page.get_by_role("button", name="Sign in as grace").click()
         await save_page(page, "dashboard.png", heading="Overview")

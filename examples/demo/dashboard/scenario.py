@@ -17,7 +17,7 @@ DISPUTED_SWITCH = "dmi01-akron-sw01"
 EDITED_SWITCH = "dmi01-albany-sw01"
 EDITED_TAG = "DM-51007"
 
-LIST_DEVICES = "query { DcimDevice { edges { node { id name { value } serial { value } asset_tag { value } } } } }"
+LIST_DEVICES = "query { DcimDevice { edges { node { id name { value } } } } }"
 SET_ASSET_TAG = """
 mutation($id: String!, $tag: String!) { DcimDeviceUpdate(data: {id: $id, asset_tag: {value: $tag}}) { ok } }
 """
@@ -43,14 +43,14 @@ async def record_scenario(app: Application, sandbox: Sandbox, state: Path, appro
     await ada.sync(state / "discovery.yml", reason="CHG-1003 Add discovery")
     require(await app.conflicts(), "the serial numbers do not conflict.")
 
-    sandbox.query(SET_ASSET_TAG, id=read_devices(sandbox)[EDITED_SWITCH]["id"], tag=EDITED_TAG)
+    sandbox.query(SET_ASSET_TAG, id=_read_devices(sandbox)[EDITED_SWITCH]["id"], tag=EDITED_TAG)
     await ada.sync(state / "assets.yml", reason="Weekly check of the asset sheet")
 
     _remove_device(state / "netbox", RETIRED_ROUTER)
     await ada.sync(state / "netbox.yml", PlanOptions(prune=True), reason="CHG-1004 Retire the router in Utica")
 
 
-def read_devices(sandbox: Sandbox) -> dict[str, Any]:
+def _read_devices(sandbox: Sandbox) -> dict[str, Any]:
     """Return the GraphQL node of each device in Infrahub, by name."""
     edges = sandbox.query(LIST_DEVICES)["DcimDevice"]["edges"]
     return {edge["node"]["name"]["value"]: edge["node"] for edge in edges}
