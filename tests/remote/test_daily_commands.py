@@ -186,7 +186,7 @@ def test_reports_and_mistakes_are_the_same(
     for module in ("ledger.app.daily.remote", "ledger.audit.changes"):
         monkeypatch.setattr(f"{module}.PAGE_SIZE", 5)
     arguments = shlex.split(command.format(**vars(team), branch=team.cli.branch))
-    with_token = team.cli.expect(code, *arguments).replace(service.url, "http://127.0.0.1:8400")
+    with_token = team.cli.expect(code, *arguments)
     assert text in with_token
     assert with_token == service.host.expect(code, *arguments)
 
