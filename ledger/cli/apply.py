@@ -422,7 +422,9 @@ def _print_rejection(approval: Approval) -> None:
     has_other_changes = not holds or not all(hold.doubts_renames for hold in holds)
     if has_doubted_renames:  # Rejecting them refuses no change: it says that the rows are not the same objects.
         stderr.print(f"The next pass of {approval.request.source} matches the rows of rejected renames by key.")
-    if has_other_changes:
+    if "manual_edit" in approval.causes:
+        stderr.print("A manual edit that this keeps is left alone, until the source or a person changes that value.")
+    if has_other_changes and not approval.is_about_edits:
         stderr.print(f"This lasts until {approval.request.source} stops asking, or `approve --yes` lifts it.")
     if approval.remainder:
         stderr.print(f"The changes that do not depend on it are waiting as run {approval.remainder}.")

@@ -190,13 +190,14 @@ def drift(
     """Read the destination and list what differs from the values that the ledger last wrote.
 
     The list names the Infrahub account that made each edit, where Infrahub tells. It includes deleted objects.
-    A second list has the unconfirmed values, which no source states any more.
+    Further lists have the edits that a person chose to keep, and the unconfirmed values, which no source states.
     """
     found = call_daily(context, lambda backend: backend.check_drift(target, kind))
     if output is not OutputFormat.TABLE:
         write_rows([item.model_dump(mode="json") for item in found], output, stream="drift")
     else:
-        _print_differences([item for item in found if item.status != "unconfirmed"])
+        _print_differences([item for item in found if item.status != "unconfirmed" and not item.kept_by])
+        _print_kept([item for item in found if item.kept_by])
         _print_unconfirmed([item for item in found if item.status == "unconfirmed"])
     for unknown in sorted({item.kind for item in found if item.status == "unknown_kind"}):
         stderr.print(f"The schema no longer has the kind {unknown}. Correct the sources that map it, and sync them.")
@@ -209,6 +210,15 @@ def _print_differences(found: Sequence[DriftView]) -> None:
     # An entry without a field is a deleted object, which has no values to show.
     rows = [_build_row(item, "written", "current") if item.field else _build_row(item) for item in found]
     print_table(rows, _DRIFT_COLUMNS, spare=("run_id", "source"), folded=_FOLDED)
+
+
+def _print_kept(found: Sequence[DriftView]) -> None:
+    if not found:
+        return
+    rows = [_build_row(item) | {"value": format_value(item.current) if item.field else "deleted"} for item in found]
+    print_line("")
+    print_line(f"Left alone: {format_count(len(found), 'manual edit')} that a person chose to keep.", "bold")
+    print_table(rows, ("object", "field", "value", "kept_by", "kept_in"), folded=_FOLDED)
 
 
 def _print_unconfirmed(found: Sequence[DriftView]) -> None:

@@ -42,12 +42,13 @@ from ledger.cli.output import (
     write_records,
     write_result,
 )
-from ledger.cli.runs import suggest_decision, suggest_successor, suggest_target
+from ledger.cli.runs import suggest_decisions, suggest_successor, suggest_target
 from ledger.cli.targets import DestinationAndFileOptions
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count
 from ledger.events.commit import Policy
+from ledger.lifecycle.request_labels import label_plan
 from ledger.review.document import build_review_document
 from ledger.review.render import render_changes, render_markdown, render_review
 from ledger.review.resources import SUMMARY_LIMIT
@@ -404,8 +405,12 @@ def _suggest_next_step(review: Review) -> None:
     if review.ledger.successor is not None:
         print_next(suggest_successor(review.ledger.successor))
     elif review.ledger.committed:
-        decision = suggest_decision(review.ledger.approval, format_run_arguments(review.run, target))
-        print_next(decision or f"apply-ledger runs show {review.run}")
+        decisions = []
+        if approval := review.ledger.approval:
+            labels = label_plan(saved.content, approval.request.holds)
+            decisions = suggest_decisions(approval, labels, format_run_arguments(review.run, target))
+        for command in decisions or [f"apply-ledger runs show {review.run}"]:
+            print_next(command)
     elif review.needs_replan:
         print_next(review.replan_command)
     elif saved.claims or not saved.summary.in_sync:

@@ -34,6 +34,7 @@ from ledger.events.catalog import EFFECT_LABELS
 from ledger.events.run_state import RunState
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.proposals import BRANCH_PREFIX
+from ledger.lifecycle.request_labels import RequestLabels
 from ledger.lifecycle.run import OperationAttempts, Run, label_outcome, label_status
 
 if TYPE_CHECKING:
@@ -326,18 +327,19 @@ def suggest_successor(successor: str) -> str:
     return f"apply-ledger show {successor}   (the successor of this superseded run)"
 
 
-def suggest_decision(approval: Approval | None, name: str) -> str | None:
-    """Return the command that moves a waiting, narrowed or rejected plan on, or None in other states."""
-    if approval is None:
-        return None
+def suggest_decisions(approval: Approval, labels: RequestLabels, name: str) -> list[str]:
+    """Return the commands that move a waiting, narrowed or rejected plan on. There are none in other states."""
     if approval.remainder:
-        return f"apply-ledger show {approval.remainder}   (the rest of this plan)"
+        return [f"apply-ledger show {approval.remainder}   (the rest of this plan)"]
     role = "as an approver; " if approval.needs_token else ""
-    commands = {
-        "waiting": f"apply-ledger approve {name} --reason TEXT   ({role}`reject` says no to all or some of it)",
-        "rejected": f"apply-ledger approve {name} --reason TEXT --yes   ({role}lifts the rejection)",
-    }
-    return commands.get(approval.state)
+    if approval.state == "waiting":
+        return [
+            f"apply-ledger approve {name} --reason TEXT   ({role}to {labels.approve})",
+            f"apply-ledger reject {name} --reason TEXT   ({role}to {labels.reject})",
+        ]
+    if approval.state == "rejected":
+        return [f"apply-ledger approve {name} --reason TEXT --yes   ({role}lifts the rejection)"]
+    return []
 
 
 def suggest_commands(
@@ -365,9 +367,8 @@ def suggest_commands(
         return [f"apply-ledger runs show {run.successor or run.duplicate_of}"]
     if run.successor:
         return [suggest_successor(run.successor)]
-    decision = suggest_decision(run.approval, selection)
-    if decision is not None:
-        return [decision]
+    if run.approval and (decisions := suggest_decisions(run.approval, run.request_labels, selection)):
+        return decisions
     resume = f"apply-ledger resume {selection} --reason TEXT"
     return _suggest_recovery(run, resume, plan_command)
 

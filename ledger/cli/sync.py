@@ -47,6 +47,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Delivery, Policy
 from ledger.events.run_state import RunState
 from ledger.lifecycle.proposals import Backlog
+from ledger.lifecycle.request_labels import label_plan
 from ledger.lifecycle.run import Run
 from ledger.plan.dispositions import format_unapplied
 from ledger.plan.holds import bypasses_proposal
@@ -167,7 +168,8 @@ class _Dialogue:
         manifest = review.plan.manifest
         is_direct = bypasses_proposal(manifest.holds or ())
         verb = "Propose" if self._propose and not is_direct else "Apply"
-        return ask(f"{verb} these held changes to {manifest.destination_binding}?")
+        effect = label_plan(review.plan.content, manifest.holds or ()).approve
+        return ask(f"{verb} these held changes to {manifest.destination_binding} ({effect})?")
 
     def print_result(self, result: SyncResult, target: Target) -> None:
         """Print the runs of a pass, its problems and what to do next."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
+from pydantic import Field
+
 from ledger.core.errors import TamperingError
 from ledger.core.models import View
 from ledger.events.catalog import EVENT_KINDS, SCHEMA_VERSION, Body, EventKind, StoredEvent, parse_kind
@@ -41,6 +43,19 @@ class PlannedChanges(View):
     update: int = 0
     delete: int = 0
     claims: int = 0
+    edits: int = Field(default=0, description="The manual edits that it undoes, if it is held for that.")
+    cleared: dict[str, int] = Field(default={}, description="The values of a mass loss that it empties, by field.")
+    other_creates: int = Field(default=0, description="The creates that `edits` does not account for.")
+    other_updates: int = Field(default=0, description="The updates that do more than `edits` and `cleared` say.")
+    unstated: dict[str, int] = Field(default={}, description="The values that it releases without a write, by field.")
+    released: int = Field(default=0, description="The objects that it releases without a write.")
+    forced: int = Field(default=0, description="The fields that it takes from their owners.")
+
+    @property
+    def only_undoes_edits(self) -> bool:
+        """Whether the source asks for nothing but the repair of manual edits."""
+        writes = (self.delete, self.cleared, self.other_creates, self.other_updates)
+        return self.edits > 0 and not any((*writes, self.unstated, self.released, self.forced))
 
 
 @dataclass(frozen=True, slots=True)

@@ -36,6 +36,7 @@ from ledger.events.catalog import (
 )
 from ledger.lifecycle.transfers import TransferHistory
 from ledger.plan.errors import ProposalOpenError
+from ledger.plan.holds import HoldCause
 
 APPROVAL_KINDS = frozenset(
     {
@@ -134,6 +135,16 @@ class Approval(BaseModel):
     def needs_token(self) -> bool:
         """Whether only an approver can decide: under an approval rule, or after an approver's rejection."""
         return self.request.needs_approver or (self.rejection is not None and self.rejection.token_id is not None)
+
+    @property
+    def causes(self) -> set[HoldCause]:
+        """The causes of the request's holds."""
+        return {hold.cause for hold in self.request.holds}
+
+    @property
+    def is_about_edits(self) -> bool:
+        """Whether the plan is held only because it undoes manual edits."""
+        return self.causes == {"manual_edit"}
 
     def list_sources(self, transfers: TransferHistory) -> list[str]:
         """Return the source of the request, and then those to which it has passed since. The last may withdraw it."""

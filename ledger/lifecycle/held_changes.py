@@ -23,6 +23,7 @@ from ledger.plan.canonical import (
     same_bytes,
 )
 from ledger.plan.changes import Change
+from ledger.plan.coverage import DELETION
 from ledger.plan.derived import omit_derived
 from ledger.plan.holds import Hold, select_holds
 from ledger.plan.ids import TargetId
@@ -127,6 +128,36 @@ class HeldChange:
         """Whether a person has rejected this change by name, and not its whole request."""
         return self.approval.rejection is not None and bool(self.approval.rejection.targets)
 
+    @property
+    def keeps_edit(self) -> bool:
+        """Whether its rejection is the choice to keep a manual edit, and says nothing about its other fields."""
+        line = self.change.line
+        if not self.is_rejected or line is None or not line.undone_edits:
+            return False
+        if "manual_edit" not in self.approval.causes or self.is_doubted_rename:
+            return False
+        if self.change.action == "create":
+            return DELETION in line.undone_edits
+        if set(line.undone_edits).issuperset(line.differences):
+            return True
+        # Its other fields were never in doubt, unless the recorded cause hides another one.
+        hidden = self.approval.causes & {"mass_delete", "similar_key", "branch_agnostic"}
+        return self.hold is not None and self.hold.cause == "manual_edit" and not hidden
+
+    @property
+    def kept_fields(self) -> list[str]:
+        """The fields of an update in which its rejection keeps a manual edit."""
+        line = self.change.line
+        if line is None or not self.keeps_edit:
+            return []
+        return [name for name in line.undone_edits if name in line.differences]
+
+    @property
+    def follows_kept_edit(self) -> bool:
+        """Whether it has only waited for the repair of an edit that was then kept. Nobody has said no to it."""
+        is_bystander = self.hold is None and not self.is_picked_out and self.change.action != "delete"
+        return self.is_rejected and is_bystander and self.approval.is_about_edits and not self.keeps_edit
+
     def list_spared_nodes(self, unlinking: Container[str]) -> Sequence[TargetId]:
         """Return the targets that a plan may not delete while this change is rejected.
 
@@ -141,11 +172,18 @@ class HeldChange:
 
     def overlaps(self, later: Change) -> bool:
         """Return whether both create the object, both delete it, or both give some field the same new value."""
-        if later.action != self.change.action:
+        if later.action != self.change.action or self.follows_kept_edit:
             return False
         if later.action != "update":
             return True
-        return bool(self.find_repeated_fields(later.merge_operations(), later.observed))
+        repeated = self.find_repeated_fields(later.merge_operations(), later.observed)
+        if self.keeps_edit:
+            # That choice covers only the edits that were shown. A link can have been edited again at its other end,
+            # which only the planner can tell.
+            links = {link.field for link in self.operation.relationships or ()}
+            kept = set(self.kept_fields).intersection(repeated) - links
+            return any(same_bytes(self.change.observed[name], later.observed[name]) for name in kept)
+        return bool(repeated)
 
     def forbids(self, later: Change) -> bool:
         """Return whether the rejection of this change covers the later one."""

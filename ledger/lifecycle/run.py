@@ -22,6 +22,7 @@ from ledger.events.loaded import PlannedChanges
 from ledger.events.run_state import RUN_STATES, RunState
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.proposals import Proposal
+from ledger.lifecycle.request_labels import RequestLabels, label_request
 from ledger.plan.errors import get_refusal_exit_code
 
 RunStatus = RunState | Literal["running", "stalled", "deferred", "merged", "withdrawn"]
@@ -311,11 +312,25 @@ class Run(View):
         }
         parts = [f"{count:,} {name}" for name, count in counts.items() if count]
         if not parts and self.planned_changes is not None and not self.state.is_complete:
-            parts = _describe_planned_changes(self.planned_changes)
+            parts = [self.request_labels.title]
         if not parts and self.not_attempted:
             parts = [f"{format_count(self.planned, 'operation')} planned"]
         subject = f"{self.source} (revert)" if self.reverts else self.source
         return f"{subject or 'invalid commit'}: {', '.join(parts) or 'no changes'}"
+
+    @property
+    def request_labels(self) -> RequestLabels:
+        """The title of its request, and the effects of the two decisions."""
+        if self.planned_changes is None or self.approval is None:
+            return RequestLabels(f"{format_count(self.planned, 'operation')} planned", "apply it", "change nothing")
+        return label_request(self.planned_changes, self.approval.request.holds)
+
+    @property
+    def keeps_edits(self) -> bool:
+        """Whether a rejection of its request keeps manual edits, and refuses nothing else."""
+        if self.approval is None or self.planned_changes is None:
+            return False
+        return self.approval.is_about_edits or self.planned_changes.only_undoes_edits
 
     @computed_field  # type: ignore[prop-decorator]
     @property
@@ -597,14 +612,6 @@ class Run(View):
         sent = self.applied + self.failed + self.unknown - self.resumed_from  # A skipped delete sends no request.
         seconds = (until - self.last_start.at).total_seconds()
         return sent / seconds if sent > 0 and seconds > min_seconds else None
-
-
-def _describe_planned_changes(changes: PlannedChanges) -> list[str]:
-    counts = {"delete": changes.delete, "update": changes.update, "create": changes.create}
-    parts = [f"{count:,} to {action}" for action, count in counts.items() if count]
-    if not parts and changes.claims:
-        return [f"{format_count(changes.claims, 'claim')} to change"]
-    return parts
 
 
 def format_policy(policy: Policy) -> str:

@@ -68,6 +68,9 @@ IN_GRACE = "in_grace"
 ConflictStatus = Literal["open", "overruled", "prevails", "forced", "changed"]
 OnConflict = Literal["skip", "fail"]
 
+DELETION = "the deletion"
+"""Stands in ``undone_edits`` for the whole object, if a create brings back what a person has deleted."""
+
 AFTER_RELEASE = "after_release"
 """The ``due_at`` of an object whose grace period has yet to start. It sorts after every date."""
 

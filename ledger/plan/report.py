@@ -76,7 +76,7 @@ class Omissions(BaseModel):
     rejections: dict[str, int] = Field(
         default_factory=dict, description="For each rejected run, how many of its changes the source still asks for."
     )
-    kept_edits: int = Field(default=0, description="The fields in which `on_drift` keeps a manual edit.")
+    kept_edits: int = Field(default=0, description="The manual edits that `on_drift` or a person keeps.")
     unclaimed: int = Field(default=0, description="The objects that no source claims, unless the plan lists them.")
     orphans: int = Field(default=0, description="The objects that the source dropped earlier, unless they are listed.")
     unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")

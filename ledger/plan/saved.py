@@ -14,7 +14,7 @@ from functools import cached_property
 from pathlib import Path, PurePosixPath
 
 from ledger.core.errors import Finding
-from ledger.plan.changes import Change, join_records
+from ledger.plan.changes import Change, PlanContent, join_records
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageLine, Difference, FieldConflict
 from ledger.plan.dispositions import Disposition
@@ -233,6 +233,11 @@ class SavedPlan:
     coverage: tuple[CoverageLine, ...] | None
     problems: tuple[Finding, ...]
     claims: Collection[ClaimChange] | None = None
+
+    @property
+    def content(self) -> PlanContent:
+        """The changes, as far as the files are valid."""
+        return join_records(self.operations, self.coverage, self.claims)
 
     @property
     def manifest(self) -> PlanManifest:

@@ -5,15 +5,16 @@ from __future__ import annotations
 import asyncio
 import json
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from ledger.core.errors import TamperingError
 from ledger.database.connections import Connection, PinnedSession, Record, Session
 from ledger.database.log import BindingQueries, parse_event
 from ledger.database.plans import PlanQueries
-from ledger.events.catalog import EventKind, StoredEvent
+from ledger.events.catalog import ApprovalRequested, EventKind, StoredEvent
 from ledger.events.chain import GENESIS
 from ledger.events.loaded import (
     LoadedEvent,
@@ -23,7 +24,11 @@ from ledger.events.loaded import (
     count_objects,
     parse_body,
 )
+from ledger.lifecycle.request_labels import ChangeCounter
+from ledger.plan.claims import ClaimChange
+from ledger.plan.coverage import CoverageLine
 
+T = TypeVar("T")
 PAGE_SIZE = 2000
 """The number of events that one transaction folds."""
 
@@ -75,23 +80,43 @@ async def read_page(session: Session, binding_id: int, after: int, limit: int) -
     page = await asyncio.to_thread(lambda: [_load_event(row) for row in rows])
     for index, row in enumerate(rows):
         if row["kind"] == EventKind.APPROVAL_REQUESTED and row["plan_checksum"] is not None:
-            changes = await _count_planned_changes(session, page[index].event, row["plan_checksum"])
+            changes = await _count_planned_changes(session, page[index], row["plan_checksum"])
             page[index] = replace(page[index], planned_changes=changes)
     return page
 
 
-async def _count_planned_changes(session: Session, event: StoredEvent, checksum: bytes) -> PlannedChanges:
+async def _count_planned_changes(session: Session, loaded: LoadedEvent, checksum: bytes) -> PlannedChanges:
     objects: Counter[str] = Counter()
     next_ordinal = 0
     while rows := await session.fetch_all("plan_lines", checksum, next_ordinal, PAGE_SIZE):
         for row in rows:
-            operation = _decode(event, row["line"])
+            operation = _decode(loaded.event, row["line"])
             objects[operation.get("action", "")] += count_objects(operation)
         next_ordinal = rows[-1]["ordinal"] + 1
-    claims = await session.fetch_value("plan_claims", checksum) or ""
-    return PlannedChanges(
-        create=objects["create"], update=objects["update"], delete=objects["delete"], claims=claims.count("\n")
-    )
+
+    counter = ChangeCounter(loaded.body.holds if isinstance(loaded.body, ApprovalRequested) else ())
+    next_ordinal = 0
+    while counter.needs_lines:
+        rows = await session.fetch_all("coverage_lines", checksum, next_ordinal, PAGE_SIZE)
+        if not rows:
+            break
+        lines = [row["line"].encode() for row in rows]
+        counter.add_lines(await asyncio.to_thread(parse_lines, lines, CoverageLine.model_validate_json))
+        next_ordinal = rows[-1]["ordinal"] + 1
+
+    claims = (await session.fetch_value("plan_claims", checksum) or "").encode().splitlines()
+    notable = [line for line in claims if b'"loss":' in line or b'"forced":' in line]  # The others need no parsing.
+    counter.add_claims(await asyncio.to_thread(parse_lines, notable, ClaimChange.model_validate_json))
+    return counter.build(objects, claims=len(claims))
+
+
+def parse_lines(lines: Iterable[bytes], parse: Callable[[bytes], T]) -> list[T]:
+    """Return the records of a stored plan's lines. An invalid one was edited, and is left for ``verify`` to report."""
+    records = []
+    for line in lines:
+        with suppress(ValueError):
+            records.append(parse(line))
+    return records
 
 
 def _load_event(row: Record) -> LoadedEvent:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from contextlib import suppress
 from itertools import islice
 from typing import Any, TypeVar
 
@@ -19,7 +18,7 @@ from ledger.plan.canonical import Identity
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import Difference
 from ledger.plan.model import DECODED, PlannedOperation
-from ledger.projections.page import Transaction
+from ledger.projections.page import Transaction, parse_lines
 
 T = TypeVar("T")
 BATCH_SIZE = 1000
@@ -75,15 +74,7 @@ async def _parse_batches(lines: AsyncIterator[bytes], parse: Callable[[bytes], T
     async for line in lines:
         batch.append(line)
         if len(batch) == BATCH_SIZE:
-            yield await asyncio.to_thread(_parse_lines, batch, parse)
+            yield await asyncio.to_thread(parse_lines, batch, parse)
             batch = []
     if batch:
-        yield await asyncio.to_thread(_parse_lines, batch, parse)
-
-
-def _parse_lines(lines: list[bytes], parse: Callable[[bytes], T]) -> list[T]:
-    records = []
-    for line in lines:
-        with suppress(ValueError):
-            records.append(parse(line))
-    return records
+        yield await asyncio.to_thread(parse_lines, batch, parse)

@@ -154,7 +154,7 @@ class SyncStatus(BaseModel):
         description="The latest rejected runs whose changes the source asks for.",
     )
     rejected_since: datetime | None = Field(default=None, description="The time of the oldest of these rejections.")
-    kept_edits: int = Field(default=0, description="The fields in which `on_drift` keeps a manual edit.")
+    kept_edits: int = Field(default=0, description="The manual edits that `on_drift` or a person keeps.")
     unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")
     unconfirmed_values: int = Field(default=0, description="The values that it supplied, and no source states now.")
     grace: GraceSummary = Field(default=GraceSummary(), description="The objects that wait for `prune_after`.")
@@ -474,7 +474,19 @@ def _keeps_changes_out(run: Run, summary: PassSummary) -> bool:
         return False
     if run.run_id in summary.rejections:
         return summary.rejections[run.run_id] > 0
-    return run.reverts is None  # No pass has looked since. The source has asked for all but a revert.
+    # No pass has looked since. Only that can tell whether the changes that were picked out are just kept edits.
+    is_partial = run.approval.rejection is not None and bool(run.approval.rejection.targets)
+    if run.keeps_edits or (is_partial and "manual_edit" in run.approval.causes):
+        return False
+    return run.reverts is None  # The source has asked for all but a revert.
+
+
+def _is_settled(run: Run) -> bool:
+    """Return whether a run was applied, or would only have undone edits that a person has kept."""
+    approval, changes = run.approval, run.planned_changes
+    if approval is None or approval.rejection is None or changes is None:
+        return run.state is RunState.APPLIED
+    return approval.state == "rejected" and changes.only_undoes_edits and not approval.rejection.targets
 
 
 def _has_everything_arrived(
@@ -485,12 +497,12 @@ def _has_everything_arrived(
         return False
     if summary.is_outdated:
         return False
-    if runs.held is not None and runs.held.state is not RunState.APPLIED:
+    if runs.held is not None and not _is_settled(runs.held):
         return False
     for run in runs.rejected:
         if run.approval and run.approval.lifted and run.approval.lifted.at > status.last_success:
             return False
-    return all(run.state is RunState.APPLIED and run.reverts is None for run in decisive)
+    return all(_is_settled(run) and run.reverts is None for run in decisive)
 
 
 def _is_decisive(run: Run, idle_at: datetime | None) -> bool:

@@ -464,7 +464,8 @@ class ComputedPlan:
         blockers: What is in the way of each blocked delete of a sync. See ``DeletePlan``.
         unlinks: What its updates give up because of its deletes.
         unwritable: The objects with a difference that Infrahub would accept and then ignore.
-        kept_edits: The number of fields in which ``on_drift`` keeps a manual edit.
+        kept_edits: The fields in which ``on_drift`` or a person keeps a manual edit.
+        kept_deletions: The number of objects that stay deleted by a person's choice.
         edited_fields: The fields whose manual edits the plan undoes.
         unstated_fields: The fields whose values the source stops stating, by node id.
         matches, drafts, problems: How the plan came about, for callers that add to it or explain it.
@@ -482,7 +483,8 @@ class ComputedPlan:
     blockers: Mapping[str, Set[str]] = field(default_factory=dict)
     unlinks: Sequence[Unlink] = ()
     unwritable: Sequence[DesiredObject] = ()
-    kept_edits: int = 0
+    kept_edits: Set[End] = frozenset()
+    kept_deletions: int = 0
     edited_fields: Sequence[EditedField] = ()
     unstated_fields: Mapping[str, Sequence[str]] = field(default_factory=dict)
     matches: Matches

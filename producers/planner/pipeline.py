@@ -46,6 +46,7 @@ from producers.planner.order.needs import list_first_delete_needs, record_needs
 from producers.planner.order.template_order import order_after_templates
 from producers.planner.ownership.claims import build_claim_changes, warn_about_kept_objects, warn_about_unseen_nodes
 from producers.planner.ownership.drift import find_undone_edits, keep_edits
+from producers.planner.ownership.kept_edits import skip_kept_deletions
 from producers.planner.ownership.resolution import Resolution, resolve_ownership
 from producers.planner.ownership.silence import SilenceFinder, warn_about_unstated_values
 from producers.planner.problem_report import list_problems, require_no_conflicts, require_valid_rows
@@ -55,7 +56,7 @@ from producers.planner.skipped import drop_unreachable_peers
 from producers.planner.templates import check_templated_creates, may_copy_unlisted, note_copied_components
 from producers.planner.triage.division import Triage, triage_changes
 from producers.planner.triage.parts import PlanPart
-from producers.planner.triage.rejected_values import drop_rejected_values
+from producers.planner.triage.rejected_values import drop_rejected_values, keep_claims_of_kept_edits
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.selection_report import explain_selection
 from producers.planner.triage.unstored import count_standing_differences
@@ -232,6 +233,7 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
 
     source_matches = _match(context, extracted, problems)  # Which node does each row describe?
     block_default_only_rows(context, source_matches, problems)
+    kept_deletions = skip_kept_deletions(context, source_matches, problems)
 
     # A round does not find again what led an earlier one to skip a row, so these add up.
     holds = source_matches.holds
@@ -271,6 +273,7 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
     if context.is_sync:
         claims = update_ids_of_skipped_rows(context, diff.matches, claims, problems)
         claims = claim_doubted_keys(context, diff.matches, claims, problems)
+    claims = [claim for claim in claims if claim.node not in kept_deletions]  # Only the old claim shows a deletion.
     warnings = [
         *source_matches.warnings,
         *warn_about_unseen_nodes(context, resolution, problems),
@@ -293,7 +296,8 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
         blockers=ordered.delete_plan.blockers,
         unlinks=unlinks.planned,
         unwritable=[item for item in resolution.written.values() if item.unwritable],
-        kept_edits=sum(len(item.kept_edits) for item in resolution.written.values()),
+        kept_edits={(item.id, name) for item in resolution.written.values() for name in item.kept_edits},
+        kept_deletions=len(kept_deletions),
         edited_fields=undone.fields,
         unstated_fields=silence.list_unstated_fields(claims),
         matches=diff.matches,
@@ -310,6 +314,7 @@ def _find_differences(context: PlanningContext, matches: Matches, problems: Prob
     resolution = allowed
     if kept := keep_edits(context, diff.matches, diff.drafts):  # Which differences are people's edits that stay?
         resolution = replace(resolution, written={**resolution.written, **kept})
+        resolution = keep_claims_of_kept_edits(context, resolution)
     resolution = drop_rejected_values(context, resolution)  # Which has somebody rejected?
     if resolution is allowed:  # Nothing was taken out, so save a second comparison.
         return resolution, diff

@@ -112,7 +112,7 @@ async def test_approver_rejects_one_held_change_and_approves_the_other(
         await page.set_viewport_size({"width": NARROW[0], "height": NARROW[1]})
         await window.require_no_sideways_scroll()
         await page.get_by_label("Reason").fill("retired")
-        await page.get_by_role("button", name="Approve and apply").click()
+        await page.get_by_role("button", name="Delete 1 object").click()
         await expect(page.locator("main")).to_contain_text("Approved by the approver")
         await site.app.wait(page.url.rpartition("/")[2])
         # Leaving the page during a refresh would log an error in the console.

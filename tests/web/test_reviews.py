@@ -41,7 +41,7 @@ async def test_request_is_titled_by_its_effect_and_decided_after_its_changes(wri
     async with visitor(writable.server, Role.APPROVER) as user:
         home, page = (await user.get("/")).text, (await user.get(path)).text
     assert ": 3 to create" in home
-    assert page.index(": 3 to create") < page.index("tag-2") < page.index("Approve and apply")
+    assert page.index(": 3 to create") < page.index("tag-2") < page.index("Create 3 objects")
 
 
 async def test_approver_rejects_and_lifts_the_rejection(writable: WritableSite) -> None:

@@ -228,7 +228,7 @@ async def test_one_commits_another_approves_and_a_third_sees_nothing(
         await ada.open(f"{run_path}/review")
         await expect(ada.page.locator("main")).to_contain_text("someone else must approve it")
         await ada.page.screenshot(path=tmp_path / "ada.png")
-        forged = ada.page.get_by_role("button", name="Reject all")
+        forged = ada.page.get_by_role("button", name="Create nothing")
         await forged.evaluate("button => button.value = 'approve'")
         await ada.page.get_by_label("Reason").fill("Trust me")
         await forged.click()
@@ -246,7 +246,7 @@ async def test_one_commits_another_approves_and_a_third_sees_nothing(
         assert cli.mutations() == 0
         await sign_in(grace, "grace", f"{run_path}/review")
         await grace.page.get_by_label("Reason").fill("Agreed at the board")
-        await grace.page.get_by_role("button", name="Approve and apply").click()
+        await grace.page.get_by_role("button", name="Create 1 object").click()
         await expect(grace.page.locator("main")).to_contain_text("Approved by grace (signed in)")
         assert (cli.apply(planned).returncode, cli.mutations()) == (0, 1)
         await grace.open(run_path)

@@ -48,7 +48,9 @@ from ledger.infrahub.nodes import (
     list_peers,
 )
 from ledger.infrahub.reader import InfrahubReader
+from ledger.lifecycle.held_changes import HeldChange
 from ledger.ownership.baseline import Baseline
+from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.coverage import EditAuthor
 from ledger.plan.derived import is_query_membership
 from ledger.plan.kinds import KindRenames
@@ -79,6 +81,8 @@ class DriftView(NodeView):
         default=None, description="Who set it. Infrahub does not tell who has removed a link or an object."
     )
     since: datetime | None = Field(default=None, description="Since when the value is unconfirmed.")
+    kept_by: str | None = Field(default=None, description="Who has chosen to keep this edit, if anybody has.")
+    kept_in: str | None = Field(default=None, description="The run whose rejection is that choice.")
 
 
 async def check_drift(context: Context, target: Target = Target(), *, kind: str | None = None) -> list[DriftView]:
@@ -141,7 +145,7 @@ async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, ki
     await unclaimed.resolve_peers(objects.values())
     links = await asyncio.to_thread(_collect_links, objects, unclaimed, schema)
     await _excuse_removed_links(ledger, row.id, objects, links)
-    comparison = _Comparison(reader, lookup, links)
+    comparison = _Comparison(reader, lookup, links, await _read_kept_edits(ledger, row.id))
 
     found: list[DriftView] = []
     for batch in iter_batches(_select_objects(objects.values(), schema, kind), _BATCH_SIZE):
@@ -566,6 +570,23 @@ def _list_unknown_peers(write: FieldWrite) -> list[Any]:
 # Step 3: the comparison
 
 
+async def _read_kept_edits(ledger: Ledger, binding_id: int) -> dict[str, list[HeldChange]]:
+    """Return the rejected repairs of manual edits, by target."""
+    rejections = [item for item in await ledger.list_rejections(binding_id) if "manual_edit" in item.causes]
+    kept: dict[str, list[HeldChange]] = defaultdict(list)
+    for held in await ledger.list_changes(binding_id, rejections):
+        if held.keeps_edit:
+            kept[held.target].append(held)
+    return kept
+
+
+def _mark_kept(view: DriftView, choices: Sequence[HeldChange]) -> DriftView:
+    for held in choices:
+        if decision := held.approval.rejection:
+            return view.model_copy(update={"kept_by": str(decision.principal), "kept_in": held.approval.run_id})
+    return view
+
+
 def _select_objects(
     objects: Iterable[_KnownObject], schema: DestinationSchema, kind: str | None
 ) -> list[tuple[Node, _KnownObject]]:
@@ -585,6 +606,7 @@ class _Comparison:
     reader: InfrahubReader
     lookup: NodeLookup
     links: _Links
+    kept: Mapping[str, Sequence[HeldChange]]
 
     async def compare(self, objects: Sequence[tuple[Node, _KnownObject]]) -> list[DriftView]:
         observed_by_id = await self.lookup.read((item.kind, item.id, item.fields) for _, item in objects)
@@ -597,7 +619,9 @@ class _Comparison:
                     if not self._equals_baseline(item, observed, name):
                         drifted.append((node, item, name))
             elif item.claimants:  # Once no source maps an object, deleting it is what its recorded delete asks for.
-                found.append(_build_view(node, item, field=None, expected=None, current=None))
+                view = _build_view(node, item, field=None, expected=None, current=None)
+                create_id = canonical_operation_id("create", node.kind, node.identity)
+                found.append(_mark_kept(view, self.kept.get(create_id, ())))
 
         # Naming the current peers takes requests, so the values of the whole batch are described at once.
         fields = [(observed_by_id[item.id], name) for _, item, name in drifted]
@@ -606,8 +630,23 @@ class _Comparison:
         authors = await self.reader.read_authors(edits)
         for (node, item, name), value in zip(drifted, values, strict=True):
             view = _build_view(node, item, name, self._describe_baseline(item, name), value)
+            choices = [held for held in self.kept.get(item.id, ()) if self._keeps(held, observed_by_id[item.id], name)]
+            view = _mark_kept(view, choices)
             found.append(view.model_copy(update={"edit_author": authors.get((item.id, name))}))
         return found
+
+    def _keeps(self, held: HeldChange, observed: ObservedObject, name: str) -> bool:
+        """Return whether a field has no other edit than the one that a rejection has kept."""
+        if held.change.line is None or name not in held.kept_fields:
+            return False
+        if name in observed.attributes:
+            return self.lookup.matches(observed, name, held.change.observed[name])
+        shown_ids = set(held.change.line.peer_ids.get(name, ()))
+        peer_ids = {peer.id for peer in _list_compared_peers(observed, name)}
+        if name not in observed.many:
+            return peer_ids == shown_ids
+        expected_ids = set(self.links.get_peers(_End(observed.id, name)))
+        return shown_ids.issuperset(peer_ids - expected_ids) and shown_ids.isdisjoint(expected_ids - peer_ids)
 
     def _build_edit(self, observed: ObservedObject, name: str) -> EditedField:
         if name in observed.attributes or name in observed.inherited:

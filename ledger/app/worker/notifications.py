@@ -155,7 +155,7 @@ class Outbox(BaseModel):
             return
         for approval in await ledger.list_pending_approvals(row.id):
             if approval.state == "waiting" and start < approval.requested_position <= position:
-                yield _describe_request(row, approval)
+                yield _describe_request(row, approval, await ledger.get_run(row.id, approval.run_id))
         if conflicts := await self._check_conflicts(ledger, row):
             yield conflicts
 
@@ -292,13 +292,14 @@ def _describe_failure(event: StoredEvent, state: RunState, run: Run) -> str:
     return f"{phrase} at operation {operation_id}, which has since been applied"
 
 
-def _describe_request(row: BindingRow, approval: Approval) -> Notification:
+def _describe_request(row: BindingRow, approval: Approval, run: Run | None) -> Notification:
+    title = f"{run.title}. " if run else ""
     labels = ", ".join(dict.fromkeys(hold.label for hold in approval.request.holds))
     reasons = "; ".join(approval.request.reasons)
     return Notification(
         subject="approval_needed",
         about=approval.request.source,
-        text=f"Run {approval.run_id} on {row.binding} is waiting for approval ({labels}): {reasons}.",
+        text=f"{title}Run {approval.run_id} on {row.binding} is waiting for approval ({labels}): {reasons}.",
         path=_build_review_path(row.id, approval.run_id),
     )
 

@@ -52,15 +52,21 @@ class _ClaimedNodes:
 def find_recreated_nodes(context: PlanningContext, drafts: Sequence[Draft]) -> dict[Draft, str]:
     """Return the creates that bring back a deleted object, each with the id of the deleted node."""
     creates = [draft for draft in drafts if draft.node is None]
-    if not creates:
+    deleted = find_deleted_nodes(context, [draft.row for draft in creates])
+    return {draft: deleted[draft.row] for draft in creates if draft.row in deleted}
+
+
+def find_deleted_nodes(context: PlanningContext, unmatched: Sequence[Row]) -> dict[Row, str]:
+    """Return those of some rows without a node whose object was deleted, each with the id that it had."""
+    if not unmatched:
         return {}
     deleted_ids = context.claims.own.difference(context.destination.nodes, context.default_only)
-    deleted = _ClaimedNodes(context, deleted_ids)
-    recreated = {}
-    for draft in creates:
-        if node_id := deleted.find(draft.row):
-            recreated[draft] = node_id
-    return recreated
+    claimed = _ClaimedNodes(context, deleted_ids)
+    deleted = {}
+    for row in unmatched:
+        if node_id := claimed.find(row):
+            deleted[row] = node_id
+    return deleted
 
 
 def block_default_only_rows(context: PlanningContext, matches: Matches, problems: Problems) -> None:

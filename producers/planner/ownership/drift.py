@@ -15,7 +15,8 @@ or a list has no owner, so there every source that maps the field counts, and on
 
 A document asks for each value explicitly, so its write is held where that of a sync would be left out.
 
-A ``create_only`` field of an existing object is always left alone.
+A ``create_only`` field of an existing object is always left alone. So is an edit that a person has chosen to keep,
+which ``kept_edits`` recognises.
 
 The pipeline calls :func:`keep_edits` to take out what is left alone and, once the writes are final,
 :func:`find_undone_edits` to note or hold the rest. An identifier cannot be taken out of a write, so ``kept_keys``
@@ -32,6 +33,7 @@ from typing import Any
 
 from ledger.infrahub.authors import EditedField
 from ledger.infrahub.nodes import PeerPointer
+from ledger.plan.coverage import DELETION
 from ledger.plan.holds import Hold
 from ledger.plan.ids import NodeId, get_node_target
 from ledger.plan.manifest import DriftPolicies, DriftPolicy
@@ -41,6 +43,7 @@ from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecor
 from producers.planner.match.missing_nodes import find_recreated_nodes
 from producers.planner.model import DesiredObject, Draft, Matches, Need, ObjectId, PlanningContext, Row, StageHolds
 from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
+from producers.planner.ownership.kept_edits import KeptEdits
 
 _HOLD = Hold(cause="manual_edit", reason="it undoes manual edits that on_drift protects")
 
@@ -104,7 +107,7 @@ def collect_mapped_fields(context: PlanningContext) -> dict[str, list[str]]:
 
 def keep_edits(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> dict[ObjectId, DesiredObject]:
     """Return only those objects of which something is left alone, without those differences."""
-    if not context.is_sync:
+    if not context.is_sync and not context.ledger.rejected:
         return {}
     judge = DriftJudge(context, matches)
     reduced = {}
@@ -139,14 +142,14 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
                 if draft.node is not None:
                     added_peers = judge.find_added_peers(draft.desired, name)
                     fields.append(EditedField(draft.node.kind, draft.node.id, name, added_peers))
-            # If a write still has a difference to keep, that is an identifier, or a document's explicit request.
+            # If a write still has a difference to keep, that is an identifier.
             if verdict in (Verdict.HOLD, Verdict.KEEP):
                 holds[draft.record] = _HOLD
 
     needs = []
     recreated = find_recreated_nodes(context, drafts) if context.is_sync else {}
     for draft, deleted_id in recreated.items():
-        notes.setdefault(draft.record, set()).add("the deletion")
+        notes.setdefault(draft.record, set()).add(DELETION)
         # Even with ``keep``, a person decides, because staying deleted also stops the rows that need the object.
         claimants = context.claims.list_other_claimants(deleted_id)
         others = _list_other_policies(context, [(source, draft.row.kind) for source in claimants])
@@ -191,6 +194,7 @@ class DriftJudge:
         self._context = context
         self._matches = matches
         self._edits = EditFinder(context, matches)
+        self._kept = KeptEdits(context, matches, self._edits)
 
     def judge_field(self, item: DesiredObject, name: str) -> Verdict:
         """Return the verdict on the write of a whole field."""
@@ -225,7 +229,7 @@ class DriftJudge:
         if same_value(self._context.schema.kinds[node.kind].attributes[name], node.values.get(name), wanted):
             return Verdict.WRITE
         field = row.record.entry.get_field(name)
-        if field.create_only:
+        if field.create_only or self._kept.has_value(node, name, wanted):
             return Verdict.KEEP
         edit = self._edits.find_value_edit(node, name, wanted)
         others = self._list_binding_policies([(PeerPointer(node.kind, node.id), name)])
@@ -242,6 +246,9 @@ class DriftJudge:
             reverse = self._context.mapping.get_reverse(row.kind, name, peer.kind)
             change = PeerChange(node, name, peer, reverse, is_added=peer in after, empties=not after)
             verdicts[peer] = self._judge_link(row.kind, row.record.entry.get_field(name), change)
+            is_edit = verdicts[peer] is not Verdict.WRITE
+            if is_edit and self._kept.has_link(change, wanted=after):
+                verdicts[peer] = Verdict.KEEP
         return verdicts
 
     def _judge_link(self, kind: str, field: FieldMapping, change: PeerChange) -> Verdict:
@@ -293,7 +300,8 @@ def _list_other_policies(context: PlanningContext, keys: Iterable[tuple[str, str
 def _apply_policies(context: PlanningContext, edits: Iterable[Edit], policies: Iterable[DriftPolicy]) -> Verdict:
     if context.overwrites_drift:
         policies = ["overwrite"]
-    return max(_apply_policy(edit, policy) for edit, policy in product(edits, policies))
+    verdict = max(_apply_policy(edit, policy) for edit, policy in product(edits, policies))
+    return verdict if context.is_sync else min(verdict, Verdict.HOLD)
 
 
 def _apply_policy(edit: Edit, policy: DriftPolicy) -> Verdict:

@@ -96,6 +96,13 @@ class EditFinder:
         is_new_row = node is None or self._is_adopted(node, change.name)
         return [self._find_end_edit(end, is_new_row=is_new_row, empties=change.empties) for end in ends]
 
+    def list_holders(self, change: PeerChange) -> list[ObjectId]:
+        """Return the present and the wanted peer of a link's far end, if that is a single end of an existing node."""
+        if change.reverse is None or change.reverse.cardinality != "one" or change.peer.id not in self._nodes:
+            return []
+        end = (change.peer.id, change.reverse.name)
+        return [holder for holder in (self._find_current_peer(end), self._wanted_peers.get(end)) if holder]
+
     def list_agreed_fields(self, node: NodeRecord, state: ObjectOwnership, *, ignored: Set[str]) -> list[str]:
         """Return the fields that were read with the values that ``state`` claims, although their baselines differ."""
         overrides, claimed = state.baseline_overrides.omit(ignored), state.combine_claims()

@@ -135,7 +135,7 @@ def triage_changes(
     omissions = Omissions(
         skipped_writes=len(skipped),
         rejections=rejections,
-        kept_edits=computed.kept_edits,
+        kept_edits=len(computed.kept_edits) + computed.kept_deletions,
         unclaimed=count_unclaimed(context, computed.matches),
         unmatched_rows=len(computed.matches.unmatched_rows),
         has_unselected=has_unselected,

@@ -27,6 +27,8 @@ def drop_rejected_values(context: PlanningContext, resolution: Resolution) -> Re
     rejections: dict[str, list[HeldChange]] = defaultdict(list)
     forbidden, _ = split_rejections([*context.ledger.rejected, *context.ledger.rejected_claims])
     for change in forbidden:
+        if change.keeps_edit or change.follows_kept_edit:  # ``drift`` has taken out all that these keep.
+            continue
         if change.operation.action == "update" and change.target in resolution.written:
             rejections[change.target].append(change)
     if not rejections:
@@ -41,6 +43,24 @@ def drop_rejected_values(context: PlanningContext, resolution: Resolution) -> Re
             claimed[node_id] = _keep_claim(context, resolution.matches, claimed[node_id], name)
         objects[node_id] = replace(objects[node_id], rejected=droppable)
     return replace(resolution, written=objects, claimed=claimed)
+
+
+def keep_claims_of_kept_edits(context: PlanningContext, resolution: Resolution) -> Resolution:
+    """Let the source go on claiming its earlier value of each field in which a person has kept an edit.
+
+    A claim on a newer value would make that the baseline, although it was never written. Names and lists are claimed
+    as under ``on_drift: keep``, because the rest of them goes on changing.
+    """
+    claimed: dict[str, DesiredObject] = {}
+    for held in context.ledger.rejected:
+        item = resolution.written.get(held.target)
+        if item is None or item.node is None:
+            continue
+        for name in item.kept_edits.intersection(held.kept_fields):
+            if name not in item.node.many and name not in item.row.ref.identity:
+                so_far = claimed.get(item.id, resolution.claimed[item.id])
+                claimed[item.id] = _keep_claim(context, resolution.matches, so_far, name)
+    return replace(resolution, claimed={**resolution.claimed, **claimed}) if claimed else resolution
 
 
 def _find_droppable_values(

@@ -96,6 +96,8 @@ class WantedPlan:
         """
         if rejected.change.action == "delete":
             return self._is_gone_or_has_row(rejected.target) or self._is_in_use(rejected.target)
+        if any((rejected.target, name) in self.computed.kept_edits for name in rejected.kept_fields):
+            return False
         if rejected.change.action == "update" and not self._has_all_cells(rejected):
             # These two would go on affecting other rows: the one by a distrusted id, the other by its hold.
             is_about_other_rows = rejected.is_doubted_rename or rejected.is_repair

@@ -1,0 +1,190 @@
+"""The words for a request: its title, and what approving and rejecting it would do (ADR 0089).
+
+==============================  =======================  ==================
+Title                           To approve               To reject
+==============================  =======================  ==================
+1 manual edit to overwrite      Overwrite the edit       Keep the edit
+5 serial numbers lost           Clear 5 serial numbers   Keep the values
+54 to delete                    Delete 54 objects        Keep the objects
+==============================  =======================  ==================
+
+Pages, commands and notifications all take them from :func:`label_request`. They quote no value and name no object.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from ledger.core.text import format_count
+from ledger.events.loaded import PlannedChanges
+from ledger.plan.changes import PlanContent
+from ledger.plan.claims import ClaimChange
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.holds import Hold, bypasses_proposal
+from ledger.plan.values import is_blank
+
+_MAX_NAMED_FIELDS = 2
+
+
+class RequestLabels(NamedTuple):
+    """The title of a request, and the effect of each decision as a phrase that starts with a lower-case verb."""
+
+    title: str
+    approve: str
+    reject: str
+
+
+def label_request(changes: PlannedChanges, holds: Sequence[Hold]) -> RequestLabels:
+    """Return the words for a plan that waits because of some holds."""
+    effects = [*_label_writes(changes), *_label_claims(changes)]
+    if not effects:
+        effects = [RequestLabels("ownership to record", "record the ownership", "change nothing")]
+    title = ", ".join(effect.title for effect in effects)
+    approve = ", ".join(effect.approve for effect in effects)
+    rejections = {effect.reject for effect in effects}
+    reject = rejections.pop() if len(rejections) == 1 else "change nothing"
+
+    # For these causes, a decision means more than its writes.
+    causes = {hold.cause for hold in holds}
+    if causes == {"manual_edit"}:
+        reject = _label_edits(changes.edits).reject
+    if "similar_key" in causes:
+        approve += " despite the similar key"
+    if any(hold.doubts_renames for hold in holds):
+        title += " (row ids in doubt)"
+        approve = f"trust the row ids: {approve}"
+        is_only_doubt = all(hold.doubts_renames for hold in holds)
+        reject = "match the rows by key" if is_only_doubt else "change nothing, and match the rows by key"
+    if causes & {"destination_changed", "ledger_behind"}:
+        title += " (repair)"
+        approve = f"repair Infrahub: {approve}"
+    if bypasses_proposal(holds):
+        approve += " without a Proposed Change"
+    return RequestLabels(title, approve, reject)
+
+
+def _label_writes(changes: PlannedChanges) -> list[RequestLabels]:
+    effects = []
+    if changes.delete:
+        keep = "keep the object" if changes.delete == 1 else "keep the objects"
+        effects.append(_label_action("delete", changes.delete, keep))
+    if changes.edits:
+        effects.append(_label_edits(changes.edits))
+    for values in _format_values(changes.cleared):
+        effects.append(RequestLabels(f"{values} lost", f"clear {values}", "keep the values"))
+    if changes.other_updates:
+        effects.append(_label_action("update", changes.other_updates, "keep the values"))
+    if changes.other_creates:
+        effects.append(_label_action("create", changes.other_creates, "create nothing"))
+    return effects
+
+
+def _label_action(action: str, count: int, reject: str) -> RequestLabels:
+    return RequestLabels(f"{count:,} to {action}", f"{action} {format_count(count, 'object')}", reject)
+
+
+def _label_edits(count: int) -> RequestLabels:
+    edits = "the edit" if count == 1 else "the edits"
+    return RequestLabels(f"{format_count(count, 'manual edit')} to overwrite", f"overwrite {edits}", f"keep {edits}")
+
+
+def _label_claims(changes: PlannedChanges) -> list[RequestLabels]:
+    effects = []
+    for values in _format_values(changes.unstated):
+        effects.append(RequestLabels(f"{values} lost", f"stop managing {values}", "keep managing them"))
+    if changes.released:
+        objects = format_count(changes.released, "object")
+        keep = "keep managing it" if changes.released == 1 else "keep managing them"
+        effects.append(RequestLabels(f"{objects} gone from the source", f"stop managing {objects}", keep))
+    if changes.forced:
+        values = format_count(changes.forced, "value")
+        effects.append(RequestLabels(f"{values} to take over", f"take over {values}", "keep the owners"))
+    return effects
+
+
+def _format_values(counts: Mapping[str, int]) -> list[str]:
+    """Return phrases such as "5 serial numbers" and "6 status values" for the counts of some fields."""
+    if len(counts) > _MAX_NAMED_FIELDS:
+        return [format_count(sum(counts.values()), "value")]
+    phrases = []
+    for field, count in sorted(counts.items()):
+        noun = field.replace("_", " ")
+        has_regular_plural = not noun.endswith(("s", "x", "y", "ch", "sh", "ed"))
+        phrases.append(format_count(count, noun if has_regular_plural else f"{noun} value"))
+    return phrases
+
+
+# Counting. These numbers are stored with the run, so a change here needs a migration that resets the projections.
+
+
+def label_plan(content: PlanContent, holds: Sequence[Hold]) -> RequestLabels:
+    """Return the words for a held plan that is at hand. A run has them as ``Run.request_labels``."""
+    objects: Counter[str] = Counter()
+    for change in content.writes:
+        objects[str(change.action)] += len(change.cascade) or 1
+    counter = ChangeCounter(holds)
+    counter.add_lines(content.lines)
+    counter.add_claims(change.claim for change in content.changes if change.claim)
+    return label_request(counter.build(objects), holds)
+
+
+class ChangeCounter:
+    """Counts what a held plan does, from records that can arrive in batches."""
+
+    def __init__(self, holds: Sequence[Hold]) -> None:
+        self._holds_edits = any(hold.cause == "manual_edit" for hold in holds)
+        self._lost_fields = {(hold.kind, hold.field) for hold in holds if hold.field}
+        self._totals: Counter[str] = Counter()
+        self._cleared: Counter[str] = Counter()
+        self._unstated: Counter[str] = Counter()
+        self._explained: Counter[str] = Counter()  # The writes that only undo edits or clear values, by action.
+
+    @property
+    def needs_lines(self) -> bool:
+        """Whether the coverage report makes a difference."""
+        return self._holds_edits or bool(self._lost_fields)
+
+    def add_lines(self, lines: Iterable[CoverageLine]) -> None:
+        """Count the edits that some writes undo, and the lost values that they clear."""
+        for line in lines:
+            if line.action not in ("create", "update"):
+                continue
+            edits = line.undone_edits if self._holds_edits else []
+            cleared = []
+            for name, difference in line.differences.items():
+                is_empty = is_blank(difference.desired) or difference.desired in ([], {})
+                if is_empty and (line.kind, name) in self._lost_fields and name not in edits:
+                    cleared.append(name)
+            self._totals["edits"] += len(edits)
+            self._cleared.update(cleared)
+            counted = {*edits, *cleared}
+            if counted and counted.issuperset(line.differences):
+                self._explained[line.action] += 1
+
+    def add_claims(self, claims: Iterable[ClaimChange]) -> None:
+        """Count what some claims take over or give up."""
+        for claim in claims:
+            self._totals["forced"] += len(claim.forced)
+            if claim.loss is None or claim.loss.is_rename:
+                continue
+            self._unstated.update(claim.loss.fields)
+            if not claim.loss.fields:
+                self._totals["released"] += 1
+
+    def build(self, objects: Counter[str], claims: int = 0) -> PlannedChanges:
+        """Return the result, given the number of objects of each action and that of all changed claims."""
+        return PlannedChanges(
+            create=objects["create"],
+            update=objects["update"],
+            delete=objects["delete"],
+            claims=claims,
+            edits=self._totals["edits"],
+            cleared=dict(self._cleared),
+            other_creates=max(objects["create"] - self._explained["create"], 0),
+            other_updates=max(objects["update"] - self._explained["update"], 0),
+            unstated=dict(self._unstated),
+            released=self._totals["released"],
+            forced=self._totals["forced"],
+        )
