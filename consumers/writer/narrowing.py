@@ -52,6 +52,18 @@ async def record_withdrawals(ledger: Ledger, keeper: LeaseKeeper, manifest: Plan
             await _withdraw_from_request(ledger, keeper, approval, targets, manifest.run_id)
 
 
+async def supersede_lapsed_reverts(
+    ledger: Ledger, keeper: LeaseKeeper, manifest: PlanManifest, source: str, max_deletes: int
+) -> None:
+    """Let a revert replace the earlier one of the same run that a lower ``max_deletes`` has held. No pass does that."""
+    if manifest.reverts is None:
+        return
+    for approval in await ledger.list_pending_approvals(keeper.lease.binding_id, source):
+        if approval.request.reverts == manifest.reverts and approval.has_lapsed(max_deletes):
+            body = PlanSuperseded(plan_checksum=approval.request.plan_checksum, superseded_by=manifest.run_id)
+            await keeper.record(body, run_id=approval.run_id, key=0)
+
+
 async def _withdraw_from_rejection(
     ledger: Ledger, keeper: LeaseKeeper, approval: Approval, targets: set[TargetId], by_run: str
 ) -> None:
@@ -94,8 +106,8 @@ async def _narrow(ledger: Ledger, binding_id: int, approval: Approval, targets: 
 
     _, policy = await ledger.get_last_policy(binding_id)
     required = policy.get_approval_policy(original_commit.source)
-    rule_reasons = list(match_approval_rules(content.changes, None, required))
-    holds = _select_holds(approval, original.manifest, content, rule_reasons)
+    rule_holds = list(match_approval_rules(content.changes, None, required, policy.max_deletes))
+    holds = _select_holds(approval, original.manifest, content, rule_holds)
     # Whoever submitted the first run cannot approve the remainder. The manifest is not trusted to name that run.
     first_run_id = approval.request.narrows or approval.run_id
     remainder = await asyncio.to_thread(_build_plan, original.manifest, content, holds, first_run_id)
@@ -120,7 +132,7 @@ def _remove_changes(artifact: PlanArtifact, targets: Collection[TargetId]) -> Pl
 
 
 def _select_holds(
-    approval: Approval, original: PlanManifest, content: PlanContent, rule_reasons: list[str]
+    approval: Approval, original: PlanManifest, content: PlanContent, rule_holds: list[Hold]
 ) -> list[Hold]:
     """Return why the remainder waits. It needs an approver if the request did, however small it has become."""
     request = approval.request
@@ -130,8 +142,8 @@ def _select_holds(
     planner_holds = [hold for hold in request.holds if hold.cause != "approval_rule" and hold.cause in causes]
     if not request.needs_approver:
         return planner_holds or request.holds  # It goes on waiting even if only the changes that left were held.
-    reasons = rule_reasons or [f"its changes were waiting for an approver in run {approval.run_id}"]
-    return [Hold(cause="approval_rule", reason=reason) for reason in reasons] + planner_holds
+    inherited = approval.pass_on_hold(f"its changes were waiting for an approver in run {approval.run_id}")
+    return (rule_holds or [inherited]) + planner_holds
 
 
 def _build_plan(original: PlanManifest, content: PlanContent, holds: list[Hold], narrows: str) -> PlanArtifact:

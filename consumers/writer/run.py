@@ -37,7 +37,7 @@ from consumers.writer.delivery.proposals import remove_expired_branches, withdra
 from consumers.writer.history import RunHistory
 from consumers.writer.lease import LeaseGuard
 from consumers.writer.log import RunLog
-from consumers.writer.narrowing import narrow_rejected, record_withdrawals
+from consumers.writer.narrowing import narrow_rejected, record_withdrawals, supersede_lapsed_reverts
 from consumers.writer.policy import record_policy, record_schema
 from consumers.writer.recovery.checks import check_writes
 from consumers.writer.refusals import (
@@ -223,7 +223,7 @@ class _Run:
             self._keeper.hooks.on_failpoint(Failpoint.BEFORE_PLAN_STORED)
             if isinstance(decision, PlanSuperseded):
                 return await self._end_at_gate(decision)
-            await self._accept_plan(plan.artifact)
+            await self._accept_plan(plan.artifact, destination_policy.max_deletes)
             if isinstance(decision, ApprovalRequested):
                 return await self._end_at_gate(decision)
             # A proposal needs this too, because only the default branch follows a rename.
@@ -322,7 +322,7 @@ class _Run:
         await withdraw_rival_proposals(self._session, artifact, self._commit.source)
         return "proposed_change" if must_deliver else "direct"
 
-    async def _accept_plan(self, artifact: PlanArtifact) -> None:
+    async def _accept_plan(self, artifact: PlanArtifact, max_deletes: int) -> None:
         """Store the plan for audits, pause the schedule if it is a revert, and record what it withdraws."""
         binding_id, commit = self._session.binding_id, self._commit
         await self._ledger.store_plan(binding_id, artifact, source=commit.source)
@@ -333,6 +333,7 @@ class _Run:
         if is_first_admission and not self._is_delivered:
             await record_restore(self._session, artifact.manifest)
             await record_withdrawals(self._ledger, self._keeper, artifact.manifest, commit.source)
+            await supersede_lapsed_reverts(self._ledger, self._keeper, artifact.manifest, commit.source, max_deletes)
 
     # Delivering
 

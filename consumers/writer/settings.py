@@ -91,7 +91,7 @@ class WriterSettings(WriterTimeouts):
         covers_branches: A worker also serves the other branches of the server with these settings.
         inherits_policy: On a branch that has recorded no policy, start from that of the default branch.
         precedence: The precedence of sources, as declared.
-        max_deletes: The number of objects that one plan may delete, not counting cascades.
+        max_deletes: The number of deletes that one plan may have without an approver. 0 forbids all deletes.
         require_approval: The plans that wait for an approver.
         deliver: Whether every plan must go through a Proposed Change.
         scopes: The kinds that each source may write.

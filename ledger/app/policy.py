@@ -10,7 +10,6 @@ from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import read_destination
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
-from ledger.core.errors import Finding, format_sentence
 from ledger.database.log import UNREGISTERED_ID
 from ledger.events.catalog import PolicyChanged, Precedence
 from ledger.ownership.precedence import resolve_precedence
@@ -75,9 +74,3 @@ async def has_unrecorded_policy(context: Context, destination: DestinationSettin
             precedence = resolve_precedence(declared.precedence, await reader.schema())
         declared = declared.model_copy(update={"precedence": precedence})
     return declared != recorded
-
-
-def warn_about_max_deletes(context: Context, excess: Finding | None) -> None:
-    """Warn that the writer will refuse a plan, if ``check_delete_limit`` has a finding for it."""
-    if excess is not None:
-        context.reporter.warning(f"{excess.message} {format_sentence(excess.next_action)}")

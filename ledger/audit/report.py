@@ -44,7 +44,7 @@ _CHUNK_LENGTH = 256 * 1024
 _SETTING_TITLES = {
     "require_approval": "A second person must approve",
     "approve_deletes": "Sources whose deletes always need approval",
-    "max_deletes": "Most objects that one plan may delete",
+    "max_deletes": "Most deletes in a plan that no second person has approved",
     "deliver": "How writes must reach the branch",
     "require_authentication": "Names must be proven",
     "require_scope": "Only sources with a scope may write",

@@ -696,8 +696,8 @@ def _check_approvals(
     for position, policy in run.policies.items():
         approval = fold_approval([event for event in approval_events if event.position < position])
         # The destination's schema is not in the log, so a rule on a generic kind cannot be evaluated here.
-        rule_reasons = list(match_approval_rules(changes, None, policy.get_approval_policy(commit.source)))
-        rule_reasons += [hold.reason for hold in holds if hold.cause == "approval_rule"]
+        matched = match_approval_rules(changes, None, policy.get_approval_policy(commit.source), policy.max_deletes)
+        rule_reasons = [hold.reason for hold in [*matched, *holds] if hold.cause == "approval_rule"]
         if approval is None:
             # Any hold needs a decision, but only a rule needs a second person.
             reasons = rule_reasons or [hold.reason for hold in holds]

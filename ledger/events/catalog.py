@@ -351,7 +351,7 @@ ApprovalPolicy = Annotated[
 
 
 DEFAULT_MAX_DELETES = 100
-"""The number of deletes that one plan may execute, unless the destination sets ``max_deletes``."""
+"""The number of deletes that one plan may have without an approver, unless the destination sets ``max_deletes``."""
 
 
 Scopes = dict[SourceName, list[Annotated[str, Field(pattern=r"^[A-Za-z0-9_*]+$")]]]

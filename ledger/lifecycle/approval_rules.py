@@ -2,13 +2,16 @@
 
 With ``require_approval = {deletes = true}``, a plan that deletes device sw1 needs an approver, because "it deletes 1
 object". A plan is judged by its operations and claims, never by its summary.
+
+``max_deletes`` is one more rule, which applies even under ``"never"`` (ADR 0089). With 100, a plan may delete 100
+switches without an approver, and 5,000 objects if their ports and all else in their cascades count.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from ledger.core.errors import ConfigurationError
+from ledger.core.errors import ConfigurationError, RefusalError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, with_close_match
 from ledger.events.catalog import ApprovalPolicy, ApprovalRules
@@ -17,30 +20,69 @@ from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
 
+CASCADE_FACTOR = 50
+"""The number of objects, cascades included, that each of ``max_deletes`` allows. That is a switch with its ports."""
+
 
 def match_approval_rules(
     changes: Sequence[Change],
     schema: DestinationSchema | None,
     required: ApprovalPolicy,
+    max_deletes: int | None,
+    *,
     postponed: Sequence[Change] = (),
-) -> dict[str, set[TargetId]]:
-    """Return each reason why a verified plan needs an approval, with the targets of the changes that it covers.
+    requested: Sequence[Change] = (),
+) -> dict[Hold, set[TargetId]]:
+    """Return a hold for each rule that a verified plan matches, with the targets of the changes that it covers.
 
-    A reason is a clause such as "it deletes 2 objects". There are none if the plan needs no approval.
+    Its reason is a clause such as "it deletes 2 objects". There are none if the plan needs no approval.
 
     Args:
         changes: All changes of the plan.
         schema: The destination's schema. Without it, ``kinds`` matches neither generics nor the far ends of links.
-        required: The destination's setting.
+        required: The destination's ``require_approval``.
+        max_deletes: Its limit on deletes, or None if that is not known.
         postponed: The changes that the planner leaves to a later plan. They count towards ``more_than``, so that no
             part of a bulk change is applied only because the rest has to wait.
+        requested: The changes that already wait in a request. Like the postponed ones, they count towards
+            ``max_deletes``, so that requesting a few deletes does not bring the others within the limit.
     """
     matches = {}
     if required == "always" and writes_or_forces(changes):
         matches["the destination requires it for every change"] = {change.target for change in changes}
     if isinstance(required, ApprovalRules):
         matches.update(_match_rules(changes, schema, required, postponed))
-    return matches
+    holds = {Hold(cause="approval_rule", reason=reason): targets for reason, targets in matches.items()}
+
+    deletes = {change.target for change in changes if change.cascade}
+    if deletes and max_deletes is not None:
+        excess = _describe_excess_deletes([*changes, *postponed, *requested], max_deletes)
+        if excess is not None:
+            holds[Hold(cause="approval_rule", reason=excess, limit=max_deletes)] = deletes
+    return holds
+
+
+def _describe_excess_deletes(changes: Sequence[Change], max_deletes: int) -> str | None:
+    deletes = [change for change in changes if change.cascade]
+    if len(deletes) > max_deletes:
+        return f"the number of deletes ({len(deletes):,}) exceeds max_deletes ({max_deletes:,})"
+    removed = {item.id for change in deletes for item in change.cascade}
+    max_removed = max_deletes * CASCADE_FACTOR
+    if len(removed) > max_removed:
+        return f"the cascades have {len(removed):,} objects, and max_deletes allows {max_removed:,}"
+    return None
+
+
+def build_deletes_forbidden_error() -> RefusalError:
+    """Return the error for a plan with deletes under ``max_deletes = 0``, which no approval overrides."""
+    return RefusalError(
+        "The plan has deletes, but max_deletes = 0 forbids them all.",
+        checked="the plan's deletes",
+        expected="none (max_deletes = 0)",
+        found="at least one",
+        next_action="plan without deletes, or raise max_deletes under [[destination]] in the writer's "
+        "apply-ledger.toml and restart any worker",
+    )
 
 
 def _match_rules(

@@ -36,7 +36,7 @@ from ledger.events.catalog import (
 )
 from ledger.lifecycle.transfers import TransferHistory
 from ledger.plan.errors import ProposalOpenError
-from ledger.plan.holds import HoldCause
+from ledger.plan.holds import Hold, HoldCause
 
 APPROVAL_KINDS = frozenset(
     {
@@ -145,6 +145,29 @@ class Approval(BaseModel):
     def is_about_edits(self) -> bool:
         """Whether the plan is held only because it undoes manual edits."""
         return self.causes == {"manual_edit"}
+
+    @property
+    def exceeded_limit(self) -> int | None:
+        """The value of ``max_deletes`` that the plan has exceeded, if no other rule holds it."""
+        limits = []
+        for hold in self.request.holds:
+            if hold.cause != "approval_rule":
+                continue
+            if hold.limit is None:
+                return None
+            limits.append(hold.limit)
+        return max(limits, default=None)
+
+    def has_lapsed(self, max_deletes: int | None) -> bool:
+        """Return whether the plan waits for an approver only because of a limit that has since been raised."""
+        limit = self.exceeded_limit
+        if self.state != "waiting" or not self.request.needs_approver or limit is None or max_deletes is None:
+            return False
+        return max_deletes > limit
+
+    def pass_on_hold(self, reason: str) -> Hold:
+        """Return the hold of a later plan that takes over changes which wait for an approver in this request."""
+        return Hold(cause="approval_rule", reason=reason, limit=self.exceeded_limit)
 
     def list_sources(self, transfers: TransferHistory) -> list[str]:
         """Return the source of the request, and then those to which it has passed since. The last may withdraw it."""

@@ -44,12 +44,14 @@ class Hold(StrictModel):
         kind: The kind that has a mass loss, or whose ``update_only`` rows move. Plans of version 0.5.0 and earlier
             name neither it nor the field.
         field: The field whose values are lost. None if the objects themselves are.
+        limit: The value of ``max_deletes``, if that is the rule. The hold lapses once the setting is higher.
     """
 
     cause: HoldCause
     reason: SafeText
     kind: str | None = Field(default=None, exclude_if=lambda value: value is None)
     field: str | None = Field(default=None, exclude_if=lambda value: value is None)
+    limit: int | None = Field(default=None, ge=0, lt=2**31, exclude_if=lambda value: value is None)
 
     @property
     def doubts_renames(self) -> bool:

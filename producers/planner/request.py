@@ -39,7 +39,7 @@ class PlanOptions:
 
     Attributes:
         continue_on_error: Skip invalid rows, and the rows that need them, instead of refusing the plan. Also skip
-            deletes that exceed ``max_deletes``, for which the writer would refuse it.
+            deletes that ``max_deletes = 0`` forbids.
         allow_rowcount_drop: Do not hold a prune because it deletes more than half of a kind.
         concurrent_load: Read the source and the destination at the same time.
         full_extract: Read both sides in full, and refill the caches.
@@ -162,7 +162,7 @@ class LedgerState:
         deliver: How the plans of this pass will reach the destination.
         requires_proposal: Whether the destination has every plan proposed, whatever its commit asks for.
         approval: The changes of this source for which the writer will require an approval.
-        max_deletes: The number of objects that the writer lets one plan delete.
+        max_deletes: The number of deletes that need no approver. 0 forbids all deletes.
         scopes: The kinds that the writer lets each source write.
         require_scope: Whether it refuses the other sources.
     """

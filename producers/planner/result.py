@@ -8,7 +8,7 @@ from pathlib import Path
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from ledger.core.errors import Finding, SafeText
+from ledger.core.errors import SafeText
 from ledger.infrahub.nodes import FieldSelection
 from ledger.lifecycle.proposals import Backlog
 from ledger.plan.claims import FoundValues
@@ -47,7 +47,6 @@ class Plan(BaseModel):
         counts: The number of objects per action, such as ``create`` or ``none``.
         dispositions: How many of the action ``skip`` are ``held``, ``rejected``, a ``problem`` or ``left_alone``.
         deletes_count: The number of objects that executed deletes remove, cascades included.
-        excess_deletes: Why the writer would refuse the plan of a source, if it exceeds ``max_deletes``.
         conflicts: The number of conflicts per status: ``open``, ``overruled``, ``prevails`` or ``forced``.
         claims_count: The number of objects whose claim changes.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
@@ -82,7 +81,6 @@ class Plan(BaseModel):
     dispositions: dict[Disposition, int] = Field(default_factory=dict)
     operations_count: int
     deletes_count: int
-    excess_deletes: Finding | None = Field(default=None, exclude=True)
     conflicts: dict[str, int]
     claims_count: int
     filtered_rows: dict[str, int]

@@ -17,7 +17,6 @@ import structlog
 
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.text import escape_text
-from ledger.lifecycle.delete_limit import check_delete_limit
 from ledger.lifecycle.held_changes import split_rejections
 from ledger.plan.changes import build_records
 from ledger.plan.coverage import CoverageLine, Providers, UnchangedLine, count_by_action
@@ -345,7 +344,6 @@ class PlanningRun:
             counts=counts,
             dispositions=Counter(line.disposition for line in lines if line.disposition),
             deletes_count=len(collect_removed(operations)),
-            excess_deletes=check_delete_limit(operations, self.request.ledger.max_deletes),
             conflicts=Counter(conflict.status for line in lines for conflict in line.conflicts),
             findings=tuple(findings),
             warnings=tuple(self.warnings),

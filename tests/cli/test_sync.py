@@ -102,13 +102,13 @@ def test_document_deletes_only_with_prune(
 
 
 @pytest.mark.slow
-def test_deletes_over_the_limit_are_refused_before_the_commit(cli: CommandLine) -> None:
+def test_forbidden_deletes_are_refused_before_the_commit(cli: CommandLine) -> None:
     cli.source(*make_tags("abc"))
     cli.sync()
     cli.source(*make_tags("ab"))
     cli.declare("max_deletes = 0")
     runs = cli.read(0, "runs")
-    assert "than max_deletes allows (0)" in cli.expect(3, *SYNC, "--prune")
+    assert "max_deletes = 0 forbids" in cli.expect(3, *SYNC, "--prune")
     assert cli.read(0, "runs") == runs
     cli.declare("max_deletes = 1")
     assert (cli.sync("--prune")["run"]["applied"], cli.mutations()) == (1, 4)

@@ -306,11 +306,13 @@ async def test_cables_follow_once_a_doubted_rename_is_approved(nested: Network, 
 
 
 @slow
-async def test_links_stay_if_there_are_too_many_deletes(net: Network) -> None:
+@pytest.mark.parametrize(("limit", "exit_code"), [(0, ExitCode.DONE), (1, ExitCode.APPROVAL_MISSING)])
+async def test_links_stay_if_there_are_too_many_deletes(net: Network, limit: int, exit_code: ExitCode) -> None:
     before = net.read()
-    net.cli.declare("max_deletes = 1")
+    net.cli.declare(f"max_deletes = {limit}")
     net.delete("sw1", "sw2", hold=False)
-    net.run_command(ExitCode.DONE)
+    net.rows["sw3"]["note"] = before["sw3"]["note"] = "later"
+    net.run_command(exit_code)
 
     assert net.read() == before
 

@@ -192,10 +192,8 @@ async def test_waiting_repair_gains_the_claim_on_an_object_that_needs_no_write(
 
 
 @pytest.mark.parametrize("approve_deletes", [False, pytest.param(True, marks=pytest.mark.slow)])
-async def test_deletes_over_the_limit_are_a_problem_while_updates_flow(
-    site: Installation, approve_deletes: bool
-) -> None:
-    site.cli.declare("max_deletes = 1")
+async def test_forbidden_deletes_are_a_problem_while_updates_flow(site: Installation, approve_deletes: bool) -> None:
+    site.cli.declare("max_deletes = 0")
     site.cli.expect(ExitCode.DONE, *SYNC)  # This records the limit.
     site.write("abcde")
     await site.sync(approve_deletes=approve_deletes)
@@ -208,14 +206,14 @@ async def test_deletes_over_the_limit_are_a_problem_while_updates_flow(
     assert site.read() == {"a": "new", "b": "new", "c": "new", "d": "old", "e": "old"}
     assert (await site.sync(approve_deletes=approve_deletes)).last_run == status.last_run
 
-    site.write("abcd", description="new")
+    site.write("abcde", description="new")
     status = await site.sync(approve_deletes=approve_deletes)
-    assert (status.problems, status.state) == ((), "waiting" if approve_deletes else "in_sync")
+    assert (status.problems, status.state) == ((), "in_sync")
 
 
 @pytest.mark.slow
-async def test_creates_of_a_wrong_export_stay_held_if_its_deletes_exceed_the_limit(site: Installation) -> None:
-    site.cli.declare("max_deletes = 1")
+async def test_creates_of_a_wrong_export_stay_held_if_its_deletes_are_forbidden(site: Installation) -> None:
+    site.cli.declare("max_deletes = 0")
     site.cli.expect(ExitCode.DONE, *SYNC)
     site.write("xyz")
     status = await site.sync(approve_deletes=False)

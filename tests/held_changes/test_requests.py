@@ -219,13 +219,15 @@ async def test_row_id_that_is_reused_while_its_delete_waits_for_the_next_proposa
     assert await team.list_requests() == {request: "x"}
 
 
-async def test_row_id_that_is_reused_after_too_many_deletes_were_refused_gets_a_new_node(team: ApprovalTeam) -> None:
+async def test_row_id_that_is_reused_after_forbidden_deletes_were_refused_gets_a_new_node(team: ApprovalTeam) -> None:
     team.settings = "track_renames: true\n"
-    await team.start("abcde", rules='"never"\nmax_deletes = 1')
+    await team.start("abcde", rules='"never"\nmax_deletes = 0')
     retired = team.site.find("e")
     with pytest.raises(PlanningError):
         await team.sync("abc")
-    await team.reject(await team.request("abcdx"))
+    team.site.cli.declare("max_deletes = 1")
+    team.write("abcdx")
+    await team.reject(team.site.cli.read(ExitCode.APPROVAL_MISSING, *SYNC, "--prune")["held_run"]["run_id"])
     await team.sync("abcdx")
     assert team.site.find("x") != retired
 

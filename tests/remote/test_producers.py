@@ -159,13 +159,13 @@ def test_problems_of_a_remote_pass_are_listed_without_its_files(remote: CommandL
     assert review["totals"] == {"create": 1, "skip": 4}
 
 
-def test_remote_pass_refuses_too_many_deletes_before_it_commits(remote: CommandLine) -> None:
+def test_too_many_deletes_of_a_remote_document_wait_for_an_approver(remote: CommandLine) -> None:
     for number in range(101):
         remote.sandbox.store.create("BuiltinTag", {"name": f"tag{number}"}, branch=remote.branch)
     (remote.folder / "tags.yml").write_text('- {"@type": reconcile, object: BuiltinTag, value: {new: {name: new}}}')
-    refused = remote.run("sync", "--document", "tags.yml", "--name", "tags", "--yes", "--prune")
-    assert (refused.returncode, refused.stdout) == (3, "")  # A committed run would be printed.
-    assert "set max_deletes = 101" in refused.stderr
+    result = remote.read(7, "sync", "--document", "tags.yml", "--name", "tags", "--yes", "--prune")
+    request = result["held_run"]["approval"]["request"]
+    assert (request["needs_approver"], [hold["limit"] for hold in request["holds"]]) == (True, [100])
 
 
 def test_held_changes_wait_once_and_are_released_at_a_terminal(producer: CommandLine) -> None:
@@ -282,7 +282,7 @@ def test_example_workflow_shows_a_plan_and_then_applies_it(remote: CommandLine, 
     ("setting", "code"),
     [
         ("require_approval = { deletes = true }", ExitCode.DONE),
-        ("require_approval = { deletes = true }\nmax_deletes = 0", ExitCode.ERROR),
+        ("require_approval = { deletes = true }\nmax_deletes = 0", ExitCode.REFUSED),
         ("scopes = { network = ['BuiltinTag'] }", ExitCode.REFUSED),
     ],
 )

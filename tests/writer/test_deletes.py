@@ -101,18 +101,18 @@ async def test_delete_of_which_only_a_part_is_gone_is_unclear(lab: Pipeline) -> 
     assert lab.body("write.observed")["effect"] == "unclear"
 
 
-@pytest.mark.parametrize(("ports", "needed"), [(1, 1), (49, 1), (50, 2)])
-async def test_max_deletes_allows_fifty_times_as_many_with_cascades_and_is_recorded(
-    lab: Pipeline, ports: int, needed: int
+@pytest.mark.parametrize(("ports", "exit_code"), [(49, ExitCode.DONE), (50, ExitCode.APPROVAL_MISSING)])
+async def test_max_deletes_forbids_all_or_allows_fifty_times_as_many_with_cascades(
+    lab: Pipeline, ports: int, exit_code: ExitCode
 ) -> None:
     names = [f"port{number}" for number in range(ports)]
     for name in names:
         lab.add("LabPort", name=name, host=get_id(lab, "spare"))
-    run, lab.max_deletes = lab.hand_made(remove(lab, "spare", *names)), needed - 1
+    run, lab.max_deletes = lab.hand_made(remove(lab, "spare", *names)), 0
     assert await get_refusal(lab, run) == ["RefusalError"]
-    lab.max_deletes = needed
-    assert (await lab.resume(run.name, ALLOW)).exit_code is ExitCode.DONE
-    assert [body["max_deletes"] for body in lab.events("policy.changed")] == [needed - 1, needed]
+    lab.max_deletes = 1
+    assert (await lab.resume(run.name, ALLOW)).exit_code is exit_code
+    assert [body["max_deletes"] for body in lab.events("policy.changed")] == [0, 1]
 
 
 @pytest.mark.parametrize(("name", "code"), [("LabPool", "RefusalError"), ("LabUpdateWindow", "SchemaMismatchError")])

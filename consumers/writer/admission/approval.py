@@ -79,16 +79,18 @@ async def _list_open_holds(admission: Admission, artifact: PlanArtifact) -> list
     if agnostic_targets and AGNOSTIC_HOLD not in plan_holds:
         plan_holds.append(AGNOSTIC_HOLD)
 
-    approver_reasons = await _list_rule_reasons(admission, changes)
+    rule_holds = await _list_rule_holds(admission, changes)
     if admission.destination_policy.deliver == "proposed_change":  # Otherwise any committer may write directly anyway.
-        approver_reasons += _list_bypass_reasons(artifact, plan_holds, agnostic_targets)
-    if _is_new(admission) and not approver_reasons:  # Any other run was asked this when it was new.
+        rule_holds += _list_bypass_holds(artifact, plan_holds, agnostic_targets)
+    if _is_new(admission) and not rule_holds:  # Any other run was asked this when it was new.
         waiting = await admission.ledger.list_waiting_changes(admission.binding_id, admission.commit.source)
-        approver_reasons = await asyncio.to_thread(_list_inherited_reasons, artifact, waiting)
+        max_deletes = admission.destination_policy.max_deletes
+        waiting = [change for change in waiting if not change.approval.has_lapsed(max_deletes)]
+        rule_holds = await asyncio.to_thread(_list_inherited_holds, artifact, waiting)
 
-    if decision is _Decision.RELEASED and not approver_reasons:
+    if decision is _Decision.RELEASED and not rule_holds:
         return []
-    return _combine_holds(plan_holds, approver_reasons)
+    return _combine_holds(plan_holds, rule_holds)
 
 
 def _get_decision(approved: ApprovalRequested | None, *, needs_agnostic_hold: bool) -> _Decision:
@@ -99,40 +101,46 @@ def _get_decision(approved: ApprovalRequested | None, *, needs_agnostic_hold: bo
     return _Decision.APPROVED if approved.needs_approver else _Decision.RELEASED
 
 
-# Why a plan needs an approver. Each reason is a clause, such as "it deletes 9 objects".
+# Why a plan needs an approver
 
 
-async def _list_rule_reasons(admission: Admission, changes: Sequence[Change]) -> list[str]:
-    rules = admission.destination_policy.get_approval_policy(admission.commit.source)
-    return list(await asyncio.to_thread(match_approval_rules, changes, admission.destination.schema, rules))
+async def _list_rule_holds(admission: Admission, changes: Sequence[Change]) -> list[Hold]:
+    policy, schema = admission.destination_policy, admission.destination.schema
+    rules = policy.get_approval_policy(admission.commit.source)
+    return list(await asyncio.to_thread(match_approval_rules, changes, schema, rules, policy.max_deletes))
 
 
-def _list_bypass_reasons(
+def _list_bypass_holds(
     artifact: PlanArtifact, plan_holds: Sequence[Hold], agnostic_targets: Set[TargetId]
-) -> list[str]:
-    """Return a reason if a release would take ordinary writes past the proposal."""
+) -> list[Hold]:
+    """Return a hold if a release would take ordinary writes past the proposal."""
     # Delivery goes by the cause alone, which a forged plan can claim without having any branch-agnostic write.
     if not bypasses_proposal(plan_holds):
         return []
     ordinary = artifact.content.written_targets - agnostic_targets
     if not ordinary:
         return []
-    return [f"it changes {format_count(len(ordinary), 'ordinary object')} without a Proposed Change"]
+    reason = f"it changes {format_count(len(ordinary), 'ordinary object')} without a Proposed Change"
+    return [Hold(cause="approval_rule", reason=reason)]
 
 
-def _list_inherited_reasons(artifact: PlanArtifact, waiting: Sequence[HeldChange]) -> list[str]:
-    """Return a reason if the plan takes over a change that waits for an approver in another run.
+def _list_inherited_holds(artifact: PlanArtifact, waiting: Sequence[HeldChange]) -> list[Hold]:
+    """Return a hold if the plan takes over a change that waits for an approver in another run.
 
     Otherwise a rule such as ``more_than = 200`` could be evaded by planning the waiting changes again, a few at a time.
     """
     needing_approver = {change.target: change for change in waiting if change.approval.request.needs_approver}
     if not needing_approver:
         return []
+    requests = {}
     for change in artifact.content.writes:
         earlier = needing_approver.get(change.target)
         if earlier is not None and _takes_over(change, earlier, is_held=bool(artifact.manifest.holds)):
-            return [f"it has changes that were waiting for an approver in run {earlier.approval.run_id}"]
-    return []
+            requests[earlier.approval.run_id] = earlier.approval
+    return [
+        approval.pass_on_hold(f"it has changes that were waiting for an approver in run {run_id}")
+        for run_id, approval in requests.items()
+    ]
 
 
 def _takes_over(change: Change, earlier: HeldChange, *, is_held: bool) -> bool:
@@ -147,12 +155,11 @@ def _takes_over(change: Change, earlier: HeldChange, *, is_held: bool) -> bool:
 # The request
 
 
-def _combine_holds(plan_holds: Sequence[Hold], approver_reasons: Sequence[str]) -> list[Hold]:
+def _combine_holds(plan_holds: Sequence[Hold], rule_holds: Sequence[Hold]) -> list[Hold]:
     """Return the holds of a request, shortened to fit into an event. Every cause keeps at least one."""
     holds = list(plan_holds)
-    if approver_reasons:  # They replace the planner's prediction of the rules.
-        rule_holds = [Hold(cause="approval_rule", reason=reason) for reason in approver_reasons]
-        holds = rule_holds + [hold for hold in plan_holds if hold.cause != "approval_rule"]
+    if rule_holds:  # They replace the planner's prediction of the rules.
+        holds = list(rule_holds) + [hold for hold in plan_holds if hold.cause != "approval_rule"]
     counts: Counter[str] = Counter()
     kept = []
     for hold in holds:
@@ -168,6 +175,7 @@ def _shorten_hold(hold: Hold) -> Hold:
         reason=shorten_text(hold.reason, _MAX_REASON_LENGTH),
         kind=hold.kind and shorten_text(hold.kind, _MAX_NAME_LENGTH),
         field=hold.field and shorten_text(hold.field, _MAX_NAME_LENGTH),
+        limit=hold.limit,
     )
 
 
@@ -203,6 +211,8 @@ async def _find_duplicate(
         deliveries = (pending.request.policy.deliver, admission.destination_policy.deliver)
         if admission.asks_for_proposal and "proposed_change" not in deliveries:
             continue  # Its approval would write directly.
+        if pending.has_lapsed(admission.destination_policy.max_deletes):
+            continue
         is_strict_enough = pending.request.needs_approver or not request.needs_approver
         if pending.covers(request.fingerprint) and is_strict_enough and pending.run_id not in replaced:
             return PlanSuperseded(plan_checksum=request.plan_checksum, superseded_by=pending.run_id, duplicate=True)

@@ -26,7 +26,7 @@ from ledger.events.catalog import ApprovalRequested, PolicyChanged
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.destination import OpenDestination, PlannedWriteDestination
-from ledger.lifecycle.delete_limit import check_delete_limit
+from ledger.lifecycle.approval_rules import build_deletes_forbidden_error
 from ledger.lifecycle.held_changes import HeldChange, HeldItem, split_rejections
 from ledger.lifecycle.scopes import Scope, check_committer
 from ledger.lifecycle.servers import ServerHistory
@@ -277,14 +277,14 @@ class Admission:
         ).findings
 
     def _check_deletes(self, artifact: PlanArtifact) -> Sequence[Finding]:
-        """Check the deletes of the whole plan, so that resuming a run cannot get around the limit."""
+        """Check the deletes of the whole plan, so that resuming a run cannot get around a ban."""
         count = len(collect_removed(artifact.operations))
         findings: list[Finding] = []
         # A held plan waits, and its approval is the consent to its deletes.
         if count and not (self.policy.allow_deletes or artifact.manifest.holds):
             findings += DeletesNotAllowedError.for_run(self.commit.run_id, count).findings
-        if excess := check_delete_limit(artifact.operations, self.destination_policy.max_deletes):
-            findings.append(excess)
+        if count and self.destination_policy.max_deletes == 0:
+            findings += build_deletes_forbidden_error().findings
         return findings
 
     async def _check_committer(self) -> Sequence[Finding]:

@@ -27,7 +27,6 @@ from ledger.app.destinations import (
 from ledger.app.lookup import require_kind
 from ledger.app.planning.inputs import ResolvedSource, Source, check_source, prepare_source, report_warnings
 from ledger.app.planning.ownership import find_renamed_sync, warn_about_misspelt_source
-from ledger.app.policy import warn_about_max_deletes
 from ledger.app.runs.branches import explaining_unknown_branch
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
@@ -125,9 +124,6 @@ async def plan_source(
             )
             plan = plan.model_copy(update={"warnings": (*plan.warnings, advice)})
     report_warnings(context, source, plan.warnings)
-    if not apply_here:  # A pass refuses the plan instead.
-        for part in plan.parts:
-            warn_about_max_deletes(context, part.excess_deletes)
     return plan
 
 

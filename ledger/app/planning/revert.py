@@ -17,7 +17,7 @@ from ledger.app.destinations import (
     resolve_run_destination,
 )
 from ledger.app.lookup import find_plan_origin, find_run_with_origin, parse_run_id
-from ledger.app.policy import predict_policy, warn_about_max_deletes
+from ledger.app.policy import predict_policy
 from ledger.app.runs.branches import notice_endings
 from ledger.app.runs.checks import check_unknown_outcomes
 from ledger.app.runs.submit import select_run_binding
@@ -26,8 +26,7 @@ from ledger.core.schema import DestinationSchema
 from ledger.database.log import BindingRow
 from ledger.infrahub.mutations import derive_client_id
 from ledger.infrahub.reader import InfrahubReader
-from ledger.lifecycle.approval_rules import match_approval_rules
-from ledger.lifecycle.delete_limit import check_delete_limit
+from ledger.lifecycle.approval_rules import build_deletes_forbidden_error, match_approval_rules
 from ledger.lifecycle.proposals import get_branch_name
 from ledger.lifecycle.scopes import Scope
 from ledger.ownership.rules import RenamedObjects
@@ -223,9 +222,11 @@ async def _report_policy(context: Context, plan: Plan, reader: InfrahubReader) -
     source = plan.run_dir.parent.name
     required = policy.get_approval_policy(source)
     artifact = await asyncio.to_thread(load_plan_artifact, plan.run_dir)
-    warn_about_max_deletes(context, check_delete_limit(artifact.operations, policy.max_deletes))
     scope = Scope(source, policy.scopes, await reader.schema(), is_required=policy.require_scope)
     for warning in scope.warn(artifact.content.changes):
         context.reporter.warning(warning)
-    if reasons := match_approval_rules(artifact.content.changes, await reader.schema(), required):
+    if policy.max_deletes == 0 and artifact.content.deletes:
+        context.reporter.warning(str(build_deletes_forbidden_error().findings[0]))
+    elif holds := match_approval_rules(artifact.content.changes, await reader.schema(), required, policy.max_deletes):
+        reasons = [hold.reason for hold in holds]
         context.reporter.info(f"This plan will wait for approval, because {' and '.join(reasons)}.")

@@ -68,7 +68,7 @@ from ledger.plan import SavedPlan
 from ledger.plan.grace import GraceSummary, compute_due_date
 from ledger.plan.read import load_plan_artifact
 from ledger.store.syncs import PassSummary
-from producers.errors import PlanningError, SyncBusyError
+from producers.errors import SyncBusyError
 from producers.planner.request import PlanOptions
 from producers.planner.result import Plan
 
@@ -439,19 +439,9 @@ class Pass:
                 watch=watch,
                 deliver=self.policy.deliver,
             )
-            self._refuse_excess_deletes(plan)
         if plan.omissions.has_unselected:  # This comes first, because the pass may be declined or killed.
             await record_outdated(self.context, self.source)
         return plan
-
-    def _refuse_excess_deletes(self, plan: Plan) -> None:
-        """Commit neither part of a plan if the writer would refuse one of them because of ``max_deletes``."""
-        for part in plan.parts:
-            excess = part.excess_deletes
-            if excess is not None:
-                self._discard_unused_plans(_Round(plan))
-                next_action = f"review it with `apply-ledger show {part.run}`. Then {excess.next_action}"
-                raise PlanningError(excess.message, next_action=next_action)
 
     # Step 2: the safe changes
 

@@ -34,8 +34,8 @@ from producers.planner.triage.wanted import WantedPlan
 _Fate = Literal["ended", "replaced", "kept"]
 """An item has *ended* if it is outdated, given up or now safe. It is *replaced* if the held plan has it."""
 
-_STILL_WAITING = Hold(cause="approval_rule", reason="it has changes that were already waiting for an approver")
-"""Replaces the hold of a rule that no longer matches. Its reason, such as "it deletes 98 objects", would be untrue."""
+_STILL_WAITING = "it has changes that were already waiting for an approver"
+"""Replaces the reason of a rule that no longer matches, such as "it deletes 98 objects", which would be untrue."""
 
 
 class EarlierChanges(NamedTuple):
@@ -131,17 +131,24 @@ def find_lasting_holds(
     One of the ``new_holds`` replaces an earlier hold of the same cause, whose numbers may be out of date.
     """
     renewed = {(target, hold.cause) for target, hold in new_holds}
-    repeats = [(wanted.find_repeat(change), change.hold) for change in [*earlier.waiting, *earlier.forbidden]]
+    repeats: list[tuple[Change | None, HeldItem]] = []
+    for change in [*earlier.waiting, *earlier.forbidden]:
+        repeats.append((wanted.find_repeat(change), change))
     for claim in [*earlier.waiting_claims, *earlier.rejected_claims]:
-        repeats.append((wanted.find_repeated_loss(claim), claim.hold))
+        repeats.append((wanted.find_repeated_loss(claim), claim))
     holds = []
-    for repeat, hold in repeats:
+    for repeat, item in repeats:
+        hold = item.hold
         if repeat is None or hold is None:
             continue
         if hold.cause == "mass_delete" and repeat.action == "update" and repeat.target not in wanted.losses:
             continue  # The lost value is back, and the rest of the update was never in doubt.
-        if (repeat.target, hold.cause) not in renewed:
-            holds.append((repeat.target, _STILL_WAITING if hold.cause == "approval_rule" else hold))
+        if (repeat.target, hold.cause) in renewed:
+            continue
+        if hold.cause != "approval_rule":
+            holds.append((repeat.target, hold))
+        elif not item.approval.has_lapsed(wanted.context.ledger.max_deletes):
+            holds.append((repeat.target, item.approval.pass_on_hold(_STILL_WAITING)))
     return holds
 
 

@@ -14,8 +14,12 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from ledger.core.text import format_count
-from ledger.lifecycle.approval_rules import AGNOSTIC_HOLD, find_agnostic_targets, match_approval_rules
-from ledger.lifecycle.delete_limit import check_delete_limit
+from ledger.lifecycle.approval_rules import (
+    AGNOSTIC_HOLD,
+    build_deletes_forbidden_error,
+    find_agnostic_targets,
+    match_approval_rules,
+)
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.describe import format_object
@@ -23,7 +27,8 @@ from ledger.plan.grace import GraceSummary, summarise_grace
 from ledger.plan.holds import HOLD_CAUSES, Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.report import Omissions, Problem
-from ledger.plan.split import find_dependants, find_held, skip_with_dependants, split_at_holds
+from ledger.plan.split import find_dependants, find_held, skip_with_dependants
+from producers.errors import PlanningError
 from producers.planner.coverage import record_remaining_differences
 from producers.planner.diff import count_unclaimed
 from producers.planner.model import ComputedPlan, PlanningContext
@@ -99,7 +104,7 @@ def triage_changes(
     earlier = collect_earlier_changes(context.ledger)
     queue = ProposalQueue(wanted, _find_outdated_proposed(wanted, selection), _find_valid_deferred(wanted))
 
-    # Guards and rules judge the full plan first, so that --only and max_deletes get nothing past them. For example, the
+    # Guards and rules judge the full plan first, so that skipping changes gets nothing past them. For example, the
     # creates of a wrong export stay held although its deletes are skipped.
     content, attempted, retries, waived, postpones_deletes, standing = _judge_full_plan(
         wanted, earlier, queue, request, selection
@@ -122,15 +127,15 @@ def triage_changes(
         else:  # The held plan is for the further request.
             content = standing.skip_waiting(content)
 
-    excess = _find_excess_deletes(context, content)
-    excess_problems = _group_problems(content, excess.values(), excess)
-    content = _skip_as_problems(content, excess)
+    forbidden = _find_forbidden_deletes(context, content)
+    delete_problems = _group_problems(content, forbidden.values(), forbidden)
+    content = _skip_as_problems(content, forbidden)
 
     report = queue.skip_unready(content)
     if selection is None:
         report = report._replace(ready=record_unrepaired_values(wanted, report))
     skipped = wanted.content.written_targets - report.ready.written_targets
-    problems = _group_problems(attempted, retries.list_problems(skipped), retries.skipped) + excess_problems
+    problems = _group_problems(attempted, retries.list_problems(skipped), retries.skipped) + delete_problems
     parts = [_record_waivers(part, waived) for part in divide_changes(wanted, report, earlier, repeated_run)]
     omissions = Omissions(
         skipped_writes=len(skipped),
@@ -313,15 +318,21 @@ def _find_rule_holds(
     requested = [change for change in content.changes if change.target in standing.requested]
     postponed = [change for change in content.changes if change.target in standing.postponed]
     others = [change for change in content.changes if change.target not in waiting]
-    return [*_match_rules(context, requested), *_match_rules(context, others, postponed)]
+    return [*_match_rules(context, requested), *_match_rules(context, others, postponed, requested)]
 
 
 def _match_rules(
-    context: PlanningContext, changes: Sequence[Change], postponed: Sequence[Change] = ()
+    context: PlanningContext,
+    changes: Sequence[Change],
+    postponed: Sequence[Change] = (),
+    requested: Sequence[Change] = (),
 ) -> list[tuple[TargetId, Hold]]:
+    ledger = context.ledger
+    matches = match_approval_rules(
+        changes, context.schema, ledger.approval, ledger.max_deletes, postponed=postponed, requested=requested
+    )
     holds = []
-    for reason, targets in match_approval_rules(changes, context.schema, context.ledger.approval, postponed).items():
-        hold = Hold(cause="approval_rule", reason=reason)
+    for hold, targets in matches.items():
         holds += [(target, hold) for target in targets]
     return holds
 
@@ -329,21 +340,17 @@ def _match_rules(
 # What is skipped
 
 
-def _find_excess_deletes(context: PlanningContext, content: PlanContent) -> dict[TargetId, Occurrence]:
-    """Return all deletes of the safe or the held plan, if the writer would refuse it because of ``max_deletes``."""
-    limit = context.ledger.max_deletes
-    if check_delete_limit(content.deletes, limit) is None:
+def _find_forbidden_deletes(context: PlanningContext, content: PlanContent) -> dict[TargetId, Occurrence]:
+    """Return all deletes if ``max_deletes`` is 0, or raise ``PlanningError`` without ``continue_on_error``."""
+    if context.ledger.max_deletes != 0 or not content.deletes:
         return {}
-    if not context.options.continue_on_error:  # The plan stays whole, and is refused.
-        return {}
-    excess = {}
-    for part in split_at_holds(content):
-        finding = check_delete_limit(part.deletes, limit)
-        if finding is None:
-            continue
-        for delete in part.deletes:
-            excess[delete.target] = Occurrence("max_deletes", format_object(delete.kind, delete.identity), finding)
-    return excess
+    [finding] = build_deletes_forbidden_error().findings
+    if not context.options.continue_on_error:
+        raise PlanningError(finding.message, next_action=finding.next_action)
+    return {
+        delete.target: Occurrence("max_deletes", format_object(delete.kind, delete.identity), finding)
+        for delete in content.deletes
+    }
 
 
 def _group_problems(

@@ -81,6 +81,8 @@ class WantedPlan:
         repeat = self.find_repeat(earlier)
         if repeat is None:
             return self._could_plan(earlier)
+        if earlier.approval.has_lapsed(self.context.ledger.max_deletes):
+            return True  # The limit was raised, so its changes are judged afresh.
         if earlier.target != earlier.recorded_target:
             return True  # A revert has created the node again, and the earlier plan has its old id.
         if not collect_kinds(earlier.change) <= self.context.schema.kinds.keys():

@@ -1,0 +1,49 @@
+"""The title of a request and its buttons say what a decision would do."""
+
+from __future__ import annotations
+
+import pytest
+
+from ledger.core.exit_codes import ExitCode
+from ledger.events.loaded import PlannedChanges
+from ledger.lifecycle.request_labels import label_request
+from ledger.plan.holds import Hold, HoldCause
+from tests.support.harness.cli import SYNC
+from tests.support.harness.installation import Installation
+
+UPDATES = PlannedChanges(other_updates=2)
+
+
+@pytest.mark.parametrize(
+    ("cause", "changes", "approve", "reject"),
+    [
+        ("approval_rule", PlannedChanges(delete=54), "delete 54 objects", "keep the objects"),
+        ("approval_rule", PlannedChanges(delete=1, edits=1), "delete 1 object, overwrite the edit", "change nothing"),
+        ("approval_rule", PlannedChanges(forced=2), "take over 2 values", "keep the owners"),
+        ("mass_delete", PlannedChanges(cleared={"serial_number": 5}), "clear 5 serial numbers", "keep the values"),
+        ("mass_delete", PlannedChanges(unstated={"status": 5}), "stop managing 5 status values", "keep managing them"),
+        ("source_changed", PlannedChanges(released=1), "stop managing 1 object", "keep managing it"),
+        ("similar_key", PlannedChanges(other_creates=1), "create 1 object despite the similar key", "create nothing"),
+        ("reassigned_ids", UPDATES, "trust the row ids: update 2 objects", "match the rows by key"),
+        ("destination_changed", UPDATES, "repair Infrahub: update 2 objects", "keep the values"),
+        ("branch_agnostic", UPDATES, "update 2 objects without a Proposed Change", "keep the values"),
+    ],
+)
+def test_decisions_are_named_by_effect(cause: HoldCause, changes: PlannedChanges, approve: str, reject: str) -> None:
+    labels = label_request(changes, [Hold(cause=cause, reason="it is doubtful")])
+    assert (labels.approve, labels.reject) == (approve, reject)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("cells", "effect"), [({"description": None}, "clear"), ({}, "stop managing")])
+def test_request_names_the_values_that_are_lost(site: Installation, cells: dict[str, None], effect: str) -> None:
+    site.write("abcdef")
+    site.cli.expect(ExitCode.DONE, *SYNC)
+    site.cli.source(*({"name": name, **cells} for name in "abcde"), {"name": "f", "description": "old"})
+    if not cells:  # The field leaves the mapping.
+        config = site.cli.folder / "config.yml"
+        config.write_text("".join(line for line in config.read_text().splitlines(True) if "description" not in line))
+    values = "5 descriptions" if cells else "6 descriptions"
+    run = site.cli.read(ExitCode.APPROVAL_MISSING, *SYNC)["held_run"]
+    assert run["title"] == f"tags: {values} lost"
+    assert f"(to {effect} {values})" in site.cli.expect(ExitCode.DONE, "show", run["run_id"])
