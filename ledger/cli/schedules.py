@@ -146,7 +146,8 @@ def _list_tasks(settings: Settings, status: SyncStatus) -> list[str]:
         for run_id in status.waiting_runs:
             subject = "Changes" if run_id == status.waiting_run else "Later changes"
             url = settings.build_review_url(status.binding_id, run_id)
-            tasks.append(f"{subject} wait for a decision. See `apply-ledger show {run_id}` or {url}")
+            title = status.waiting_titles.get(run_id, run_id)
+            tasks.append(f"{subject} wait for a decision: {title}. See `apply-ledger show {run_id}` or {url}")
     if status.proposal:
         tasks.append(f"Changes wait for a merge: {status.proposal.url}")
     tasks += [describe_rejected_run(run_id) for run_id in status.rejected_runs]

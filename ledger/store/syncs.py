@@ -455,7 +455,7 @@ def _add_runs(status: SyncStatus, runs: _NotableRuns, summary: PassSummary, idle
     requests = sorted((run.approval for run in runs.waiting if run.approval), key=lambda request: request.seniority)
     if requests:
         facts.update(waiting_run=requests[0].run_id, waiting_runs=[request.run_id for request in requests])
-        facts["waiting_titles"] = {run.run_id: run.title.partition(": ")[2] for run in runs.waiting}
+        facts["waiting_titles"] = {run.run_id: run.request_labels.title for run in runs.waiting}
         facts["waiting_since"] = requests[0].waiting_since
     rejected = [run for run in runs.rejected if _keeps_changes_out(run, summary)]
     facts["rejected_runs"] = [run.run_id for run in rejected]

@@ -21,7 +21,7 @@ WAITS = ExitCode.APPROVAL_MISSING
 
 @pytest.fixture(autouse=True)
 def load(site: Installation) -> str:
-    """Add the tags d to h under a limit of two deletes, and return that run."""
+    """Create the tags a to h under a limit of two deletes, and return that run."""
     site.cli.declare("max_deletes = 2")
     return str(prune(site, "abcdefgh", ExitCode.DONE)["run"]["run_id"])
 
@@ -62,14 +62,14 @@ async def is_intact(site: Installation) -> bool:
 @pytest.mark.main_scenario
 async def test_approver_can_revert_a_wrong_import(site: Installation, load: str, token: SecretStr) -> None:
     await approve(site, revert(site, load, WAITS), token)
-    assert (read_names(site), await is_intact(site)) == ("abc", True)
+    assert (read_names(site), await is_intact(site)) == ("", True)
 
 
 async def test_revert_under_a_raised_limit_supersedes_the_one_that_waits(site: Installation, load: str) -> None:
     first = revert(site, load, WAITS)
-    site.cli.declare("max_deletes = 5")
+    site.cli.declare("max_deletes = 8")
     revert(site, load, ExitCode.DONE)
-    assert (read_names(site), (await site.app.get_run(first)).status) == ("abc", "superseded")
+    assert (read_names(site), (await site.app.get_run(first)).status) == ("", "superseded")
 
 
 async def test_each_raise_of_the_limit_supersedes_the_request(site: Installation) -> None:
@@ -117,14 +117,6 @@ async def test_remainder_within_the_limit_waits_until_that_is_raised(site: Insta
     site.cli.declare("max_deletes = 3")
     prune(site, "abcde", ExitCode.DONE)
     assert read_names(site) == "abcdef"
-
-
-async def test_approved_deletes_are_proposed_and_stay_so(site: Installation, token: SecretStr) -> None:
-    run_id = request(site, "abcde", "--propose")
-    assert await approve(site, run_id, token) == "proposed"
-    site.cli.declare("max_deletes = 3")
-    prune(site, "abcde", ExitCode.DONE, "--propose")
-    assert ((await site.app.get_run(run_id)).status, await is_intact(site)) == ("proposed", True)
 
 
 async def test_limit_of_zero_overrides_an_approval(site: Installation, token: SecretStr) -> None:

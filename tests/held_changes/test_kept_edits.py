@@ -31,6 +31,7 @@ async def require_left_alone(net: Network) -> None:
         assert (result.exit_code, set(result.plan.dispositions)) == (ExitCode.DONE, {"left_alone"})
         status = await get_sync(net.context, "net")
         assert (status.state, status.rejected_runs, status.kept_edits > 0) == ("in_sync", (), True)
+    assert [(item.name, item.field) for item in await check_drift(net.context) if not item.kept_by] == []
 
 
 @pytest.mark.main_scenario

@@ -46,4 +46,5 @@ def test_request_names_the_values_that_are_lost(site: Installation, cells: dict[
     values = "5 descriptions" if cells else "6 descriptions"
     run = site.cli.read(ExitCode.APPROVAL_MISSING, *SYNC)["held_run"]
     assert run["title"] == f"tags: {values} lost"
+    assert f"{values} lost" in site.cli.expect(ExitCode.DONE, "status")
     assert f"(to {effect} {values})" in site.cli.expect(ExitCode.DONE, "show", run["run_id"])

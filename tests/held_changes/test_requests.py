@@ -316,6 +316,17 @@ async def test_both_requests_are_proposed_one_after_the_other(team: ApprovalTeam
     assert (team.names, team.site.read()["a"]) == ("abxyz", "new")
 
 
+async def test_too_many_deletes_are_proposed_once_approved_and_outlast_a_raised_limit(team: ApprovalTeam) -> None:
+    await team.start("abcde", '"never"\nmax_deletes = 1')
+    team.policy = Policy(deliver="proposed_change")
+    run = await team.request("abc")
+    await team.approve(run, "proposed")
+    team.site.cli.declare("max_deletes = 2")
+    team.site.cli.expect(ExitCode.DONE, *SYNC, "--prune", "--propose")
+    assert (await team.site.app.get_run(run)).status == "proposed"
+    assert all(report.is_intact for report in (await verify(team.site.context, log_only=True)).reports)
+
+
 async def test_document_that_grows_keeps_its_request(team: ApprovalTeam) -> None:
     await team.start("abc")
     cli = team.site.cli

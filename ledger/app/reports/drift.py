@@ -145,7 +145,7 @@ async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, ki
     await unclaimed.resolve_peers(objects.values())
     links = await asyncio.to_thread(_collect_links, objects, unclaimed, schema)
     await _excuse_removed_links(ledger, row.id, objects, links)
-    comparison = _Comparison(reader, lookup, links, await _read_kept_edits(ledger, row.id))
+    comparison = _Comparison(reader, lookup, links, await _read_kept_edits(ledger, row.id, objects.values()))
 
     found: list[DriftView] = []
     for batch in iter_batches(_select_objects(objects.values(), schema, kind), _BATCH_SIZE):
@@ -570,13 +570,22 @@ def _list_unknown_peers(write: FieldWrite) -> list[Any]:
 # Step 3: the comparison
 
 
-async def _read_kept_edits(ledger: Ledger, binding_id: int) -> dict[str, list[HeldChange]]:
-    """Return the rejected repairs of manual edits, by target."""
+async def _read_kept_edits(ledger: Ledger, binding_id: int, objects: Iterable[_KnownObject]) -> dict[str, list[HeldChange]]:
+    """Return the rejected repairs of manual edits, by the id of the node that was edited or deleted."""
     rejections = [item for item in await ledger.list_rejections(binding_id) if "manual_edit" in item.causes]
     kept: dict[str, list[HeldChange]] = defaultdict(list)
+    creates: dict[str, HeldChange] = {}
     for held in await ledger.list_changes(binding_id, rejections):
-        if held.keeps_edit:
+        if held.keeps_edit and held.change.action == "create":
+            creates[held.target] = held
+        elif held.keeps_edit:
             kept[held.target].append(held)
+    deleted_kinds = {held.change.kind for held in creates.values()}
+    for item in objects:
+        if item.node is not None and item.kind in deleted_kinds:
+            create_id = canonical_operation_id("create", item.kind, item.node.identity)
+            if create_id in creates:
+                kept[item.id].append(creates[create_id])
     return kept
 
 
@@ -620,8 +629,7 @@ class _Comparison:
                         drifted.append((node, item, name))
             elif item.claimants:  # Once no source maps an object, deleting it is what its recorded delete asks for.
                 view = _build_view(node, item, field=None, expected=None, current=None)
-                create_id = canonical_operation_id("create", node.kind, node.identity)
-                found.append(_mark_kept(view, self.kept.get(create_id, ())))
+                found.append(_mark_kept(view, self._list_kept_deletions(item.id)))
 
         # Naming the current peers takes requests, so the values of the whole batch are described at once.
         fields = [(observed_by_id[item.id], name) for _, item, name in drifted]
@@ -631,9 +639,25 @@ class _Comparison:
         for (node, item, name), value in zip(drifted, values, strict=True):
             view = _build_view(node, item, name, self._describe_baseline(item, name), value)
             choices = [held for held in self.kept.get(item.id, ()) if self._keeps(held, observed_by_id[item.id], name)]
-            view = _mark_kept(view, choices)
+            view = _mark_kept(view, choices or self._explain_lost_peers(observed_by_id[item.id], name))
             found.append(view.model_copy(update={"edit_author": authors.get((item.id, name))}))
         return found
+
+    def _list_kept_deletions(self, node_id: str) -> list[HeldChange]:
+        return [held for held in self.kept.get(node_id, ()) if held.change.action == "create"]
+
+    def _explain_lost_peers(self, observed: ObservedObject, name: str) -> list[HeldChange]:
+        """Return the kept deletions of a relationship's peers, if it differs in nothing else."""
+        if name in observed.attributes:
+            return []
+        peer_ids = {peer.id for peer in _list_compared_peers(observed, name)}
+        choices = []
+        for peer_id in sorted(peer_ids.symmetric_difference(self.links.get_peers(_End(observed.id, name)))):
+            deletions = self._list_kept_deletions(peer_id)
+            if not deletions:
+                return []
+            choices += deletions
+        return choices
 
     def _keeps(self, held: HeldChange, observed: ObservedObject, name: str) -> bool:
         """Return whether a field has no other edit than the one that a rejection has kept."""
