@@ -145,7 +145,7 @@ async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, ki
     await unclaimed.resolve_peers(objects.values())
     links = await asyncio.to_thread(_collect_links, objects, unclaimed, schema)
     await _excuse_removed_links(ledger, row.id, objects, links)
-    comparison = _Comparison(reader, lookup, links, await _read_kept_edits(ledger, row.id, objects.values()))
+    comparison = _Comparison(reader, schema, lookup, links, await _read_kept_edits(ledger, row.id, objects.values()))
 
     found: list[DriftView] = []
     for batch in iter_batches(_select_objects(objects.values(), schema, kind), _BATCH_SIZE):
@@ -570,7 +570,9 @@ def _list_unknown_peers(write: FieldWrite) -> list[Any]:
 # Step 3: the comparison
 
 
-async def _read_kept_edits(ledger: Ledger, binding_id: int, objects: Iterable[_KnownObject]) -> dict[str, list[HeldChange]]:
+async def _read_kept_edits(
+    ledger: Ledger, binding_id: int, objects: Iterable[_KnownObject]
+) -> dict[str, list[HeldChange]]:
     """Return the rejected repairs of manual edits, by the id of the node that was edited or deleted."""
     rejections = [item for item in await ledger.list_rejections(binding_id) if "manual_edit" in item.causes]
     kept: dict[str, list[HeldChange]] = defaultdict(list)
@@ -587,6 +589,10 @@ async def _read_kept_edits(ledger: Ledger, binding_id: int, objects: Iterable[_K
             if create_id in creates:
                 kept[item.id].append(creates[create_id])
     return kept
+
+
+def _get_shown_peers(held: HeldChange, name: str) -> set[str]:
+    return set(held.change.line.peer_ids.get(name, ())) if held.change.line else set()
 
 
 def _mark_kept(view: DriftView, choices: Sequence[HeldChange]) -> DriftView:
@@ -613,6 +619,7 @@ class _Comparison:
     """Compares batches of objects with the destination."""
 
     reader: InfrahubReader
+    schema: DestinationSchema
     lookup: NodeLookup
     links: _Links
     kept: Mapping[str, Sequence[HeldChange]]
@@ -638,39 +645,40 @@ class _Comparison:
         authors = await self.reader.read_authors(edits)
         for (node, item, name), value in zip(drifted, values, strict=True):
             view = _build_view(node, item, name, self._describe_baseline(item, name), value)
-            choices = [held for held in self.kept.get(item.id, ()) if self._keeps(held, observed_by_id[item.id], name)]
-            view = _mark_kept(view, choices or self._explain_lost_peers(observed_by_id[item.id], name))
+            view = _mark_kept(view, self._list_choices(observed_by_id[item.id], name))
             found.append(view.model_copy(update={"edit_author": authors.get((item.id, name))}))
         return found
 
     def _list_kept_deletions(self, node_id: str) -> list[HeldChange]:
         return [held for held in self.kept.get(node_id, ()) if held.change.action == "create"]
 
-    def _explain_lost_peers(self, observed: ObservedObject, name: str) -> list[HeldChange]:
-        """Return the kept deletions of a relationship's peers, if it differs in nothing else."""
+    def _list_choices(self, observed: ObservedObject, name: str) -> list[HeldChange]:
+        """Return the rejections that keep the edit of a field. There are none if any part of it is not kept."""
+        own = [held for held in self.kept.get(observed.id, ()) if name in held.kept_fields]
         if name in observed.attributes:
-            return []
+            return [held for held in own if self.lookup.matches(observed, name, held.change.observed[name])]
         peer_ids = {peer.id for peer in _list_compared_peers(observed, name)}
+        if own and name not in observed.many:
+            return [held for held in own if _get_shown_peers(held, name) == peer_ids]
+
+        relationship = self.schema.kinds[observed.kind].relationships[name]
         choices = []
         for peer_id in sorted(peer_ids.symmetric_difference(self.links.get_peers(_End(observed.id, name)))):
-            deletions = self._list_kept_deletions(peer_id)
-            if not deletions:
+            # A link is kept with the deletion of its peer, or if either of its ends was shown as it is now.
+            is_linked = peer_id in peer_ids
+            of_link = self._list_kept_deletions(peer_id)
+            of_link += [held for held in own if (peer_id in _get_shown_peers(held, name)) == is_linked]
+            for held in self.kept.get(peer_id, ()):
+                is_known_kind = held.change.kind in self.schema.kinds
+                reverse = self.schema.find_reverse(relationship, held.change.kind) if is_known_kind else None
+                if reverse is None or reverse.name not in held.kept_fields:
+                    continue
+                if (observed.id in _get_shown_peers(held, reverse.name)) == is_linked:
+                    of_link.append(held)
+            if not of_link:
                 return []
-            choices += deletions
+            choices += of_link
         return choices
-
-    def _keeps(self, held: HeldChange, observed: ObservedObject, name: str) -> bool:
-        """Return whether a field has no other edit than the one that a rejection has kept."""
-        if held.change.line is None or name not in held.kept_fields:
-            return False
-        if name in observed.attributes:
-            return self.lookup.matches(observed, name, held.change.observed[name])
-        shown_ids = set(held.change.line.peer_ids.get(name, ()))
-        peer_ids = {peer.id for peer in _list_compared_peers(observed, name)}
-        if name not in observed.many:
-            return peer_ids == shown_ids
-        expected_ids = set(self.links.get_peers(_End(observed.id, name)))
-        return shown_ids.issuperset(peer_ids - expected_ids) and shown_ids.isdisjoint(expected_ids - peer_ids)
 
     def _build_edit(self, observed: ObservedObject, name: str) -> EditedField:
         if name in observed.attributes or name in observed.inherited:
