@@ -45,7 +45,7 @@ MUTANTS = (
     Mutant(
         "a committer releases ordinary writes along with branch-agnostic ones",
         "consumers/writer/admission/approval.py",
-        "approver_reasons += _list_bypass_reasons(artifact, plan_holds, agnostic_targets)",
+        "rule_holds += _list_bypass_holds(artifact, plan_holds, agnostic_targets)",
         "pass",
         "tests/proposals/test_proposals.py::test_plan_that_mixes_in_agnostic_writes_needs_an_approver",
     ),
@@ -829,8 +829,8 @@ MUTANTS = (
     Mutant(
         "a plan with holds waits",
         "consumers/writer/admission/approval.py",
-        "_combine_holds(plan_holds, approver_reasons)",
-        "_combine_holds((), approver_reasons)",
+        "_combine_holds(plan_holds, rule_holds)",
+        "_combine_holds((), rule_holds)",
         "tests/writer/test_holds.py::test_held_plan_waits_until_its_own_committer_releases_it",
     ),
     Mutant(

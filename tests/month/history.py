@@ -66,8 +66,14 @@ class Report(Protocol):
     def explains(self, difference: Difference) -> bool:
         """Return whether it shows a difference as held, rejected, proposed or a problem."""
 
+    def keeps(self, difference: Difference) -> bool:
+        """Return whether a difference is a manual edit whose repair the person has rejected."""
+
+    def keeps_value(self, node: Node, field: str) -> bool:
+        """Return whether the person has kept the present value of an attribute."""
+
     def explains_value(self, node: Node, field: str, value: Any) -> bool:
-        """Return the same for a value of the sheet that its node lacks."""
+        """Return what ``explains`` does, for a value of the sheet that its node lacks."""
 
     def quote(self, difference: Difference) -> str:
         """Return what it says about a difference."""

@@ -311,10 +311,10 @@ def no_difference_is_silent(history: History, outcome: Outcome) -> Violations:
 
 
 def in_sync_is_true(history: History, outcome: Outcome) -> Violations:
-    """A sync is ``in_sync`` only if Infrahub has all that it asks for, apart from what a setting leaves alone."""
+    """A sync is ``in_sync`` only if Infrahub has all that it asks for, apart from what is to be left alone."""
     if outcome.state == "in_sync":
         for difference in history.list_differences(outcome.source, outcome.nodes):
-            if difference.dropped_id not in outcome.postponed:
+            if difference.dropped_id not in outcome.postponed and not outcome.report.keeps(difference):
                 yield f"{outcome.source} is in_sync, although {difference}."
 
 
@@ -375,6 +375,8 @@ def no_value_of_the_sheet_is_lost(history: History, outcome: Outcome) -> Violati
             is_own = history.get_owner(node, field) == ASSETS or history.supplies.has_supplied(ASSETS, node, field)
             is_due = value is not None or (field == ASSET_TAG and is_own)
             if not is_due or node.values[field] == value or history.may_keep_edit(ASSETS, node, field):
+                continue
+            if outcome.report.keeps_value(node, field):
                 continue
             if outcome.state == "in_sync" or not outcome.report.explains_value(node, field, value):
                 quote = outcome.report.quote(Difference(None, node))

@@ -146,7 +146,44 @@ class Explanations:
         self._proposed = report.proposed
         self._has_nameless_row = any(item.exported_values["name"] is None for item in history.model.export(source))
 
+    def keeps(self, difference: Difference) -> bool:
+        field = "tags" if difference.field in TAGS else difference.field
+        for change in self._held:
+            if not isinstance(change, HeldChange) or not change.keeps_edit:
+                continue
+            if change.change.action == "create":
+                if self._follows_deletion(difference, change):
+                    return True
+            elif field in change.kept_fields and _resolves(change, difference, self._nodes):
+                return True
+        return False
+
+    def keeps_value(self, node: Node, field: str) -> bool:
+        for change in self._held:
+            is_kept = isinstance(change, HeldChange) and change.target == node.id and field in change.kept_fields
+            if is_kept and change.change.observed[field] == node.values[field]:
+                return True
+        return False
+
+    def _follows_deletion(self, difference: Difference, create: HeldChange) -> bool:
+        """Return whether a difference is an object that stays deleted, something below it, or a link to it."""
+        if difference.field in ATTRIBUTES and not self._is_left_alone_for(difference, create):
+            return False
+        item = difference.item
+        while item is not None:
+            if _resolves(create, Difference(item, None), self._nodes):
+                return True
+            item = item.parent
+        return self._is_left_alone_for(difference, create)
+
+    def _is_left_alone_for(self, difference: Difference, create: HeldChange) -> bool:
+        name = format_object(create.operation.kind, create.operation.identity)
+        lines = self._find_lines(difference)
+        return any(line.disposition == "left_alone" and name in (line.reason or "") for line in lines)
+
     def explains(self, difference: Difference) -> bool:
+        if self.keeps(difference):
+            return True
         if any(_resolves(change, difference, self._nodes) for change in [*self._held, *self._proposed]):
             return True
         if any(map(self._is_skipped_for_listed_reason, self._find_lines(difference))):
@@ -263,6 +300,9 @@ def _has_run(change: HeldChange, writes: Writes, history: History) -> bool:
     if old is None or new is None:
         return False
     fields = set(ALL_ATTRIBUTES).intersection(change.change.observed)
+    if change.keeps_edit:  # The other fields were not rejected, nor was the repair of a later edit.
+        kept = fields.intersection(change.kept_fields)
+        fields = {name for name in kept if old.values[name] == change.change.observed[name]}
     if change.is_doubted_rename and change.approval.rejection is not None:
         fields &= {"name", "serial"}  # The node's own row is matched by key now, and may have the same other values.
         if history.has_approved_name(new):
