@@ -95,7 +95,7 @@ async def test_approver_approves_a_plan(window: MonitoredPage, writable: Writabl
     async with open_window(browser, window.origin) as approver:
         await approver.log_in(writable.server.tokens[Role.APPROVER], "/bindings/1/runs/run-approved/review")
         await approver.page.get_by_label("Reason").fill("checked with the NOC")
-        await approver.page.get_by_role("button", name="Create 3 objects").click()
+        await approver.page.get_by_role("button", name="Create 1 object").click()
         await expect(approver.page.locator("main")).to_contain_text("Approved by the approver")
         await approver.require_clean()
 
