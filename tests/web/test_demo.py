@@ -82,9 +82,9 @@ async def test_visitor_decides_what_needs_attention(tmp_path: Path) -> None:
 
             await sign_in(window, "grace")
             await attend_to(window, "netbox", RETIRED_ROUTER)
-            await decide(window, "Approve and apply")
+            await decide(window, "Delete")
             await attend_to(window, "assets", EDITED_SWITCH)
-            await decide(window, "Approve and apply")
+            await decide(window, "Overwrite the edit")
             await attend_to(window, "discovery", DISPUTED_SWITCH)
 
             await window.open("/")
