@@ -56,6 +56,7 @@ nav:
           - how-to/dashboard.md
           - how-to/conflicts-and-drift.md
           - how-to/revert.md
+          - how-to/freeze.md
       - Teams:
           - how-to/approvals.md
           - how-to/proposed-changes.md

@@ -526,6 +526,34 @@ MUTANTS = (
         "tests/audit/test_lookup.py::test_object_that_takes_a_name_does_not_inherit_its_past",
     ),
     Mutant(
+        "an operation starts during a freeze",
+        "sql/migrations/0025_freezes.sql",
+        "if p_next is not null and v_next is distinct from v_marker then\n            perform",
+        "if false then\n            perform",
+        "tests/writer/test_freezes.py::test_freeze_lets_only_the_operation_in_flight_finish",
+    ),
+    Mutant(
+        "a branch-agnostic write gets around a freeze",
+        "sql/migrations/0025_freezes.sql",
+        "(stops_all_writes or not p_stays_on_branch)",
+        "stops_all_writes",
+        "tests/branches/test_agnostic_writes.py::test_freeze_of_the_default_branch_stops_only_agnostic_writes",
+    ),
+    Mutant(
+        "a delivery goes on during a freeze",
+        "ledger/infrahub/branches.py",
+        "await self.before_write()",
+        "pass",
+        "tests/writer/test_delivery.py::test_freeze_halts_a_delivery_at_every_step",
+    ),
+    Mutant(
+        "verify accepts a write during a freeze",
+        "ledger/audit/verify.py",
+        "self._freeze = self._freeze or body",
+        "self._freeze = body",
+        "tests/writer/test_freezes.py::test_verify_reports_every_write_but_the_one_in_flight",
+    ),
+    Mutant(
         "G2 settle period blocks the next request",
         "sql/migrations/0000_schema.sql",
         "if p_binding.settle_until > clock_timestamp() then",
@@ -647,8 +675,8 @@ MUTANTS = (
     Mutant(
         "G4 in-flight marker is stored",
         "consumers/writer/log.py",
-        "self._append(attempt, ())",
-        "self._append(None, ())",
+        "self._append(attempt, (),",
+        "self._append(None, (),",
         "tests/writer/test_apply.py::test_marker_is_durable_before_the_request",
     ),
     Mutant(

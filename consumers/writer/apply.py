@@ -22,7 +22,7 @@ from ledger.core import telemetry
 from ledger.core.errors import ApplyLedgerError, Finding, Remedy
 from ledger.core.principal import WRITER
 from ledger.core.text import sanitize_message
-from ledger.database.errors import SettlePeriodError, StoreError
+from ledger.database.errors import DestinationFrozenError, SettlePeriodError, StoreError
 from ledger.events.catalog import (
     MAY_HAVE_WRITTEN,
     WRITER_CANCELLED,
@@ -94,7 +94,7 @@ class ApplyLoop:
 
         Raises:
             RefusedMidway: The destination has changed during the run.
-            MergeInProgress, ShutdownRequested: The run stays open.
+            MergeInProgress, ShutdownRequested, DestinationFrozenError: The run stays open.
             StoreError, LeaseLostError: This process cannot record anything more.
             DestinationUnavailableError, LeaseExpiringError: A check could not be made. The run stays open.
             CancelledError: An operation in flight was recorded as unknown. Without one, the run stays open.
@@ -104,7 +104,7 @@ class ApplyLoop:
             await self._apply_remaining()
         except StopRequested as stop:
             await self._end_on_request(stop)
-        except ShutdownRequested:
+        except (ShutdownRequested, DestinationFrozenError):
             await self._log.flush()
             raise
         except (RefusedMidway, MergeInProgress, StoreError, LeaseLostError):
@@ -188,6 +188,7 @@ class ApplyLoop:
         """Wait until the operation may be sent, and store its in-flight marker."""
         self._may_have_sent = False
         self._is_sure_refusal = False
+        stays_on_branch = attempt.operation_id not in self._plan.agnostic_operations
         while True:
             await self._wait_until_settled()
             if operation.is_executed_delete:
@@ -195,7 +196,7 @@ class ApplyLoop:
                 await self._control.raise_if_requested()
             await self._keeper.renew_if_needed()
             try:
-                await self._log.begin(attempt)
+                await self._log.begin(attempt, stays_on_branch=stays_on_branch)
             except SettlePeriodError as error:  # The database's clock decides.
                 self._keeper.extend_settle_period(max(float(error.facts.get("seconds", 0.0)), _MIN_SETTLE_WAIT))
             else:

@@ -23,7 +23,13 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.cancellation import run_shielded
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
-from ledger.database.errors import FencedError, LedgerUnavailableError, SettlePeriodError, StoreError
+from ledger.database.errors import (
+    DestinationFrozenError,
+    FencedError,
+    LedgerUnavailableError,
+    SettlePeriodError,
+    StoreError,
+)
 from ledger.database.log import InFlight, Lease
 from ledger.events.catalog import Body, NewEvent, new_event
 from ledger.store.inbox import CommandState
@@ -62,9 +68,10 @@ async def run_to_completion(work: Coroutine[Any, Any, _T]) -> _T:
     Cancelling an append would not undo it. It would only leave its result unknown (G4).
     """
     outcome = await run_shielded(work)
-    # An error ends the run, so it may replace the cancellation. The exception is SettlePeriodError, after which the
-    # caller waits and goes on.
-    error_ends_run = outcome.error is not None and not isinstance(outcome.error, SettlePeriodError)
+    # An error ends the run, so it may replace the cancellation. After a settle period or a freeze, however, the caller
+    # waits and goes on.
+    is_delay = isinstance(outcome.error, (SettlePeriodError, DestinationFrozenError))
+    error_ends_run = outcome.error is not None and not is_delay
     if outcome.cancelled is not None and not error_ends_run:
         raise outcome.cancelled
     return outcome.result()
@@ -120,6 +127,7 @@ class LeaseKeeper:
         events: Sequence[NewEvent],
         *,
         in_flight: InFlight | None = None,
+        stays_on_branch: bool = False,
         settle: float | None = None,
         close_commands: Sequence[tuple[int, CommandState]] = (),
     ) -> None:
@@ -139,6 +147,7 @@ class LeaseKeeper:
                     self.lease,
                     events,
                     in_flight=in_flight,
+                    stays_on_branch=stays_on_branch,
                     settle=settle,
                     close_commands=close_commands,
                     known_head=self.head,

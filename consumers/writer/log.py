@@ -64,13 +64,13 @@ class RunLog:
         self._queued: list[NewEvent] = []
         self._settle: float | None = None
 
-    async def begin(self, attempt: AttemptKey) -> None:
+    async def begin(self, attempt: AttemptKey, *, stays_on_branch: bool) -> None:
         """Append the queued events and the marker of ``attempt`` in one transaction.
 
         Raises:
-            SettlePeriodError: The database does not allow a write yet. The events stay queued.
+            SettlePeriodError, DestinationFrozenError: The database does not allow a write yet. The events stay queued.
         """
-        await run_to_completion(self._append(attempt, ()))
+        await run_to_completion(self._append(attempt, (), stays_on_branch=stays_on_branch))
 
     def add_outcome(self, attempt: AttemptKey, outcome: OutcomeBody, *, is_sure_refusal: bool = False) -> None:
         """Queue the outcome of an attempt. A request that may still be running starts a settle period."""
@@ -144,9 +144,21 @@ class RunLog:
         self._queued.append(event)
         self.history.add_queued(event)
 
-    async def _append(self, attempt: AttemptKey | None, close_commands: Sequence[tuple[int, CommandState]]) -> None:
+    async def _append(
+        self,
+        attempt: AttemptKey | None,
+        close_commands: Sequence[tuple[int, CommandState]],
+        *,
+        stays_on_branch: bool = False,
+    ) -> None:
         marker = None if attempt is None else InFlight(self.history.run_id, attempt.ordinal, attempt.number)
-        await self.keeper.append(self._queued, in_flight=marker, settle=self._settle, close_commands=close_commands)
+        await self.keeper.append(
+            self._queued,
+            in_flight=marker,
+            stays_on_branch=stays_on_branch,
+            settle=self._settle,
+            close_commands=close_commands,
+        )
         self._queued = []
         self._settle = None
         self.in_flight = attempt

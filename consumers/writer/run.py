@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -34,6 +34,7 @@ from consumers.writer.control import ControlledReader, RunControl, ShutdownReque
 from consumers.writer.delivery.branch_delivery import BranchDelivery, check_delivery
 from consumers.writer.delivery.branches import prepare_branch
 from consumers.writer.delivery.proposals import remove_expired_branches, withdraw_own_proposal, withdraw_rival_proposals
+from consumers.writer.freezes import check_default_branch, find_agnostic_operations
 from consumers.writer.history import RunHistory
 from consumers.writer.lease import LeaseGuard
 from consumers.writer.log import RunLog
@@ -53,6 +54,7 @@ from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, Re
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import WRITER
 from ledger.core.telemetry import Attributes, span
+from ledger.database.errors import DestinationFrozenError
 from ledger.database.log import BindingRow
 from ledger.events.catalog import (
     ApprovalRequested,
@@ -111,7 +113,7 @@ class RunOutcome:
 async def execute_command(
     session: WriterSession, command: RunCommand, signals: Signals, *, may_hand_over: bool = False
 ) -> RunOutcome:
-    """Execute a commit, resume or narrow command until its run ends or the process shuts down.
+    """Execute a commit, resume or narrow command until its run ends, the process shuts down or a freeze begins.
 
     Raises:
         StoreError, LeaseLostError: This process cannot record anything more.
@@ -122,9 +124,13 @@ async def execute_command(
     await session.check_log()
     outcome = None
     while outcome is None:
-        # A merge can change objects, their owners and the branch itself, so the rest of the run is admitted again.
-        with suppress(MergeInProgress):
+        try:
             outcome = await _execute(session, command, signals, may_hand_over=may_hand_over)
+        except MergeInProgress:
+            continue  # A merge can change objects, their owners and the branch itself, so the rest is admitted again.
+        except DestinationFrozenError:
+            await session.update_projections()  # The run may stay open for days.
+            return RunOutcome(command.run_id, run=None)
     if outcome.run is not None:
         if not signals.is_set():
             await remove_expired_branches(session)
@@ -203,6 +209,7 @@ class _Run:
         self._keeper.hooks.on_failpoint(Failpoint.BEFORE_ADMISSION)
         async with AsyncExitStack() as resources:
             try:
+                await self._require_unfrozen()
                 await check_writes(self._session, self._control, self._log)  # Admission relies on what this finds.
                 raw = await self._read_plan(resources)
                 destination = await self._control.read(partial(self._open_destination, resources))
@@ -234,6 +241,13 @@ class _Run:
             return await self._apply(plan, base)
 
     # Admission
+
+    async def _require_unfrozen(self) -> None:
+        try:
+            await self._ledger.require_unfrozen(self._session.binding_id)
+        except DestinationFrozenError:
+            await self._control.raise_if_stopped()  # A stop does not wait for the end of the freeze.
+            raise
 
     async def _read_plan(self, resources: AsyncExitStack) -> RawPlanArtifact:
         if await self._ledger.is_remainder(self._approval_binding_id, self._run_id):
@@ -363,6 +377,11 @@ class _Run:
     # Applying
 
     async def _apply(self, plan: AdmittedPlan, base: BindingRow | None) -> RunOutcome:
+        if base is not None and not self._is_delivered:  # Elsewhere, the default branch's freeze stops every write.
+            agnostic = await asyncio.to_thread(find_agnostic_operations, plan, self._history)
+            plan = replace(plan, agnostic_operations=frozenset(agnostic))
+        if findings := await self._check_default_branch(plan, base):
+            return await self._refuse(findings)
         await self._record_start(base)
         check = partial(check_writes, self._session, self._control, self._log, plan.artifact)
         loop = ApplyLoop(plan, self._log, self._control, self._guard, self._policy, self._command.inbox_id, check)
@@ -372,7 +391,16 @@ class _Run:
             return RunOutcome(self._run_id, run=None)
         except RefusedMidway as refusal:
             return await self._refuse(refusal.findings)
+        except DestinationFrozenError:
+            if findings := await self._check_default_branch(plan, base):
+                return await self._refuse(findings)
+            raise
         return RunOutcome.from_history(self._history)
+
+    async def _check_default_branch(self, plan: AdmittedPlan, base: BindingRow | None) -> Sequence[Finding]:
+        if base is None or not plan.agnostic_operations:
+            return ()
+        return await check_default_branch(self._ledger, self._session.binding_id, base.id, self._run_id)
 
     async def _record_start(self, base: BindingRow | None) -> None:
         """Record ``run.started`` or ``run.resumed``, unless the last writer left the run open."""

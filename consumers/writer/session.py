@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 
 import structlog
 
@@ -58,9 +59,13 @@ class WriterSession:
 
     @asynccontextmanager
     async def open_branches(self) -> AsyncIterator[BranchClient]:
-        """Connect to the server. Every request is checked against the lease."""
+        """Connect to the server. Every request is checked against the lease.
+
+        These writes have no in-flight marker, so each asks the database, and can raise ``DestinationFrozenError``.
+        """
         await self.keeper.renew_if_needed()
         async with self.opener(self.binding, run_id="", guard=LeaseGuard(self.keeper)) as destination:
+            destination.branches.before_write = partial(self.ledger.require_unfrozen, self.binding_id)
             yield destination.branches
 
     async def update_projections(self) -> None:

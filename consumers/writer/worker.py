@@ -22,6 +22,7 @@ import structlog
 
 from consumers.writer.commands import prepare_queue
 from consumers.writer.control import ShutdownRequested, Signals, wait_for_any
+from consumers.writer.freezes import select_executable
 from consumers.writer.lease import LeaseExpiringError, LeaseLostError, read_clock
 from consumers.writer.recovery.checks import check_leftover_writes
 from consumers.writer.recovery.outages import OutageRecovery
@@ -209,8 +210,9 @@ class _Supervisor:
                     return True  # The first claim registers it.
                 notified = listener.subscribe(row.id)
                 notified.clear()
-                commands = await ledger.list_open_commands(row.id)
-                has_work = self._is_policy_due() or bool(commands)
+                commands = await select_executable(ledger, row.id, await ledger.list_open_commands(row.id))
+                # What a dead writer has left in flight is recorded and checked even during a freeze.
+                has_work = self._is_policy_due() or bool(commands) or row.in_flight is not None
                 has_checks = bool(await ledger.list_unchecked_writes(row.id))
                 is_check_due = has_checks and row.settle_for == 0 and read_clock() >= self._next_check_at
                 if (has_work or is_check_due) and not row.has_live_lease:
@@ -264,7 +266,8 @@ class _Supervisor:
             await self._try_publishing_policy(session)
         while not stop.is_set():
             session.keeper.raise_if_lost()
-            commands = await prepare_queue(session.ledger, session.keeper)
+            queue = await prepare_queue(session.ledger, session.keeper)
+            commands = await select_executable(session.ledger, session.binding_id, queue)
             if not commands:
                 if session.keeper.seconds_to_settle <= 0:
                     await self._check_writes(session, stop)

@@ -144,7 +144,7 @@ class BindingWriter:
         interrupted: asyncio.Event | None = None,
         shutdown: asyncio.Event | None = None,
     ) -> RunOutcome:
-        """Claim the binding and execute its commands in order, until the given run has ended.
+        """Claim the binding and execute its commands in order, until the given run has ended or meets a freeze.
 
         Args:
             run_id: The run to wait for. It must have been committed or resumed.
@@ -167,7 +167,9 @@ class BindingWriter:
                 if commands[0].run_id == run_id:
                     return await execute_command(session, commands[0], signals)
                 await require_files(session.ledger, session.binding_id, commands[0], self.settings.artifact_root)
-                await execute_command(session, commands[0], signals)
+                earlier = await execute_command(session, commands[0], signals)
+                if earlier.run is None:
+                    break
         return RunOutcome(run_id, run=None)
 
 

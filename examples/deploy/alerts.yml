@@ -38,10 +38,12 @@ groups:
       # A sync that has never succeeded has the timestamp 0, so `for` is the time allowed for its first pass.
       # Give daily syncs a rule of their own, and exclude configurations that you run by hand with {sync!~"..."}.
       # A document without a schedule has no such timestamp.
+      # After a pause or a freeze, `for` is also the time allowed to catch up.
       - alert: ApplyLedgerSyncStale
         expr: >-
           time() - max by (url, branch, sync) (apply_ledger_sync_last_success_timestamp_seconds) > 7200
           unless on (url, branch, sync) apply_ledger_sync_state{state="paused"} == 1
+          unless on (url, branch) apply_ledger_frozen == 1
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -65,8 +67,11 @@ groups:
           summary: The sync {{ $labels.sync }} to {{ $labels.url }} [{{ $labels.branch }}] has been behind for 3 days.
           description: "`apply-ledger syncs NAME` names the request, proposal or rejection, and what to do."
 
+      # The commands that a freeze has kept waiting get their half hour after it.
       - alert: ApplyLedgerCommandsWaiting
-        expr: max by (url, branch) (apply_ledger_oldest_open_command_age_seconds) > 1800
+        expr: >-
+          max by (url, branch) (apply_ledger_oldest_open_command_age_seconds) > 1800
+          unless on (url, branch) max_over_time(apply_ledger_frozen[30m]) == 1
         labels: {severity: warning}
         annotations:
           summary: A command for {{ $labels.url }} [{{ $labels.branch }}] has been open for half an hour.
@@ -78,6 +83,7 @@ groups:
         expr: >-
           max by (url, branch) (apply_ledger_open_commands) > 0
           unless on (url, branch) max by (url, branch) (apply_ledger_lease_held) == 1
+          unless on (url, branch) apply_ledger_frozen == 1
         for: 5m
         labels: {severity: critical}
         annotations:

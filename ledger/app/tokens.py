@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from pydantic import SecretStr, TypeAdapter, ValidationError
 
-from ledger.core.errors import NotFoundError, UsageError
+from ledger.core.errors import ForbiddenError, NotFoundError, UsageError
 from ledger.core.principal import Principal
 from ledger.database.errors import LedgerPermissionError
 from ledger.events.commit import SourceName
@@ -94,6 +94,14 @@ class Caller:
     def token_id(self) -> str | None:
         """The ID of the caller's token, or None in local mode."""
         return self.principal.via
+
+    def require_all_sources(self, action: str) -> None:
+        """Raise ``ForbiddenError`` if the token is bound to sources. ``action`` completes "may not ..."."""
+        if self.sources is not None:
+            raise ForbiddenError(
+                f"{self.principal} acts only for {', '.join(sorted(self.sources))}, and so may not {action}.",
+                next_action="use a token that is not bound to a source",
+            )
 
 
 def redact_tokens(text: str) -> str:

@@ -22,6 +22,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, label_equal_values, load_runs
 from ledger.audit.checkpoint import parse_checkpoint_event
 from ledger.audit.evidence import EvidenceEnd, find_ledger_end, get_export_end
+from ledger.audit.freezes import Halt, list_halts
 from ledger.audit.refusals import Refusal, list_refusals
 from ledger.audit.verify import VerifyReport
 from ledger.core.principal import Principal
@@ -137,6 +138,7 @@ class Summary:
     unchecked_values: Counter[LoggedRun] = field(default_factory=Counter)
     unchecked_runs: list[UncheckedRun] = field(default_factory=list)
     refusals: list[Refusal] = field(default_factory=list)
+    halts: list[Halt] = field(default_factory=list)
     first_rules: dict[str, str] = field(default_factory=dict)
     last_rules: dict[str, str] = field(default_factory=dict)
     policy_changes: list[SettingChange] = field(default_factory=list)
@@ -200,6 +202,7 @@ async def stream_report(
             previous = writes[-1]
         await _add_runs(ledger, selection, summary)
         await _add_policy(ledger, selection, summary)
+        summary.halts = await list_halts(ledger, selection)
         summary.refusals = await list_refusals(ledger, selection)
         summary.losses = await _list_losses(ledger, selection)
         checkpoint = await _find_signed_head(ledger, where, selection, verification)

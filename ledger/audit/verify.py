@@ -39,6 +39,8 @@ from ledger.events.catalog import (
     BranchClosed,
     BranchOpened,
     Checkpoint,
+    DestinationFrozen,
+    DestinationUnfrozen,
     EventKind,
     LossAccepted,
     PlanCommitted,
@@ -142,6 +144,8 @@ class Check(StrEnum):
     APPROVALS = "approvals"
     """A held plan started only after it was approved, and by a second person if an approval rule applied. No
     plan bypassed a required Proposed Change."""
+    FREEZES = "freezes"
+    """No run started during a freeze, and nothing was sent but the operation that was in flight when it began."""
     MERGES = "merges"
     """The log of each merged branch passes these checks, and has the events that the merge names."""
     TABLES = "tables"
@@ -421,6 +425,7 @@ class _LogVerifier:
         self._positions_without_effect: list[int] = []
         self._last_positions: dict[str, int] = {}  # By run id.
         self._epoch = 0
+        self._freeze: DestinationFrozen | None = None
         self._policy = PolicyChanged(precedence=Precedence())
         self._open_runs: dict[str, _RunEvents] = {}
 
@@ -460,6 +465,7 @@ class _LogVerifier:
         self._check_epoch(event)
 
         body = parse_valid_body(event)
+        self._check_freeze(event, body)
         if body is None:
             message = f"It is not a valid {event.kind} event of a known version."
             self.report.add_problem(Check.EVENTS, event.position, message)
@@ -539,6 +545,15 @@ class _LogVerifier:
         if is_claim:
             self._epoch = event.writer_epoch
 
+    def _check_freeze(self, event: StoredEvent, body: Body | None) -> None:
+        if isinstance(body, DestinationUnfrozen):
+            self._freeze = None
+        elif isinstance(body, DestinationFrozen):
+            self._freeze = self._freeze or body  # A repeat cannot let a further operation through.
+        elif self._freeze is not None and _breaks_freeze(event, self._freeze):
+            message = f"It is {event.kind} of run {event.run_id}, during a freeze by {self._freeze.principal}."
+            self.report.add_problem(Check.FREEZES, event.position, message)
+
     async def _add_to_run(self, run_id: str, event: StoredEvent, body: Body | None) -> None:
         run = self._open_runs.setdefault(run_id, _RunEvents(run_id))
         run.events.append(event)
@@ -585,6 +600,17 @@ def parse_valid_body(event: StoredEvent) -> Body | None:
         return EVENT_KINDS[kind].body.model_validate_json(event.body)
     except ValidationError:
         return None
+
+
+def _breaks_freeze(event: StoredEvent, freeze: DestinationFrozen) -> bool:
+    if event.kind in START_KINDS:
+        return True
+    if event.kind not in OUTCOME_KINDS or event.kind == EventKind.OPERATION_SKIPPED:
+        return False
+    marker = freeze.in_flight
+    if marker is None:
+        return True
+    return (event.run_id, event.ordinal, event.attempt) != (marker.run_id, marker.ordinal, marker.attempt)
 
 
 def _check_order(run: _RunEvents, report: VerifyReport) -> None:

@@ -266,7 +266,13 @@ def apply(
             _print_dry_run(result, output)
             return result.exit_code
         receipt = await commit_plan(
-            app, saved, expected_checksum=expected_checksum, reason=reason, policy=policy, target=target
+            app,
+            saved,
+            expected_checksum=expected_checksum,
+            reason=reason,
+            policy=policy,
+            target=target,
+            queue_if_frozen=False,
         )
         return await _wait_and_print(app, receipt, saved, target, wait_timeout, output, verbose=verbose)
 

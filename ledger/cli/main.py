@@ -65,6 +65,8 @@ SECTIONS = {
         LazyCommand("reject", "apply:reject", "Reject a waiting plan."),
         LazyCommand("stop", "apply:stop", "Stop a run after the current operation."),
         LazyCommand("resume", "apply:resume", "Continue a run that stopped, failed or was refused."),
+        LazyCommand("freeze", "freezes:freeze", "Halt all writes to a destination."),
+        LazyCommand("unfreeze", "freezes:unfreeze", "End a freeze."),
         LazyCommand("revert", "plan:revert", "Save the plan that undoes a run."),
         LazyCommand("ownership", "ownership:ownership", "Release or transfer everything that a source claims."),
     ),

@@ -225,8 +225,8 @@ def summarize_event(kind: str, body: object) -> str:
         return _format_values(body, ("host", "process_id", "role"))
     if kind == EventKind.SERVER_IDENTIFIED:
         return _format_values(body, ("deployment_id", "url", "restore"))
-    if kind == EventKind.OWNERSHIP_TRANSFERRED:
-        return _format_values(body, ("source", "to", "actor", "reason"))
+    if kind.startswith(("ownership.", "destination.", "sync.")):
+        return _format_values(body, ("sync", "source", "to", "actor", "reason"))
     if kind == EventKind.PLAN_REFUSED:
         findings = body.get("findings")
         codes = [_get_text(finding, "code") for finding in findings[:3]] if isinstance(findings, list) else []

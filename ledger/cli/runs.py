@@ -201,6 +201,8 @@ def _format_activity(run: Run) -> Iterator[Text]:
             line += f" · {format_rate(run.progress.operations_per_second)}/s,"
             line += f" about {run.progress.remaining_seconds:,} s to go"
         yield Text(line)
+    elif run.freeze is not None and run.in_flight is None:
+        yield Text(f"  {run.freeze.describe()} The run goes on afterwards.", style="yellow")
     elif run.running:
         yield Text("  no active writer; the next writer will continue this run", style="yellow")
         if run.in_flight is not None:
@@ -354,7 +356,7 @@ def suggest_commands(
         stop = f"`apply-ledger stop {selection}` stops it"
         return [f"apply-ledger runs show {name}   (to check progress; {stop})"]
     if run.is_pending or run.state is RunState.OPEN:
-        if run.served or is_remote:
+        if run.served or run.freeze or is_remote:
             return [f"apply-ledger runs show {name}"]
         work = "apply-ledger work   (executes all queued commands)"
         apply = format_continue_command(run, name, target)
@@ -401,6 +403,8 @@ def _format_binding(binding: BindingView) -> Text:
         parts.append(f"in flight: operation {marker.ordinal:,} of run {marker.run_id}, attempt {marker.attempt}")
     if binding.open_commands:
         parts.append(format_count(binding.open_commands, "open command"))
+    if binding.freeze is not None:
+        parts.append("frozen")
     if binding.settle_for > 0:
         parts.append(f"settle period ends in {binding.settle_for:.0f} s")
     return Text.assemble((binding.destination, "bold"), "  " + " · ".join(parts))

@@ -10,10 +10,11 @@ import typer
 from typer.core import TyperGroup
 
 from ledger.app.context import require_ledger
+from ledger.app.daily.interface import DailyBackend
 from ledger.app.settings import Settings
 from ledger.app.sync.status import describe_unserved
 from ledger.cli.invocation import call_app, call_daily, get_settings
-from ledger.cli.options import ActorOption, OutputOption
+from ledger.cli.options import ActorOption, OutputOption, ReasonOption
 from ledger.cli.output import (
     OutputFormat,
     get_stdout_console,
@@ -25,6 +26,7 @@ from ledger.cli.output import (
     write_rows,
 )
 from ledger.core.text import format_count
+from ledger.lifecycle.freezes import Freeze
 from ledger.review.grace import print_grace_summary
 from ledger.review.printer import Printer
 from ledger.store.syncs import SyncStatus
@@ -65,10 +67,12 @@ def show_status(context: typer.Context, output: OutputOption = OutputFormat.TABL
     """Show the state of each sync, and what waits for a person. `apply-ledger syncs NAME` lists the problems of one."""
     settings = get_settings(context)
     _require_schedule_or_ledger(settings)
-    statuses = call_daily(context, lambda backend: backend.list_syncs())
+    statuses, freezes = call_daily(context, _read_status)
     if output is not OutputFormat.TABLE:
         write_rows([status.model_dump(mode="json") for status in statuses], output, stream="syncs")
         return
+    for freeze in freezes:
+        _print_freeze(freeze)
     if not statuses:
         print_line("No sync has run yet.")
         print_next("apply-ledger sync")
@@ -89,6 +93,16 @@ def show_status(context: typer.Context, output: OutputOption = OutputFormat.TABL
         _print_section("Notes:", notes)
 
 
+async def _read_status(backend: DailyBackend) -> tuple[Sequence[SyncStatus], Sequence[Freeze]]:
+    return await backend.list_syncs(), await backend.list_freezes()  # A frozen destination may have no sync.
+
+
+def _print_freeze(freeze: Freeze) -> None:
+    print_line(freeze.describe(), "bold yellow")
+    print_line(f"Nothing is written, and no pass starts, until `{freeze.format_unfreeze_command()}`.")
+    print_line("")
+
+
 def _print_section(title: str, lines: Sequence[str]) -> None:
     print_line("")
     print_line(title, "bold")
@@ -105,6 +119,8 @@ def show(context: typer.Context, name: NameArgument, output: OutputOption = Outp
     write_result(status.model_dump(mode="json"), output, stream="syncs")
     if output is not OutputFormat.TABLE:
         return
+    if status.freeze:
+        _print_freeze(status.freeze)
     _print_statuses([status])
     for note in [*_list_tasks(settings, status), *_list_notes(settings, status)]:
         print_line(note)
@@ -194,7 +210,7 @@ def trigger(context: typer.Context, name: NameArgument) -> None:
 def pause(
     context: typer.Context,
     name: NameArgument,
-    reason: Annotated[str, typer.Option("--reason", metavar="TEXT", help="Shown while the sync is paused.")] = "",
+    reason: Annotated[str, typer.Option("--reason", metavar="TEXT", help="Recorded, and shown during the pause.")] = "",
     actor: ActorOption = None,
 ) -> None:
     """Stop scheduling a sync. A committed run continues."""
@@ -203,9 +219,9 @@ def pause(
 
 
 @syncs.command()
-def unpause(context: typer.Context, name: NameArgument) -> None:
+def unpause(context: typer.Context, name: NameArgument, reason: ReasonOption = "", actor: ActorOption = None) -> None:
     """Schedule a paused sync again."""
-    call_daily(context, lambda backend: backend.unpause_sync(name))
+    call_daily(context, lambda backend: backend.unpause_sync(name, reason), actor=actor)
     print_line(f"Sync {name} is scheduled.")
 
 

@@ -34,8 +34,8 @@ EXIT_CODE_DESCRIPTIONS: dict[ExitCode, str] = {
     " write remains a problem",
     ExitCode.STALE: "stale or not equivalent to what was reviewed",
     ExitCode.APPROVAL_MISSING: "the plan is waiting for approval",
-    ExitCode.BUSY: "temporary failure: another process holds the lease, a service is unreachable, or a timeout"
-    " expired; try again",
+    ExitCode.BUSY: "temporary failure: another process holds the lease, the destination is frozen, a service is"
+    " unreachable, or a timeout expired; try again",
     ExitCode.TAMPERED: "verification failed: the ledger was altered, is incomplete, or was restored from an older copy",
     ExitCode.USAGE: "invalid command-line usage",
     ExitCode.INTERRUPTED: "interrupted by a signal, or stopped by another user; the run records who and why",

@@ -80,6 +80,12 @@ class SettlePeriodError(StoreError):
     exit_code = ExitCode.BUSY
 
 
+class DestinationFrozenError(StoreError):
+    """Somebody has frozen the destination, so nothing is written to it until it is unfrozen."""
+
+    exit_code = ExitCode.BUSY
+
+
 class CommandRefusedError(StoreError, RefusalError):
     """A commit or another command conflicts with what the ledger has recorded."""
 
@@ -160,6 +166,8 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
     "LG040": (ApprovalMissingError, "ask an approver; `apply-ledger runs show RUN` has the link to the review"),
     "LG041": (CommandRefusedError, "create a new plan"),  # the plan was rejected or superseded
     "LG060": (LostEventsError, ACCEPT_LOSS),
+    "LG070": (DestinationFrozenError, "wait until it is unfrozen; `apply-ledger status` says who froze it"),
+    "LG071": (CommandRefusedError, "read the new reason in the dashboard or with `apply-ledger status`, then decide"),
     "08": (LedgerUnavailableError, _RETRY),  # connection exception
     "23505": (IntegrityError, _INVESTIGATE),  # unique violation
     "25006": (LedgerUnavailableError, "connect to the primary, not to a replica"),  # read-only transaction

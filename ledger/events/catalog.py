@@ -498,6 +498,40 @@ class PlanSuperseded(Body):
     duplicate: bool = False
 
 
+class Marker(BaseModel):
+    """An in-flight marker: one attempt at one operation of a run."""
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
+
+    run_id: str
+    ordinal: int
+    attempt: int
+
+
+class DestinationFrozen(Body, ProofFields):
+    """No operation starts until ``destination.unfrozen``. The database names the one ``in_flight``, which finishes."""
+
+    actor: str
+    reason: str
+    in_flight: Marker | None = None
+
+
+class DestinationUnfrozen(Body, ProofFields):
+    """The freeze has ended, however often it was repeated."""
+
+    actor: str
+    reason: str
+
+
+class PauseChanged(Body, ProofFields):
+    """The schedule named ``sync`` was paused or unpaused."""
+
+    sync: str
+    source: str
+    actor: str
+    reason: str
+
+
 class OwnershipTransferred(Body, ProofFields):
     """All claims of ``source`` passed to the source ``to``, or were released if ``to`` is None."""
 
@@ -630,6 +664,8 @@ class EventKind(StrEnum):
     CHECKPOINT_PUBLISHED = "checkpoint.published"
     DELIVERY_FAILED = "delivery.failed"
     DELIVERY_STARTED = "delivery.started"
+    DESTINATION_FROZEN = "destination.frozen"
+    DESTINATION_UNFROZEN = "destination.unfrozen"
     LOSS_ACCEPTED = "loss.accepted"
     OPERATION_APPLIED = "operation.applied"
     OPERATION_FAILED = "operation.failed"
@@ -656,6 +692,8 @@ class EventKind(StrEnum):
     RUN_STOPPED = "run.stopped"
     SCHEMA_RECORDED = "schema.recorded"
     SERVER_IDENTIFIED = "server.identified"
+    SYNC_PAUSED = "sync.paused"
+    SYNC_UNPAUSED = "sync.unpaused"
     WRITE_OBSERVED = "write.observed"
     WRITER_OPENED = "writer.opened"
 
@@ -701,6 +739,10 @@ EVENT_KINDS: Mapping[EventKind, KindDefinition] = {
     EventKind.SCHEMA_RECORDED: KindDefinition(SchemaRecorded, EventRole.BINDING),
     EventKind.OWNERSHIP_TRANSFERRED: KindDefinition(OwnershipTransferred, EventRole.BINDING),
     EventKind.LOSS_ACCEPTED: KindDefinition(LossAccepted, EventRole.BINDING, since="0.4.0"),
+    EventKind.DESTINATION_FROZEN: KindDefinition(DestinationFrozen, EventRole.BINDING, since="0.7.0"),
+    EventKind.DESTINATION_UNFROZEN: KindDefinition(DestinationUnfrozen, EventRole.BINDING, since="0.7.0"),
+    EventKind.SYNC_PAUSED: KindDefinition(PauseChanged, EventRole.BINDING, since="0.7.0"),
+    EventKind.SYNC_UNPAUSED: KindDefinition(PauseChanged, EventRole.BINDING, since="0.7.0"),
     EventKind.BRANCH_OPENED: KindDefinition(BranchOpened, EventRole.BINDING),
     EventKind.BRANCH_CLOSED: KindDefinition(BranchClosed, EventRole.BINDING),
     EventKind.RUN_STARTED: KindDefinition(RunStarted, EventRole.START),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -103,10 +103,15 @@ class ProposedChange:
 
 
 class BranchClient:
-    """Reads and changes branches and their Proposed Changes. A read that fails raises ``DestinationReadError``."""
+    """Reads and changes branches and their Proposed Changes. A read that fails raises ``DestinationReadError``.
+
+    Attributes:
+        before_write: Is awaited before each request that writes, and raises to prevent it.
+    """
 
     def __init__(self, gateway: InfrahubGateway) -> None:
         self.binding = gateway.settings.binding
+        self.before_write: Callable[[], Awaitable[None]] | None = None
         self._gateway = gateway
 
     async def read_deployment_id(self) -> str | None:
@@ -277,10 +282,13 @@ class BranchClient:
     async def _write(self, mutation: str, variables: Mapping[str, Any], action: str) -> None:
         """Raise ``DestinationUnavailableError`` if a later attempt may succeed, and else ``ApplyLedgerError``."""
         deadline = time.monotonic() + _MAX_MERGE_SECONDS
-        exchange = await self._gateway.write(mutation, variables)
-        while exchange.server_code == "MERGE_IN_PROGRESS" and time.monotonic() < deadline:
-            await asyncio.sleep(self._gateway.settings.retry_wait_max)
+        while True:
+            if self.before_write is not None:
+                await self.before_write()
             exchange = await self._gateway.write(mutation, variables)
+            if exchange.server_code != "MERGE_IN_PROGRESS" or time.monotonic() >= deadline:
+                break
+            await asyncio.sleep(self._gateway.settings.retry_wait_max)
         if exchange.status == 200 and exchange.body.shape is Shape.DATA:
             return
         message = format_sentence(f"Could not {action} at {self.binding.url}: {self._gateway.describe(exchange)}")

@@ -21,6 +21,7 @@ from ledger.events.commit import PlanCommit, Policy, format_utc
 from ledger.events.loaded import PlannedChanges
 from ledger.events.run_state import RUN_STATES, RunState
 from ledger.lifecycle.approvals import Approval
+from ledger.lifecycle.freezes import Freeze
 from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.request_labels import RequestLabels, label_request
 from ledger.plan.errors import get_refusal_exit_code
@@ -278,6 +279,9 @@ class Run(View):
     writer: ActiveWriter | None = None
     in_flight: InFlightView | None = None
     served: bool = Field(default=False, description="Whether a worker serves the destination.")
+    freeze: Freeze | None = Field(
+        default=None, exclude_if=lambda value: value is None, description="The freeze that it waits for. Not in lists."
+    )
     branch_binding_id: int | None = Field(
         default=None, description="The binding of its proposal's branch. The counts and attempts are from there."
     )

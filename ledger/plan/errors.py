@@ -127,6 +127,12 @@ class OwnershipConflictError(RefusalError):
     remedy = Remedy.REPLAN
 
 
+class DefaultBranchFrozenError(RefusalError):
+    """A plan for a branch has branch-agnostic writes, and the default branch is frozen."""
+
+    exit_code = ExitCode.BUSY
+
+
 class StoppedBeforeStartError(RefusalError):
     """The run was stopped before it started."""
 
@@ -142,6 +148,8 @@ def get_refusal_exit_code(findings: Sequence[Finding]) -> ExitCode:
     codes = {finding.code for finding in findings}
     if codes == {StoppedBeforeStartError.code}:
         return ExitCode.INTERRUPTED
+    if codes == {DefaultBranchFrozenError.code}:
+        return ExitCode.BUSY
     if codes and codes <= {StalePlanError.code, OwnershipConflictError.code}:
         return ExitCode.STALE
     return ExitCode.REFUSED

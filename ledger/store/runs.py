@@ -37,6 +37,7 @@ from ledger.plan.records import observed_values, parse_cascade
 from ledger.projections.page import PAGE_SIZE, read_page
 from ledger.projections.projector import Projector
 from ledger.projections.run_tables import advance_runs, decode_run, encode_runs
+from ledger.store.freezes import FreezeQueries
 from ledger.store.history import END_OF_LOG
 from ledger.store.servers import ServerQueries
 from ledger.store.workers import LiveWorker, WorkerQueries
@@ -123,7 +124,7 @@ class RunTotals:
     operations: Counter[str] = field(default_factory=Counter)
 
 
-class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries):
+class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries, FreezeQueries):
     """The run methods of ``Ledger``. Any of them raises ``TamperingError`` if stored data was edited."""
 
     async def get_run(self, binding_id: int, run_id: str, *, with_operation_ids: bool = False) -> Run | None:
@@ -134,6 +135,8 @@ class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries):
         run = runs[0]
         if run.state is RunState.SUPERSEDED:
             run = run.model_copy(update={"successor": await self.find_successor(binding_id, run_id)})
+        if run.is_pending:
+            run = run.model_copy(update={"freeze": await self.get_freeze(binding_id)})
         return await self._add_operation_ids(run) if with_operation_ids else run
 
     async def find_successor(self, binding_id: int, run_id: str) -> str | None:

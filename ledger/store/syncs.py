@@ -19,6 +19,7 @@ from ledger.database.connections import Record
 from ledger.events.catalog import EventKind
 from ledger.events.commit import RunId
 from ledger.events.run_state import RunState
+from ledger.lifecycle.freezes import Freeze
 from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.retries import MIN_REPEATS, Attempts, FailedWrite, UnstableWrite, build_repeat_key
 from ledger.lifecycle.run import Run
@@ -135,6 +136,7 @@ class SyncStatus(BaseModel):
     paused_by: str | None = Field(default=None, description="The name of `pauser`.")
     pauser: Principal | None = None
     pause_reason: SafeText | None = None
+    freeze: Freeze | None = Field(default=None, description="The freeze of its destination. No pass starts during it.")
     last_check: datetime | None = None
     last_success: datetime | None = Field(
         default=None, description="A plan that waits for approval counts. A pass that leaves a write failed does not."
@@ -229,6 +231,7 @@ class SyncQueries(RunQueries, ProposalQueries):
         runs = {binding_id: await self._find_notable_runs(binding_id, names) for binding_id, names in sources.items()}
         counts = await self._session.fetch_all("count_unconfirmed_values", list(sources))
         unconfirmed = {(binding_id, source): number for binding_id, source, number in counts}
+        freezes = {freeze.binding_id: freeze for freeze in await self.list_freezes()}
         statuses = []
         for row in rows:
             summary = _parse_summary(row["summary"])
@@ -243,6 +246,7 @@ class SyncQueries(RunQueries, ProposalQueries):
                 "last_duration": summary.duration,
                 "last_pass_runs": summary.runs,
                 "is_document": summary.is_document,
+                "freeze": freezes.get(row["binding_id"]),
             }
             if row["pauser"] is not None:
                 pauser = read_principal(json.loads(row["pauser"]))
@@ -317,7 +321,7 @@ class SyncQueries(RunQueries, ProposalQueries):
     async def control_schedule(
         self, name: str, action: SyncAction, principal: Principal = SCHEDULER, reason: str = ""
     ) -> None:
-        """Change a schedule. ``principal`` and ``reason`` are stored with a pause."""
+        """Change a schedule. ``principal`` and ``reason`` are recorded with a pause and with its end."""
         await self._session.fetch_value("control_schedule", name, action, json.dumps(principal.to_fields()), reason)
 
     async def pause_source(self, binding_id: int, run_id: str, *, principal: Principal, reason: str) -> None:

@@ -43,6 +43,7 @@ class BindingState:
     branch: str
     head_position: int
     lease_held: bool
+    is_frozen: bool
     open_commands: int
     oldest_open_command_age: float
     checkpoint_position: int

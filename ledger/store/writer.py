@@ -116,6 +116,7 @@ class WriterStore:
         events: Sequence[NewEvent],
         *,
         in_flight: InFlight | None = None,
+        stays_on_branch: bool = False,
         settle: float | None = None,
         close_commands: Sequence[tuple[int, CommandState]] = (),
         known_head: KnownHead | None = None,
@@ -128,6 +129,7 @@ class WriterStore:
             lease: The writer's lease.
             events: Up to 500 events. The outcome of the operation in flight clears its marker.
             in_flight: The next operation to send.
+            stays_on_branch: Whether it changes no other branch, so that a freeze of the default one need not stop it.
             settle: Start a settle period of this many seconds.
             close_commands: The inbox id and final state of each command to close.
             known_head: An event that the log must have.
@@ -136,6 +138,7 @@ class WriterStore:
             FencedError: The lease was lost.
             LostEventsError: The log lacks ``known_head``, or another process has reported a loss.
             SettlePeriodError: ``in_flight`` was set during a settle period.
+            DestinationFrozenError: An operation, a run or a withdrawal would start during a freeze.
             IntegrityError: An event, the marker or a command's state contradicts the ledger.
         """
         row = await self._fetch_row(
@@ -144,7 +147,7 @@ class WriterStore:
             lease.owner,
             lease.epoch,
             encode_events(events),
-            json.dumps(asdict(in_flight)) if in_flight else None,
+            json.dumps(asdict(in_flight) | {"stays_on_branch": stays_on_branch}) if in_flight else None,
             settle,
             json.dumps(dict(close_commands)),
             known_head.position if known_head else None,

@@ -14,6 +14,7 @@ from typing import Annotated, Any, Literal
 from fastapi import APIRouter, Depends, Header, Query, Request, Response
 from pydantic import BaseModel, Field
 
+from ledger.app.admin.freezes import FreezeResult, freeze_destination, unfreeze_destination
 from ledger.app.backend.messages import Answer, PackedPlan, RunPage
 from ledger.app.destinations import Target
 from ledger.app.lookup import (
@@ -47,6 +48,7 @@ from ledger.events.catalog import StoredEvent
 from ledger.events.commit import format_utc
 from ledger.events.run_state import RunState
 from ledger.lifecycle.approvals import Approval
+from ledger.lifecycle.freezes import Freeze
 from ledger.lifecycle.run import OutcomeName, Run, RunStatus, RunSummary
 from ledger.plan.canonical import parse_json
 from ledger.store.history import END_OF_LOG, Node
@@ -79,6 +81,7 @@ from ledger.web.parameters import (
     ChangeParameters,
     CommitRequest,
     EventPosition,
+    FreezeRequest,
     KindName,
     ObjectKey,
     Ordinal,
@@ -91,6 +94,7 @@ from ledger.web.parameters import (
     StopRequest,
     SyncName,
     Text,
+    UnfreezeRequest,
     reject_other_version,
     reject_repeated_keys,
 )
@@ -263,6 +267,12 @@ async def list_commands(
     before = decode_cursor(query.cursor, scope, (int,))[0] if query.cursor else None
     commands = await service.ledger.list_commands(binding_id, before=before, limit=query.limit + 1)
     return build_page(commands, query.limit, scope, lambda command: (command.inbox_id,))
+
+
+@_runs.get("/freezes")
+async def list_freezes(service: Service) -> list[Freeze]:
+    """Return the freezes that are in force."""
+    return await service.ledger.list_freezes()
 
 
 @_runs.get("/workers")
@@ -692,9 +702,27 @@ async def pause_sync(
 
 
 @_commands.post("/syncs/{name}/unpause", dependencies=[CAN_OPERATE])
-async def unpause_sync(service: Service, caller: CurrentCaller, name: SyncName) -> SyncStatus:
+async def unpause_sync(
+    service: Service, caller: CurrentCaller, name: SyncName, body: PauseRequest | None = None
+) -> SyncStatus:
     """Schedule a sync again. If it has missed any passes, one starts now."""
-    return await schedules.unpause_sync(service.act_as(caller), name)
+    return await schedules.unpause_sync(service.act_as(caller), name, reason=body.reason if body else "")
+
+
+@_commands.post("/freeze", dependencies=[CAN_DECIDE])
+async def freeze(service: Service, caller: CurrentCaller, body: FreezeRequest) -> FreezeResult:
+    """Halt all writes to a destination, after the operation in flight. The token must not be bound to a source."""
+    caller.require_all_sources("freeze a destination")
+    return await freeze_destination(service.act_as(caller), reason=body.reason, target=Target(body.url, body.branch))
+
+
+@_commands.post("/unfreeze", dependencies=[CAN_DECIDE])
+async def unfreeze(service: Service, caller: CurrentCaller, body: UnfreezeRequest) -> FreezeResult:
+    """End a freeze, and return the runs that go on. The token must not be bound to a source."""
+    caller.require_all_sources("unfreeze a destination")
+    return await unfreeze_destination(
+        service.act_as(caller), reason=body.reason, target=Target(body.url, body.branch), only_mine=body.only_mine
+    )
 
 
 # Probes. They are public, so they give no details of an error.

@@ -237,4 +237,18 @@ class RejectionRequest(DecisionRequest):
 
 
 class PauseRequest(_Request):
-    """Stop scheduling a sync. The reason is kept until it is unpaused."""
+    """Pause or unpause a sync."""
+
+
+class FreezeRequest(_Request):
+    """Freeze a destination. `url` and `branch` are needed if there are several."""
+
+    reason: str = Field(min_length=1, max_length=MAX_DECISION_REASON, examples=["INC-2041"])
+    url: _Line | None = None
+    branch: _Line | None = None
+
+
+class UnfreezeRequest(FreezeRequest):
+    """End the freeze of a destination."""
+
+    only_mine: bool = Field(default=False, description="Return 409 if somebody else has set or repeated the freeze.")

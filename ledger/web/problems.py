@@ -28,7 +28,7 @@ from ledger.core.errors import (
     UsageError,
 )
 from ledger.core.exit_codes import ExitCode
-from ledger.database.errors import OtherLedgerError
+from ledger.database.errors import DestinationFrozenError, OtherLedgerError
 from ledger.store.history import Node
 
 MEDIA_TYPE = "application/problem+json"
@@ -43,6 +43,7 @@ _STATUSES: Mapping[type[ApplyLedgerError], int] = {
     ForbiddenError: 403,
     NotFoundError: 404,
     ConflictError: 409,
+    DestinationFrozenError: 409,
     ConfigurationError: 409,
     RefusalError: 409,
     ErrorGroup: 409,

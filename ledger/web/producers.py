@@ -233,6 +233,12 @@ async def _read_source(call: Call, destination: Destination, source: _Source) ->
     return await call.answer(await call.backend.read_source(destination.binding, source))
 
 
+@_queries.post("/unfrozen")
+async def _require_unfrozen(call: Call, binding: Annotated[DestinationBinding, Body(embed=True)]) -> Response:
+    await call.backend.require_unfrozen(call.context.settings.resolve_alias(binding))
+    return await call.answer(None)
+
+
 @_queries.post("/concurrent-run")
 async def _find_concurrent_run(call: Call, destination: Destination, position: _Position) -> Response:
     return await call.answer(await call.backend.find_concurrent_run(destination.binding, position) or "")

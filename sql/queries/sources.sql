@@ -33,7 +33,9 @@ select exists (select from ledger.event where (binding_id, position, hash) = ($1
 -- except those listed here. Another source's run can if its operations or claims match the pattern $4.
 with later as (
     select distinct kind, run_id from ledger.event
-    where binding_id = $1 and position > $2 and kind not in ('writer.opened', 'checkpoint.published')
+    where binding_id = $1 and position > $2
+      and kind not in ('writer.opened', 'checkpoint.published', 'destination.frozen', 'destination.unfrozen',
+                       'sync.paused', 'sync.unpaused')
 ), later_run as materialized (
     select i.run_id, i.source, (p.body::json #>> '{claims,count}')::bigint as claims_count,
            i.source = $3 or p.claims ~ $4

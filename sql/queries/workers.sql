@@ -53,6 +53,7 @@ select ledger.release_relay($1, $2, $3, $4);
 -- $1 are the topics that are relayed, if they are known.
 select b.id, b.url, b.branch, b.head_position,
        coalesce(b.lease_expires_at > clock_timestamp(), false) as lease_held,
+       exists (select from ledger.standing_freeze where binding_id = b.id and stops_all_writes offset 0) as is_frozen,
        inbox.commands as open_commands,
        coalesce(extract(epoch from clock_timestamp() - inbox.oldest), 0)::float8 as oldest_open_command_age,
        coalesce(checkpoint.position, 0) as checkpoint_position,

@@ -1,13 +1,15 @@
-"""Reviews of writes that do not stay on their branch."""
+"""Reviews and freezes of writes that do not stay on their branch."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterator
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
+from consumers.writer.freezes import check_default_branch
 from tests.support.harness.branching import BranchTeam
 from tests.support.harness.cli import SCHEMA, TOKEN
 from tests.support.servers.sandbox import RunningSandbox
@@ -51,3 +53,28 @@ def test_only_an_update_of_an_agnostic_attribute_reaches_every_branch(team: Bran
 
     section = review.partition(HEADING)[2].partition("\n\n")[0]
     assert "ash" in section
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("sandbox", ["description"], indirect=True)
+def test_freeze_of_the_default_branch_stops_only_agnostic_writes(
+    team: BranchTeam, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    team.sync("main", {1: ("ash", "old")})
+    team.change_branch("Create", "work")
+    decision = ("--reason", "INC-1", "--url", team.server.url, "--branch", "main")
+    team.program.run("freeze", *decision)
+
+    # The database stops the write of a run that has passed the writer's own check.
+    with monkeypatch.context() as patched:
+        checks: list[Any] = [AsyncMock(return_value=()), check_default_branch]
+        patched.setattr("consumers.writer.run.check_default_branch", lambda *arguments: checks.pop(0)(*arguments))
+        team.sync("work", {1: ("ash", "new")}, code=8)
+    team.sync("work", {1: ("aspen", "old")})
+    run = team.sync("work", {1: ("aspen", "new"), 2: ("birch", "old")}, code=8)["run"]
+    assert "INC-1" in run["findings"][0]["message"]
+    assert team.read_tags("work") == {"aspen": "old"}
+
+    team.program.run("unfreeze", *decision)
+    team.program.run("resume", run["run_id"])
+    assert team.read_tags("work") == {"aspen": "new", "birch": "old"}

@@ -18,7 +18,17 @@ from ledger.projections import node_fold
 from ledger.projections.claims import OWNERSHIP_KINDS
 from ledger.web.dashboard.rendering import STATES
 
-NOT_FOLDED = {"checkpoint.published", "loss.accepted", "policy.changed", "server.identified", "writer.opened"}
+NOT_FOLDED = {
+    "checkpoint.published",
+    "destination.frozen",
+    "destination.unfrozen",
+    "loss.accepted",
+    "policy.changed",
+    "server.identified",
+    "sync.paused",
+    "sync.unpaused",
+    "writer.opened",
+}
 """The kinds whose body no projection reads."""
 NOT_SUMMARIZED = {
     "approval.requested",

@@ -174,6 +174,17 @@ def deliver_proposals(cli: CommandLine) -> None:
     cli.sync("--propose")
 
 
+def freeze_and_pause(cli: CommandLine) -> None:
+    """Freeze the destination and pause a schedule, and end both."""
+    for command in ("freeze", "unfreeze"):
+        cli.expect(ExitCode.DONE, command, "--reason", "CHG-1", "--branch", "main")
+    settings = cli.folder / "scheduled.toml"
+    settings.write_text('[[sync]]\nname = "nightly"\nconfig_file = "config.yml"\nschedule = "@daily"\n')
+    for command in ("pause", "unpause"):
+        cli.expect(ExitCode.DONE, "--config", str(settings), "syncs", command, "nightly", "--reason", "CHG-2")
+    cli.expect(ExitCode.DONE, "syncs", "forget", "nightly")
+
+
 def lose_events(cli: CommandLine, admin_dsn: str) -> None:
     """Lose a commit in a restore, and accept that."""
     write_source(cli, "abcdexy", "lost")
@@ -291,6 +302,7 @@ def record(folder: Path) -> None:
         run_dir = apply_plans(cli)
         for name in ("plan", "A"):  # The checksum covers nothing else, and run.json has paths of this machine.
             shutil.copytree(run_dir / name, folder / "runs" / run_dir.name / name)
+        freeze_and_pause(cli)
         interrupt_runs(cli)
         enrich_tags(cli)
         share_device(cli)

@@ -4,18 +4,26 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import subprocess
 import uuid
+from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import jsonschema_rs
 import pytest
 
+from ledger.app.tokens import Role
 from scripts.paths import ROOT
 from scripts.servers.kafka_broker import KafkaCluster
+from scripts.servers.sandbox import FaultRule
+from tests.schedules.test_workers import wait_until
 from tests.service.workers import run_worker
-from tests.support.harness.cli import CommandLine
+from tests.support.harness.cli import SHORT_LEASE_VARIABLES, SYNC, CommandLine, reviewed
+from tests.support.servers.postgres import run_in_thread
+from tests.support.web.api import make_tokens
 
 pytestmark = pytest.mark.broker
 
@@ -97,3 +105,79 @@ def test_apply_reports_that_the_intake_refused_its_commit(cli: CommandLine) -> N
         refused = cli.apply(planned)
     assert refused.returncode == 3
     assert "is not declared" in refused.stderr
+
+
+def add_source(cli: CommandLine, name: str, count: int, **variables: str) -> CommandLine:
+    """Return the command line of a team that has a source of tags in a folder of its own."""
+    team = replace(cli, folder=cli.folder / name, variables=cli.variables | variables)
+    team.folder.mkdir()
+    team.source(*({"name": f"{name}-{number}"} for number in range(count)), name=name)
+    return team
+
+
+@pytest.mark.timeout(400)
+def test_freeze_outlasts_its_writer_and_holds_every_kind_of_commit(
+    cli: CommandLine, private_cli_database: Path
+) -> None:
+    cli.data_dir = private_cli_database
+    cli.variables |= SHORT_LEASE_VARIABLES
+    cli.declare(
+        "require_approval = { deletes = true }", '[[sync]]\nconfig_file = "config.yml"\nschedule = "0 0 29 2 *"'
+    )
+    tokens = run_in_thread(make_tokens({"admin": cli.get_dsns().admin}))
+    bulk = add_source(cli, "bulk", 500)
+    pruning = add_source(cli, "pruning", 5)
+    by_kafka = add_source(cli, "kafka", 1)
+
+    def list_events(kind: str) -> list[Any]:
+        events = map(json.loads, cli.run("replay", "--output", "ndjson").stdout.splitlines())
+        return [event for event in events if event.get("kind") == kind]
+
+    with ExitStack() as processes:
+        # The first worker is alone until its run is under way, so that it is known to be the writer.
+        writer = processes.enter_context(cli.start("work", stderr=subprocess.DEVNULL))
+        processes.callback(writer.kill)
+        wait_until(lambda: cli.read(0, "syncs", "tags")["served"] and bool(list_events("policy.changed")))
+        pruning.sync()
+        pruning.source(*({"name": f"pruning-{number}"} for number in range(4)), name="pruning")
+        request = pruning.sync("--prune", code=7)["held_run"]["run_id"]
+        held = cli.sandbox.faults.add(FaultRule(branch=cli.branch, nth=100, hold="before-answer"))
+        bulk.expect(0, "commit", *reviewed(bulk.plan()))
+        wait_until(lambda: held.fired > 0)
+        writer.send_signal(signal.SIGSTOP)  # Its request must not time out while the freeze is set.
+        cli.expect(0, "freeze", "--reason", "INC-2041", "--actor", "ada")
+        survivor = processes.enter_context(run_worker(cli, ("up", "--port")))
+        writer.kill()
+        cli.sandbox.faults.clear()
+
+        server = {"APPLY_LEDGER_SERVER": f"http://127.0.0.1:{survivor.port}", "APPLY_LEDGER_KAFKA__BROKERS": ""}
+        by_token = add_source(cli, "token", 1, **server, APPLY_LEDGER_TOKEN=tokens[Role.OPERATOR])
+        restarted = processes.enter_context(run_worker(cli))
+        cli.expect(0, "syncs", "trigger", "tags")
+        assert "INC-2041" in by_token.expect(8, *SYNC)
+        by_token.expect(0, "commit", *reviewed(by_token.plan()))
+        assert "published" in by_kafka.expect(0, "commit", *reviewed(by_kafka.plan()))
+        approval = by_token.expect(
+            8, "approve", request, "--reason", "CHG-1", APPLY_LEDGER_APPROVER_TOKEN=tokens[Role.APPROVER]
+        )
+        assert "stays queued" in approval
+        wait_until(lambda: restarted.read_metric("open_commands", branch=cli.branch) == 4)
+        wait_until(lambda: bool(list_events("write.observed")))
+        assert restarted.read_metric("frozen", branch=cli.branch) == 1
+        assert cli.read(0, "syncs", "tags")["last_check"] is None
+        assert cli.mutations() == 5 + 100
+
+        queued = by_token.read(0, "unfreeze", "--reason", "INC-2041 is closed")["queued_runs"]
+        assert {run["source"] for run in queued} == {"bulk", "token", "kafka", "pruning"}
+        wait_until(lambda: restarted.read_metric("runs", branch=cli.branch, status="applied") == 6)
+
+    applied = [(event["run_id"], event["operation_id"]) for event in list_events("operation.applied")]
+    assert len(applied) == len(set(applied)) == 5 + 500 + 2 + 1 + 1 + 1
+    nodes = cli.sandbox.store.branches[cli.branch].nodes.values()
+    assert sum(node.kind.name == "BuiltinTag" for node in nodes) == 4 + 500 + 2 + 1 + 1
+    cli.expect(0, "verify")
+    cli.expect(0, "export", "evidence")
+    report = cli.expect(0, "history", "--export", "evidence", "--output", "html")
+    period = report.partition('<section id="freezes">')[2].partition("</section>")[0]
+    assert "ada (claimed)</bdi>: INC-2041" in period
+    assert "the operator (token)</bdi>: INC-2041 is closed" in period

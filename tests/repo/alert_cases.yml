@@ -1,6 +1,22 @@
 # Unit tests of examples/deploy/alerts.yml, for `promtool test rules`.
 rule_files: [../../examples/deploy/alerts.yml]
 tests:
+  - name: A freeze raises no alert, and leaves time to catch up
+    interval: 1m
+    input_series:
+      - {series: 'apply_ledger_frozen{url="u", branch="main"}', values: 1x300 0x100}
+      - {series: 'apply_ledger_sync_last_success_timestamp_seconds{url="u", branch="main", sync="netbox"}', values: 60x400}
+      - {series: 'apply_ledger_open_commands{url="u", branch="main"}', values: 1x400}
+      - {series: 'apply_ledger_oldest_open_command_age_seconds{url="u", branch="main"}', values: 0+60x400}
+      - {series: 'apply_ledger_lease_held{url="u", branch="main"}', values: 0x301 1x99}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{url="u", alertstate="firing"}[325m])', eval_time: 325m, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{url="u", alertstate="firing"})
+        eval_time: 370m
+        exp_samples:
+          - {labels: '{alertname="ApplyLedgerSyncStale"}', value: 1}
+          - {labels: '{alertname="ApplyLedgerCommandsWaiting"}', value: 1}
+
   - name: A refused value is a warning and not critical
     interval: 1m
     input_series:

@@ -241,3 +241,41 @@ async def test_form_from_another_session_or_site_is_rejected(writable: WritableS
         assert (await user.send(path, await other.form(path))).status_code == 403
         assert (await user.send(path, await user.form(path), origin="https://evil.example")).status_code == 403
     assert await writable.list_commands("run-forged", "stop") == []
+
+
+@pytest.mark.slow
+async def test_freeze_is_set_and_lifted_in_the_dashboard_and_shown_on_every_page(saved: SavedPlan) -> None:
+    async with saved.server.client() as client:
+        await client.post(f"{BASE}/commits", json={"run": saved.run, "expected_checksum": saved.checksum})
+    path = "/bindings/1/freeze"
+    async with visitor(saved.server, Role.APPROVER) as user, visitor(saved.server, Role.READER) as reader:
+        assert path in (await user.get("/status")).text
+        form = await user.form(path)
+        assert (await user.send(path, form | {"reason": " "})).status_code == 422
+        await user.send(path, form | {"reason": "INC-1"})
+        for page in ("/", "/runs", "/objects", "/conflicts", "/status", "/syncs/missing"):
+            text = (await reader.get(page)).text
+            assert "INC-1" in text
+            assert path not in text
+        assert "INC-1" in (await reader.get_fragment("/")).text
+
+        lift = {"command": "unfreeze", "reason": "over"}
+        outdated = await user.form(path)
+        await user.send(path, form | {"reason": "INC-2"})
+        assert (await user.send(path, outdated | lift)).status_code == 409
+        await user.send(path, await user.form(path) | lift)
+        assert "INC-1" not in (await reader.get("/")).text
+
+
+async def test_bound_token_may_neither_freeze_nor_unfreeze(saved: SavedPlan) -> None:
+    token = generate_token()
+    await saved.server.service.projector.create_token(
+        token.token_id, name="team", role="operator", digest=token.digest, seconds=None, sources=["tags"]
+    )
+    headers = {"Authorization": f"Bearer {token.text}"}
+    async with saved.server.client(None) as client, visitor(saved.server, None) as user:
+        await user.log_in(token.text)
+        for command in ("freeze", "unfreeze"):
+            assert (await client.post(f"{BASE}/{command}", json={"reason": "why"}, headers=headers)).status_code == 403
+            form = await user.form("/status") | {"command": command, "reason": "why"}
+            assert (await user.send("/bindings/1/freeze", form)).status_code == 403

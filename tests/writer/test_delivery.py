@@ -22,6 +22,7 @@ from scripts.servers.sandbox import FaultAnswer
 from tests.support.harness.delivery import PROPOSE, DeliveryLab, hosts
 from tests.support.harness.lab import SCHEMA
 from tests.support.harness.pipeline import Pipeline
+from tests.support.servers.postgres import run_in_thread
 from tests.support.servers.sandbox import RunningSandbox
 
 
@@ -375,3 +376,62 @@ async def test_proposal_that_was_merged_before_recovery_is_not_opened_again(lab:
     lab.merge()
     assert (await lab.pipeline.drain(run_id)).ending == "run.proposed"
     assert [entry.mutation for entry in lab.pipeline.mutations()] == ["BranchCreate", "CoreProposedChangeCreate"]
+
+
+# Freezes
+
+
+async def freeze(lab: DeliveryLab) -> None:
+    async with lab.pipeline.open_ledger() as ledger:
+        await ledger.freeze(lab.pipeline.binding_id, Principal(name="ada"), "INC-1")
+
+
+async def unfreeze(lab: DeliveryLab) -> None:
+    async with lab.pipeline.open_ledger() as ledger:
+        standing = await ledger.get_freeze(lab.pipeline.binding_id)
+        assert standing is not None
+        await ledger.unfreeze(standing.binding_id, Principal(name="ada"), "over", position=standing.position)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("point", "written"),
+    [
+        (Failpoint.BEFORE_PLAN_STORED, None),
+        (Failpoint.BEFORE_BRANCH_CREATED, None),
+        (Failpoint.AFTER_BRANCH_COMMIT, 0),
+        (Failpoint.BEFORE_DISPATCH, 1),
+        (Failpoint.BEFORE_PROPOSAL_OPENED, 2),
+    ],
+)
+async def test_freeze_halts_a_delivery_at_every_step(lab: DeliveryLab, point: Failpoint, written: int | None) -> None:
+    lab.at(point, lambda: run_in_thread(freeze(lab)))
+    run_id = (await lab.propose(hosts(a="1", b="1"))).run_id
+    assert ((await lab.pipeline.drain(run_id)).ending, lab.changes) == ("left_open", [])
+    assert (lab.on_branch(run_id).count("LabHost") if lab.branches else None) == written
+
+    await unfreeze(lab)
+    assert (await lab.pipeline.drain(run_id)).ending == "run.proposed"
+    assert (lab.on_branch(run_id).count("LabHost"), len(lab.changes)) == (2, 1)
+    await lab.verify()
+
+
+@pytest.mark.slow
+async def test_delivery_can_be_stopped_during_a_freeze(lab: DeliveryLab) -> None:
+    lab.at(Failpoint.BEFORE_DISPATCH, lambda: run_in_thread(freeze(lab)))
+    run_id = (await lab.propose(hosts(a="1", b="1"))).run_id
+    await lab.pipeline.stop(run_id)
+    assert (await lab.pipeline.drain(run_id)).ending == "run.stopped"
+
+
+@pytest.mark.slow
+async def test_expired_branch_is_removed_only_after_a_freeze(lab: DeliveryLab) -> None:
+    await lab.propose(hosts(a="1"))
+    lab.close()
+    lab.pipeline.retention_days = 0
+    lab.at(Failpoint.AFTER_TERMINAL, lambda: run_in_thread(freeze(lab)))
+    await lab.admit_anything()
+    assert len(lab.branches) == 1
+    await unfreeze(lab)
+    await lab.admit_anything()
+    assert lab.branches == []

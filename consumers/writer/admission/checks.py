@@ -50,6 +50,7 @@ class AdmittedPlan:
         notes: A note for the outcome of each create whose object already exists, by operation id.
         freshness: Checks the destination again during the run.
         branches: Tells when a merge that blocks the run's writes has ended.
+        agnostic_operations: The ids of the remaining operations that would change the default branch from another.
     """
 
     artifact: PlanArtifact
@@ -59,6 +60,7 @@ class AdmittedPlan:
     notes: Mapping[str, str]
     freshness: FreshnessMonitor
     branches: BranchClient
+    agnostic_operations: frozenset[str] = frozenset()
 
 
 def read_committed_plan(root: Path, commit: PlanCommit) -> RawPlanArtifact:

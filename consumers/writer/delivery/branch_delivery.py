@@ -21,7 +21,7 @@ from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, RefusalError, Remedy
 from ledger.core.principal import WRITER
-from ledger.database.errors import LeaseHeldError
+from ledger.database.errors import LeaseHeldError, StoreError
 from ledger.events.catalog import DeliveryFailed, EventKind, RunProposed
 from ledger.events.commit import NAMESPACE, PlanCommit
 from ledger.events.run_state import RunState
@@ -126,7 +126,7 @@ class BranchDelivery:
 
         Raises:
             StopRequested, ShutdownRequested: The delivery was abandoned between two steps.
-            DestinationUnavailableError: A later attempt may succeed.
+            DestinationUnavailableError, DestinationFrozenError: A later attempt may succeed.
             ApplyLedgerError: Infrahub or the branch's writer has refused.
         """
         if is_takeover:
@@ -211,7 +211,7 @@ class BranchDelivery:
         if command is not None:
             await execute(branch, command, self._signals)
         if await _find_command(branch, run_id) is not None:
-            raise ShutdownRequested  # Nothing else leaves a command open without raising.
+            raise ShutdownRequested  # Or a freeze has begun. Either leaves the delivery open too.
         return (await branch.read_history(run_id)).run
 
     async def _find_proposal(self, branches: BranchClient) -> ProposedChange | None:
@@ -234,7 +234,7 @@ class BranchDelivery:
         self._require_own(await branches.find(self._branch))
         try:
             await branches.propose(self._branch, name, description)
-        except DestinationUnavailableError:
+        except (DestinationUnavailableError, StoreError):
             raise
         except ApplyLedgerError as error:
             raise ApplyLedgerError(

@@ -12,7 +12,7 @@ from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import format_count
-from ledger.database.errors import LeaseHeldError, StoreError
+from ledger.database.errors import DestinationFrozenError, LeaseHeldError, StoreError
 from ledger.events.catalog import BranchRemoved, ProposalWithdrawn
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.errors import DestinationUnavailableError
@@ -112,12 +112,15 @@ async def remove_expired_branches(session: WriterSession) -> None:
     for proposal in await list_expired_proposals(session.ledger, session.binding_id, retention_days):
         is_server_ready = False
         try:
+            await session.ledger.require_unfrozen(session.binding_id)
             async with session.open_branches() as branches:
                 if await is_server_unaccepted(session.ledger, branches):
                     return
                 await record_endings(session.ledger, branches, session.claim_branch)  # A deletion would hide a merge.
                 is_server_ready = True
                 await _remove_branch(session, branches, proposal)
+        except DestinationFrozenError:
+            return
         except LeaseHeldError:
             continue  # The branch is deleted, but its writer has yet to notice. The next call records the removal.
         except (StoreError, LeaseLostError):

@@ -130,6 +130,9 @@ class Backend(Protocol):
     async def check(self, commit: PlanCommit, destination: DestinationSettings) -> DryRunResult:
         """Check the commit of a plan in ``cache_dir`` as the writer would, without submitting it."""
 
+    async def require_unfrozen(self, binding: DestinationBinding) -> None:
+        """Raise ``DestinationFrozenError`` if a destination is frozen."""
+
     async def submit(self, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
         """Make a plan in ``cache_dir`` available to the writer, and send its commit. Repeating this is safe (G7)."""
 

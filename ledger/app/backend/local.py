@@ -151,6 +151,12 @@ class LocalBackend:
 
         return await check_commit(self.context, commit, destination, self.context.settings.cache_dir)
 
+    async def require_unfrozen(self, binding: DestinationBinding) -> None:
+        ledger = await self.context.get_ledger()
+        row = await ledger.get_binding(binding)
+        if row is not None:
+            await ledger.require_unfrozen(row.id)
+
     async def submit(self, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
         await require_writer_login(self.context)
         await upload_plan(self.context, commit)

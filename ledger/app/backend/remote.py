@@ -117,6 +117,9 @@ class RemoteBackend:
     async def check(self, commit: PlanCommit, destination: DestinationSettings) -> DryRunResult:
         return await self._client.call("producer/dry-run", DryRunResult, files=await self._read_parts(commit))
 
+    async def require_unfrozen(self, binding: DestinationBinding) -> None:
+        await self._call("unfrozen", object, binding=binding)
+
     async def submit(self, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
         options = {"will_publish": self._context.settings.kafka.is_configured}
         upload = await self._client.call("uploads", UploadResult, files=await self._read_parts(commit), params=options)

@@ -9,6 +9,7 @@ from uuid import UUID
 from pydantic import SecretStr
 
 if TYPE_CHECKING:
+    from ledger.app.admin.freezes import FreezeResult
     from ledger.app.destinations import Target
     from ledger.app.reports.bindings import BindingView
     from ledger.app.reports.conflicts import ConflictView
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from ledger.audit.lookup import Identity
     from ledger.events.commit import PolicyChanges
     from ledger.lifecycle.approvals import Approval, Decision
+    from ledger.lifecycle.freezes import Freeze
     from ledger.lifecycle.run import Run
     from ledger.store.syncs import SyncStatus
     from producers.planner.result import Plan
@@ -46,8 +48,19 @@ class DailyBackend(Protocol):
     async def pause_sync(self, name: str, reason: str) -> None:
         """Stop scheduling a sync."""
 
-    async def unpause_sync(self, name: str) -> None:
+    async def unpause_sync(self, name: str, reason: str) -> None:
         """Schedule a sync again."""
+
+    # Freezes
+
+    async def list_freezes(self) -> Sequence[Freeze]:
+        """Return the freezes that are in force."""
+
+    async def freeze(self, *, reason: str, target: Target) -> FreezeResult:
+        """Let no further operation start on a destination."""
+
+    async def unfreeze(self, *, reason: str, target: Target, only_mine: bool) -> FreezeResult:
+        """Lift a freeze. With ``only_mine``, raise instead if somebody else has set or repeated it."""
 
     # Runs
 

@@ -15,6 +15,7 @@ from pydantic import SecretStr
 from ledger.app.context import Context
 
 if TYPE_CHECKING:
+    from ledger.app.admin.freezes import FreezeResult
     from ledger.app.destinations import Target
     from ledger.app.reports.bindings import BindingView
     from ledger.app.reports.conflicts import ConflictView
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from ledger.audit.lookup import Identity
     from ledger.events.commit import PolicyChanges
     from ledger.lifecycle.approvals import Approval, Decision
+    from ledger.lifecycle.freezes import Freeze
     from ledger.lifecycle.run import Run
     from ledger.store.syncs import SyncStatus
     from producers.planner.result import Plan
@@ -60,10 +62,26 @@ class LocalDailyBackend:
 
         await pause_sync(self.context, name, reason=reason)
 
-    async def unpause_sync(self, name: str) -> None:
+    async def unpause_sync(self, name: str, reason: str) -> None:
         from ledger.app.sync.schedules import unpause_sync
 
-        await unpause_sync(self.context, name)
+        await unpause_sync(self.context, name, reason=reason)
+
+    # Freezes
+
+    async def list_freezes(self) -> Sequence[Freeze]:
+        ledger = await self.context.get_ledger()
+        return await ledger.list_freezes()
+
+    async def freeze(self, *, reason: str, target: Target) -> FreezeResult:
+        from ledger.app.admin.freezes import freeze_destination
+
+        return await freeze_destination(self.context, reason=reason, target=target)
+
+    async def unfreeze(self, *, reason: str, target: Target, only_mine: bool) -> FreezeResult:
+        from ledger.app.admin.freezes import unfreeze_destination
+
+        return await unfreeze_destination(self.context, reason=reason, target=target, only_mine=only_mine)
 
     # Runs
 

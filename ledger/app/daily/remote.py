@@ -19,6 +19,7 @@ from uuid import UUID, uuid4
 
 from pydantic import SecretStr, TypeAdapter, ValidationError
 
+from ledger.app.admin.freezes import FreezeResult
 from ledger.app.backend.client import ApiClient
 from ledger.app.backend.messages import PackedPlan, RunPage
 from ledger.app.context import Context
@@ -43,6 +44,7 @@ from ledger.core.errors import NotFoundError, UsageError
 from ledger.core.models import MAX_PAGE_SIZE, Page
 from ledger.events.commit import PolicyChanges, SourceName
 from ledger.lifecycle.approvals import Approval, Decision
+from ledger.lifecycle.freezes import Freeze
 from ledger.lifecycle.run import Run
 from ledger.store.history import Node
 from ledger.store.syncs import SyncStatus
@@ -72,8 +74,27 @@ class RemoteDailyBackend:
         validate_reason(self._context, reason)
         await self._client.post(f"{_build_sync_path(name)}/pause", SyncStatus, {"reason": reason})
 
-    async def unpause_sync(self, name: str) -> None:
-        await self._client.post(f"{_build_sync_path(name)}/unpause", SyncStatus)
+    async def unpause_sync(self, name: str, reason: str) -> None:
+        validate_reason(self._context, reason)
+        await self._client.post(f"{_build_sync_path(name)}/unpause", SyncStatus, {"reason": reason})
+
+    # Freezes
+
+    async def list_freezes(self) -> Sequence[Freeze]:
+        return await self._client.get("freezes", list[Freeze])
+
+    async def freeze(self, *, reason: str, target: Target) -> FreezeResult:
+        return await self._client.post("freeze", FreezeResult, self._build_freeze_request(reason, target))
+
+    async def unfreeze(self, *, reason: str, target: Target, only_mine: bool) -> FreezeResult:
+        body = self._build_freeze_request(reason, target) | {"only_mine": only_mine}
+        return await self._client.post("unfreeze", FreezeResult, body)
+
+    def _build_freeze_request(self, reason: str, target: Target) -> dict[str, Any]:
+        validate_decision_reason(self._context, reason)
+        address = self._add_default_address(target).url
+        url = None if address is None else parse_url_option(address)  # This removes any credentials (G12).
+        return {"reason": reason, "url": url, "branch": target.branch}
 
     # Runs
 

@@ -9,6 +9,7 @@ from pydantic import Field
 from ledger.core.binding import DestinationBinding
 from ledger.core.models import Position, Sha256, View
 from ledger.database.log import BindingRow
+from ledger.lifecycle.freezes import Freeze
 from ledger.lifecycle.run import InFlightView
 from ledger.store.ledger import Ledger
 
@@ -41,6 +42,7 @@ class BindingView(View):
     projected_position: Position = Field(description="The last event that the projection tables include.")
     open_commands: int = Field(description="The number of commands that are queued or being executed.")
     oldest_open_command_at: datetime | None
+    freeze: Freeze | None = Field(default=None, description="The freeze that stops all writes to it.")
 
     @property
     def binding(self) -> DestinationBinding:
@@ -78,4 +80,5 @@ async def describe_binding(ledger: Ledger, row: BindingRow) -> BindingView:
         projected_position=max(0, row.head_position - lags[row.id]),
         open_commands=len(commands),
         oldest_open_command_at=commands[0].received_at if commands else None,
+        freeze=await ledger.get_freeze(row.id),
     )

@@ -53,11 +53,17 @@ class RunWaiter:
 
         Raises:
             LostEventsError: It is open, but no writer will execute it until somebody accepts a loss of events.
+            DestinationFrozenError: It is open during a freeze, which can last for days.
         """
         commands = await self.ledger.list_open_commands(self.binding_id)
         is_open = any(command.run_id == self.run_id and command.kind != "stop" for command in commands)
         if is_open and (row := await self.ledger.get_binding_by_id(self.binding_id)):
             await require_no_loss(self.ledger, row.binding)
+            advice = (
+                f"run {self.run_id} stays queued and goes on after the freeze, "
+                f"unless you stop it with `apply-ledger stop {self.run_id}`"
+            )
+            await self.ledger.require_unfrozen(self.binding_id, advice)
         return is_open
 
     async def report_queue(self) -> None:
@@ -93,14 +99,14 @@ class RunWaiter:
             interval = min(1.5 * interval, POLL_INTERVAL)
 
     async def _try_writing(self, writer: BindingWriter, actor: str, stop: asyncio.Event, detach: asyncio.Event) -> bool:
-        """Write the run and return True, or return False if that is up to another process."""
+        """Write the run and return True, or return False if it stays open or is up to another process."""
         # An idle worker holds no lease. It still goes first, because its settings are the destination's policy.
         worker = await self.ledger.find_worker(writer.binding)
         if worker is not None:
             self._notify(f"The worker on {worker.host} applies this run.")
             return False
         try:
-            await writer.drain(self.run_id, actor=actor, interrupted=stop, shutdown=detach)
+            outcome = await writer.drain(self.run_id, actor=actor, interrupted=stop, shutdown=detach)
         except LeaseHeldError as error:
             if "host" in error.facts:
                 notice = f"The writer on {error.facts['host']} (running since {error.facts['since']}) applies this run."
@@ -109,7 +115,7 @@ class RunWaiter:
         except (FencedError, LeaseLostError, LeaseExpiringError) as error:
             self._notify(f"Waiting for the next writer. {error.message}")
             return False
-        return True
+        return outcome.run is not None
 
     def _notify(self, notice: str, countdown: str = "") -> None:
         if notice != self._last_notice:

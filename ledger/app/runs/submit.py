@@ -333,6 +333,8 @@ async def send_commit(context: Context, commit: PlanCommit, destination: Destina
     if row is None and commit.policy.allow_destination_change:  # Otherwise the planner has checked this address.
         await check_new_address(context, destination)
     if row is not None:
+        if freeze := await ledger.get_freeze(row.id):
+            context.reporter.warning(f"{freeze.describe()} Commits stay queued until it is unfrozen.")
         earlier = await ledger.get_run_commit(row.id, commit.run_id)
         if earlier is not None:  # Only the inbox can say at once what a repeat does.
             stored = await _repeat_or_resume(context, row, commit, earlier)

@@ -360,6 +360,8 @@ class Pass:
         shortcut = Shortcut(self.context, self.source, self.options, self.policy, retry_policy, may_release)
         async with self._recording_failure():
             check_source(self.context, self.source, self.options)
+        if self._has_ledger:
+            await self._backend.require_unfrozen(self._binding)
         must_commit = await self._wait_for_earlier_runs()
         async with self._recording_failure():
             found = None if must_commit else await shortcut.check()
@@ -683,6 +685,7 @@ class Pass:
                 reason=self.reason,
                 policy=self.policy.model_copy(update={"allow_deletes": allow_deletes}),
                 target=Target(self._binding.url, self._binding.branch),
+                queue_if_frozen=False,
             )
         return await self._record_and_wait(receipt, plan)
 

@@ -32,6 +32,8 @@ async def trigger_sync(context: Context, name: str, *, retry: bool = True) -> Sy
     With ``retry``, the writes that are backing off are tried without further delay.
     """
     status = await _control(context, name, "retry" if retry else "trigger")
+    if status.freeze:
+        context.reporter.warning(f"{status.freeze.describe()} The pass starts when it is unfrozen.")
     if not status.served:
         context.reporter.warning(describe_unserved(name, is_remote=context.is_on_behalf))
     return status
@@ -43,9 +45,10 @@ async def pause_sync(context: Context, name: str, *, reason: str = "") -> SyncSt
     return await _control(context, name, "pause", reason)
 
 
-async def unpause_sync(context: Context, name: str) -> SyncStatus:
+async def unpause_sync(context: Context, name: str, *, reason: str = "") -> SyncStatus:
     """Schedule a sync again. If it has missed any passes, one starts now."""
-    return await _control(context, name, "unpause")
+    validate_reason(context, reason)
+    return await _control(context, name, "unpause", reason)
 
 
 async def _control(context: Context, name: str, action: SyncAction, reason: str = "") -> SyncStatus:

@@ -112,6 +112,7 @@ METRICS = {
     "scrape_complete": MetricType("gauge", (), "0 if runs, syncs or conflicts could not be read and are absent."),
     "head_position": MetricType("gauge", _BINDING, "Position of the last event."),
     "lease_held": MetricType("gauge", _BINDING, "1 while a writer holds the lease."),
+    "frozen": MetricType("gauge", _BINDING, "1 while a freeze stops all writes."),
     "open_commands": MetricType("gauge", _BINDING, "Commits, resumes and stops that have not completed."),
     "oldest_open_command_age_seconds": MetricType("gauge", _BINDING, "Age of the oldest open command, or 0."),
     "checkpoint_position": MetricType("gauge", _BINDING, "Position of the event of the newest checkpoint, or 0."),
@@ -226,6 +227,7 @@ def _add_bindings(scrape: _Scrape, states: Sequence[BindingState]) -> None:
         labels = (state.binding.url, state.binding.branch)
         scrape.add("head_position", state.head_position, *labels)
         scrape.add("lease_held", state.lease_held, *labels)
+        scrape.add("frozen", state.is_frozen, *labels)
         scrape.add("open_commands", state.open_commands, *labels)
         scrape.add("oldest_open_command_age_seconds", state.oldest_open_command_age, *labels)
         scrape.add("checkpoint_position", state.checkpoint_position, *labels)

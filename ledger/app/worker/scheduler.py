@@ -31,6 +31,7 @@ from ledger.app.sync.status import describe_missing_name, get_sync
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConflictError
 from ledger.core.telemetry import configure_logging, export_spans
+from ledger.database.errors import DestinationFrozenError
 from ledger.events.commit import Policy
 from ledger.store.syncs import SyncTarget
 from producers.errors import SyncBusyError
@@ -53,7 +54,7 @@ class PassEnd(IntEnum):
     Attributes:
         FINISHED: Its result is recorded. The next pass starts on schedule.
         FAILED: Its error is recorded. The fault may be this host's, so one other worker may repeat it.
-        REPEAT: It found its source busy or paused, lost its lease or was shut down. The sync is still due.
+        REPEAT: It met a busy source, a pause or a freeze, lost its lease or was shut down. The sync is still due.
     """
 
     FINISHED = os.EX_OK
@@ -210,7 +211,7 @@ async def run_pass(context: Context, entry: SyncSettings, wait: WaitOptions = Wa
     try:
         await _require_own_source(context, entry.name, source.sync_target)
         result = await scheduled.run()
-    except SyncBusyError:
+    except (SyncBusyError, DestinationFrozenError):
         return PassEnd.REPEAT
     except ApplyLedgerError as error:
         await record_failure(context, source.sync_target, describe_error(error))

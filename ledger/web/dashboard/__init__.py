@@ -18,9 +18,9 @@ from __future__ import annotations
 from fastapi import APIRouter, Depends
 
 from ledger.web.auth import authenticate_page
-from ledger.web.dashboard import commands, conflicts, history, home, login, objects, reviews, runs
+from ledger.web.dashboard import commands, conflicts, freezes, history, home, login, objects, reviews, runs
 
 router = APIRouter()
 router.include_router(login.router)
-for _pages in (home, runs, reviews, commands, objects, conflicts, history):
-    router.include_router(_pages.router, dependencies=[Depends(authenticate_page)])
+for _pages in (home, runs, reviews, commands, objects, conflicts, history, freezes):
+    router.include_router(_pages.router, dependencies=[Depends(authenticate_page), Depends(freezes.load_freezes)])

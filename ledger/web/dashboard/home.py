@@ -110,7 +110,7 @@ async def control_sync(
     if command == "pause":
         await pause_sync(context, name, reason=reason)
     elif command == "unpause":
-        await unpause_sync(context, name)
+        await unpause_sync(context, name, reason=reason)
     else:
         await trigger_sync(context, name)
     return RedirectResponse(sanitize_local_url(next_url), status_code=303)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Annotated, Any, Literal, NamedTuple
@@ -22,6 +22,8 @@ from ledger.audit.claims import label_claim
 from ledger.core.errors import format_sentence
 from ledger.core.text import escape_text, format_duration, shorten_text
 from ledger.events.catalog import strip_doubt
+from ledger.lifecycle.freezes import Freeze
+from ledger.lifecycle.proposals import BRANCH_PREFIX
 from ledger.lifecycle.run import label_status
 from ledger.plan.canonical import object_key
 from ledger.plan.coverage import describe_source_edits
@@ -68,6 +70,13 @@ class Frame:
     csrf_token: str
     accepts_commands: bool
     now: datetime
+    freezes: Sequence[Freeze] = ()
+
+    def can_freeze(self, branch: str) -> bool:
+        """Return whether the user may freeze and unfreeze a branch. That of a proposal follows the default branch."""
+        if not self.accepts_commands or self.caller is None or branch.startswith(BRANCH_PREFIX):
+            return False
+        return self.caller.has(Permission.DECIDE) and self.caller.sources is None
 
     @property
     def can_submit(self) -> bool:
@@ -111,8 +120,11 @@ def render(
         csrf_token=getattr(request.state, "csrf_token", ""),
         accepts_commands=request.app.state.service.commands is not None,
         now=datetime.now(UTC),
+        freezes=getattr(request.state, "freezes", ()),
     )
     html = ENVIRONMENT.get_template(template).render(frame=frame, **values)
+    if template == fragment and status == 200:  # A page that refreshes itself must also notice a freeze.
+        html += ENVIRONMENT.get_template("_freezes.html").render(frame=frame)
     # A token that was pasted into a filter or a form must not be echoed (G12).
     return HTMLResponse(redact_tokens(html), status_code=status)
 
@@ -229,6 +241,7 @@ STATES: Mapping[str, State] = {
     # Destinations
     "live": State("busy", "writing", "A process holds the lease"),
     "free": State("quiet", "idle", "No process holds the lease, and no command is queued"),
+    "frozen": State("warn", "frozen", "Nothing is written until somebody unfreezes the destination"),
     "no_writer": State("warn", "no writer", "Commands are queued, but no writer holds the lease"),
     # Verification
     "intact": State("good", "intact", "The log is consistent with itself"),

@@ -1,0 +1,55 @@
+"""What the writer does during a freeze (ADR 0087).
+
+Suppose that ``main`` is frozen while operation 7 of a run is in flight. The writer gets the response, and asks the
+database for the marker of operation 8, which it refuses. The writer records the outcome of 7 and leaves the run open,
+as it does at a shutdown. After the freeze, the next writer admits the rest of the plan again and goes on with 8.
+
+A branch ``week1`` is not frozen with ``main``, so its queue keeps moving. A plan there that has branch-agnostic writes
+is refused, and can be resumed after the freeze.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from consumers.writer.admission.checks import AdmittedPlan
+from consumers.writer.history import RunHistory
+from ledger.core.errors import Finding
+from ledger.lifecycle.approval_rules import find_agnostic_targets
+from ledger.plan.errors import DefaultBranchFrozenError
+from ledger.store.inbox import RunCommand
+from ledger.store.ledger import Ledger
+
+
+async def select_executable(ledger: Ledger, binding_id: int, commands: Sequence[RunCommand]) -> Sequence[RunCommand]:
+    """Return the commands that no freeze holds up: during one, those that narrow a request or lead to a stop."""
+    if not commands or await ledger.get_freeze(binding_id) is None:
+        return commands
+    open_commands = await ledger.list_open_commands(binding_id)
+    stopped_runs = {command.run_id for command in open_commands if command.kind == "stop"}
+    return [command for command in commands if command.kind == "narrow" or command.run_id in stopped_runs]
+
+
+def find_agnostic_operations(plan: AdmittedPlan, history: RunHistory) -> set[str]:
+    """Return the ids of the branch-agnostic writes that a run has yet to send."""
+    targets = find_agnostic_targets(plan.artifact.content.changes, plan.schema)
+    operation_ids: set[str] = set()
+    for operation in plan.artifact.operations:
+        will_be_sent = not operation.is_recorded_delete and not history.has_success(operation.operation_id)
+        if will_be_sent and operation.target in targets:
+            operation_ids.add(operation.operation_id)
+    return operation_ids
+
+
+async def check_default_branch(ledger: Ledger, binding_id: int, base_id: int, run_id: str) -> Sequence[Finding]:
+    """Return why a run with branch-agnostic writes is refused, if only the default branch ``base_id`` is frozen."""
+    freeze = await ledger.get_freeze(base_id)
+    if freeze is None or await ledger.get_freeze(binding_id) is not None:
+        return ()
+    return DefaultBranchFrozenError(
+        f"The plan has writes that reach every branch, and {freeze.describe()}",
+        checked=f"the branch-agnostic writes of run {run_id}",
+        expected="a default branch that is not frozen",
+        found="a freeze",
+        next_action=f"when it is unfrozen, sync again or run `apply-ledger resume {run_id}`",
+    ).findings

@@ -1,0 +1,122 @@
+"""Freezing and unfreezing a destination (ADR 0087). Neither needs a worker, or a connection to Infrahub."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from pydantic import Field
+
+from ledger.app.context import Context
+from ledger.app.destinations import Target
+from ledger.app.lookup import select_bindings_in_use
+from ledger.app.reports.drift import select_url
+from ledger.app.runs.decisions import validate_decision_reason
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import UsageError
+from ledger.core.models import View
+from ledger.database.errors import DestinationFrozenError, LostEventsError
+from ledger.lifecycle.freezes import Freeze
+from ledger.lifecycle.proposals import BRANCH_PREFIX
+from ledger.lifecycle.run import Run
+from ledger.store.ledger import Ledger
+from ledger.store.runs import RunFilter
+
+
+class FreezeResult(View):
+    """A destination after it was frozen or unfrozen."""
+
+    binding: DestinationBinding
+    was_frozen: bool = Field(description="Whether it was frozen before the command.")
+    freeze: Freeze | None = Field(description="The freeze that is in force now.")
+    queued_runs: list[Run] = Field(description="The runs that go on after the freeze, in the order of the queue.")
+
+
+async def freeze_destination(context: Context, *, reason: str, target: Target = Target()) -> FreezeResult:
+    """Let no further operation start on a destination. If it is frozen already, add the caller and the reason.
+
+    Raises:
+        UsageError: The reason is empty, or ``target`` does not select exactly one destination.
+        CommandRefusedError: The caller's name is only claimed, and the destination requires a proven one.
+    """
+    validate_decision_reason(context, reason)
+    ledger = await context.get_existing_ledger()
+    binding = await _select_destination(context, target)
+    binding_id = await ledger.register_binding(binding)
+    was_frozen = await ledger.get_freeze(binding_id) is not None
+    await ledger.freeze(binding_id, context.principal, reason)
+    # The receipt reveals a failover that loses the freeze. An earlier loss must not keep anybody from freezing.
+    with suppress(LostEventsError):
+        await context.witness.check(ledger, binding)
+    freeze = await ledger.get_freeze(binding_id)
+    queued_runs = await list_queued_runs(ledger, binding_id)
+    return FreezeResult(binding=binding, was_frozen=was_frozen, freeze=freeze, queued_runs=queued_runs)
+
+
+async def unfreeze_destination(
+    context: Context, *, reason: str, target: Target = Target(), only_mine: bool = False, position: int | None = None
+) -> FreezeResult:
+    """Let the runs and schedules of a destination go on. If it is not frozen, nothing is recorded.
+
+    Args:
+        context: The installation and the caller.
+        reason: Why the freeze ends.
+        target: The destination, if there are several.
+        only_mine: Keep a freeze that somebody else has set or repeated.
+        position: That of the freeze which the caller was shown. By default, the present one is lifted.
+
+    Raises:
+        DestinationFrozenError: The freeze stays because of ``only_mine``.
+        CommandRefusedError: It was repeated after ``position``, or the caller's name must be proven.
+        UsageError: See :func:`freeze_destination`.
+    """
+    validate_decision_reason(context, reason)
+    ledger = await context.get_existing_ledger()
+    binding = await _select_destination(context, target)
+    binding_id = await ledger.register_binding(binding)
+    freeze = await ledger.get_freeze(binding_id)
+    queued_runs = await list_queued_runs(ledger, binding_id)  # Afterwards, a worker could be faster.
+    if freeze is not None:
+        if only_mine and not freeze.belongs_to(await ledger.attribute(context.principal)):
+            raise DestinationFrozenError(
+                freeze.describe(), next_action="ask them whether the freeze may end, then unfreeze without --only-mine"
+            )
+        await ledger.unfreeze(binding_id, context.principal, reason, position=position or freeze.position)
+    return FreezeResult(binding=binding, was_frozen=freeze is not None, freeze=None, queued_runs=queued_runs)
+
+
+async def list_queued_runs(ledger: Ledger, binding_id: int) -> list[Run]:
+    """Return the runs that are queued or in progress and that nobody has asked to stop, in the order of the queue."""
+    commands = await ledger.list_open_commands(binding_id)
+    stopped_runs = {command.run_id for command in commands if command.kind == "stop"}
+    run_ids = []
+    for command in commands:
+        if command.kind in ("commit", "resume") and command.run_id not in stopped_runs:
+            run_ids.append(command.run_id)
+    if not run_ids:
+        return []
+    runs = await ledger.list_runs(RunFilter(binding_id, run_ids=run_ids), limit=None)
+    return sorted(runs, key=lambda run: run_ids.index(run.run_id))
+
+
+async def _select_destination(context: Context, target: Target) -> DestinationBinding:
+    """Choose among those in the ledger and the settings. Any other is more likely a typo, which would stop nothing."""
+    ledger = await context.get_ledger()
+    url = select_url(context, target)
+    matches = set()
+    with suppress(UsageError):  # A declared destination has no log before its first run.
+        for row in await select_bindings_in_use(ledger, url, target.branch):
+            if not row.branch.startswith(BRANCH_PREFIX):
+                matches.add(row.binding)
+    for destination in context.settings.destination:
+        if url in (None, destination.binding.url) and target.branch in (None, destination.branch):
+            matches.add(destination.binding)
+
+    if not matches:
+        raise UsageError(
+            f"No destination matches {url or 'any url'} [{target.branch or 'any branch'}].",
+            next_action="choose one that `apply-ledger status` lists, with --url and --branch",
+        )
+    if len(matches) > 1:
+        names = ", ".join(sorted(str(binding) for binding in matches))
+        raise UsageError(f"There are several destinations: {names}.", next_action="choose one with --url and --branch")
+    return matches.pop()

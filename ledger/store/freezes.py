@@ -1,0 +1,64 @@
+"""Queries that set, lift and read the freezes of destinations."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+
+from ledger.core.principal import Principal, read_principal
+from ledger.database.connections import Record
+from ledger.database.errors import DestinationFrozenError
+from ledger.database.log import BindingQueries
+from ledger.events.catalog import DestinationFrozen, DestinationUnfrozen
+from ledger.lifecycle.freezes import Freeze, FreezeDecision
+
+
+class FreezeQueries(BindingQueries):
+    """The freeze methods of ``Ledger``."""
+
+    async def freeze(self, binding_id: int, principal: Principal, reason: str) -> None:
+        """Set or repeat a freeze. Retrying is safe.
+
+        Raises:
+            CommandRefusedError: The name is only claimed, and the destination requires a proven one.
+        """
+        body = DestinationFrozen(reason=reason, **principal.to_fields())
+        await self._session.fetch_value("freeze_binding", binding_id, body.canonical_bytes().decode())
+
+    async def unfreeze(self, binding_id: int, principal: Principal, reason: str, *, position: int) -> None:
+        """Lift the freeze whose last decision is at ``position``. Without a freeze, this does nothing.
+
+        Raises:
+            CommandRefusedError: Somebody has frozen the binding again since, or the name must be proven.
+        """
+        body = DestinationUnfrozen(reason=reason, **principal.to_fields())
+        await self._session.fetch_value("unfreeze_binding", binding_id, body.canonical_bytes().decode(), position)
+
+    async def list_freezes(self) -> list[Freeze]:
+        """Return all freezes that are in force."""
+        return _parse_freezes(await self._session.fetch_all("freezes"))
+
+    async def get_freeze(self, binding_id: int) -> Freeze | None:
+        """Return the freeze that stops all writes to a binding. A proposal's branch has that of the default branch."""
+        freezes = _parse_freezes(await self._session.fetch_all("freezes_of_binding", binding_id))
+        return freezes[0] if freezes else None
+
+    async def require_unfrozen(self, binding_id: int, next_action: str = "try again when it is unfrozen") -> None:
+        """Raise ``DestinationFrozenError`` if :meth:`get_freeze` finds a freeze."""
+        freeze = await self.get_freeze(binding_id)
+        if freeze is not None:
+            raise DestinationFrozenError(freeze.describe(), next_action=next_action)
+
+
+def _parse_freezes(rows: Sequence[Record]) -> list[Freeze]:
+    freezes: dict[int, Freeze] = {}
+    for row in rows:
+        binding_id = row["frozen_binding_id"]
+        if binding_id not in freezes:
+            freezes[binding_id] = Freeze(binding_id=binding_id, url=row["url"], branch=row["branch"], decisions=[])
+        body = json.loads(row["body"])
+        decision = FreezeDecision(
+            principal=read_principal(body), reason=body["reason"], at=row["recorded_at"], position=row["position"]
+        )
+        freezes[binding_id].decisions.append(decision)
+    return list(freezes.values())

@@ -1,0 +1,104 @@
+"""Freezes and pauses on the command line, in schedules and in the audit report."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from ledger.app.admin.freezes import freeze_destination, unfreeze_destination
+from ledger.app.sync.schedules import trigger_sync
+from scripts.servers.sandbox import FaultRule
+from tests.schedules.test_workers import wait_until
+from tests.support.harness.cli import SYNC, CommandLine, make_tags, reviewed
+from tests.support.harness.installation import NAME, Installation
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def own(cli: CommandLine, private_cli_database: Path) -> CommandLine:
+    """Return a command line with a ledger of its own, because `status` shows every freeze."""
+    cli.data_dir = private_cli_database
+    cli.source(*make_tags("abc"))
+    cli.declare('[[sync]]\nconfig_file = "config.yml"\nschedule = "@monthly"')
+    cli.expect(0, "migrate")
+    return cli
+
+
+def read_halts(cli: CommandLine, *options: str) -> str:
+    report = cli.expect(0, "history", "--output", "html", *options)
+    return report.partition('<section id="freezes">')[2].partition("</section>")[0]
+
+
+@pytest.mark.main_scenario
+def test_freeze_halts_all_writes_and_is_recorded_like_a_pause(own: CommandLine) -> None:
+    own.expect(64, "freeze", "--reason", " ")
+    own.expect(64, "freeze", "--reason", "FREEZE-1", "--branch", "mistyped")
+    own.expect(0, "freeze", "--reason", "FREEZE-1", "--actor", "ada")
+    own.expect(0, "syncs", "pause", "tags", "--reason", 'PAUSE-1 "é"\n')
+    planned = own.plan()
+    for code, command in ((8, SYNC), (8, ("apply", *reviewed(planned))), (0, ("status",))):
+        output = own.expect(code, *command)
+        assert "frozen by ada (claimed)" in output
+        assert "FREEZE-1" in output
+    assert own.read(0, "runs") == []
+    assert "stay queued" in own.expect(0, "commit", *reviewed(planned))
+    assert "FREEZE-1" in own.expect(0, "runs", "show", planned["run_id"])
+    assert own.mutations() == 0
+
+    own.expect(0, "syncs", "unpause", "tags", "--reason", "PAUSE-OVER")
+    assert planned["run_id"] in own.expect(0, "unfreeze", "--reason", "FREEZE-OVER")
+    own.sync()
+    assert own.mutations() == 3
+    own.expect(0, "verify")
+    halts = read_halts(own, "--from", "3")  # Both began before this period.
+    for reason in ("FREEZE-1", "FREEZE-OVER", "PAUSE-1", "PAUSE-OVER"):
+        assert reason in halts
+    assert read_halts(own, "--from", "7") == ""
+
+
+def test_only_mine_keeps_a_freeze_that_somebody_else_has_set_or_repeated(own: CommandLine) -> None:
+    for actors, code in ((["ada", "cron"], 8), (["cron", "ada"], 8), (["cron", "cron"], 0), ([], 0)):
+        for actor in actors:
+            own.expect(0, "freeze", "--reason", "why", "--actor", actor)
+        own.expect(code, "unfreeze", "--only-mine", "--reason", "Monday", "--actor", "cron")
+        assert own.read(0, "unfreeze", "--reason", "over")["was_frozen"] == (code == 8)
+
+
+def test_sync_that_is_writing_exits_with_8_and_the_rest_is_checked_afterwards(own: CommandLine) -> None:
+    own.sync()
+    own.source(*make_tags("abc", "new"))
+    held = own.sandbox.faults.add(FaultRule(branch=own.branch, hold="before-answer"))
+    with own.start(*SYNC) as process:
+        wait_until(lambda: held.fired > 0)
+        [run] = own.read(0, "freeze", "--reason", "INC-1")["queued_runs"]
+        own.sandbox.faults.clear()
+        _, errors = process.communicate()
+    assert (process.returncode, own.mutations()) == (8, 4)
+    assert "INC-1" in errors
+    assert f"{run['run_id']} stays queued" in errors
+    own.plan()
+
+    for node in list(own.sandbox.store.branches[own.branch].nodes.values()):
+        if node.values.get("description") == "old":
+            own.sandbox.store.update(node.id, {"description": "by hand"}, branch=own.branch)
+    own.expect(0, "unfreeze", "--reason", "over")
+    own.expect(6, "apply", run["run_id"], "--expected-checksum", run["plan_checksum"])
+    assert own.mutations() == 4
+
+
+async def test_scheduled_pass_waits_for_the_end_of_a_freeze_and_does_not_fail(site: Installation) -> None:
+    ledger = await site.context.get_ledger()
+    future = datetime(2999, 1, 1, tzinfo=UTC)
+    await site.sync()
+    site.write(description="new")
+    await freeze_destination(site.context, reason="INC-1")
+    await trigger_sync(site.context, NAME)
+    assert not await ledger.claim_pass(NAME, "a", 60, future)
+    status = await site.sync()  # It was claimed just before the freeze.
+    assert (status.error, status.applying, site.read()["a"]) == (None, False, "old")
+
+    await unfreeze_destination(site.context, reason="over")
+    assert await ledger.claim_pass(NAME, "a", 60, future)

@@ -1,0 +1,116 @@
+"""The writer and the database during a freeze."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+
+import pytest
+
+from ledger.audit.verify import verify_binding
+from ledger.core.principal import Principal
+from ledger.database.errors import CommandRefusedError
+from ledger.events.commit import Policy
+from ledger.plan.model import PlannedOperation
+from ledger.store.ledger import Ledger
+from tests.support.fakes.scripted_destination import unknown
+from tests.support.ledgers.tampering import edit
+from tests.support.plans.committed import tag
+from tests.support.waiting import until_true
+from tests.writer.harness import RUN, Harness
+from tests.writer.test_worker import serving, wait_until_applied, wait_until_idle
+
+ADA = Principal(name="ada")
+
+
+async def freeze(harness: Harness, reason: str = "INC-1") -> None:
+    await harness.ledger.freeze(await harness.binding_id(), ADA, reason)
+
+
+async def unfreeze(harness: Harness) -> None:
+    standing = await harness.ledger.get_freeze(await harness.binding_id())
+    assert standing is not None
+    await harness.ledger.unfreeze(standing.binding_id, ADA, "over", position=standing.position)
+
+
+async def has_step(harness: Harness, kind: str, run_id: str = RUN) -> bool:
+    return kind in await harness.steps(run_id)
+
+
+async def test_freeze_lets_only_the_operation_in_flight_finish(harness: Harness) -> None:
+    a, b, c = await harness.plan(tag("a"), tag("b"), tag("c"))
+    await harness.plan(tag("d"), run_id="run-2", source="other")
+    harness.during(b, partial(freeze, harness))
+    for run_id in (RUN, "run-2"):
+        assert (await harness.drain(run_id)).ending == "left_open"
+    assert (harness.scripted.received, (await harness.row()).in_flight) == ([a, b], None)
+
+    await unfreeze(harness)
+    await harness.drain()
+    assert harness.scripted.received == [a, b, c]
+    assert await harness.steps() == ["run.started", *["operation.applied"] * 3, "run.applied"]
+    assert (await verify_binding(harness.ledger, harness.binding)).problems == []
+
+
+async def test_lost_response_is_checked_during_a_freeze_and_sent_again_after_it(harness: Harness) -> None:
+    async def freeze_and_lose(_operation: PlannedOperation) -> str:
+        await freeze(harness)
+        raise unknown()
+
+    [a] = await harness.plan(tag("a"), policy=Policy(on_unknown="converge"))
+    harness.answer(a, freeze_and_lose)
+    await harness.drain()
+    assert await harness.steps() == ["run.started", "operation.unknown", "write.observed"]
+    await unfreeze(harness)
+    assert (await harness.drain()).ending == "run.applied"
+
+
+async def test_worker_checks_the_write_of_a_dead_writer_and_goes_on_after_the_freeze(harness: Harness) -> None:
+    a, _ = await harness.plan(tag("a"), tag("b"))
+    await harness.die_after_writing(a)
+    await freeze(harness)
+    async with serving(harness) as worker:
+        await until_true(partial(has_step, harness, "write.observed"))
+        await wait_until_idle(harness)
+        assert (harness.scripted.received, worker.problems) == ([a], {})
+        await unfreeze(harness)
+        await wait_until_applied(harness)
+    assert (await verify_binding(harness.ledger, harness.binding)).problems == []
+
+
+async def test_stop_overtakes_a_frozen_queue(harness: Harness) -> None:
+    a, _ = await harness.plan(tag("a"), tag("b"))
+    await harness.plan(tag("c"), run_id="run-2", source="other")
+    harness.during(a, partial(freeze, harness))
+    await harness.drain()
+    async with serving(harness):
+        await harness.stop("run-2")
+        await until_true(partial(has_step, harness, "plan.refused", "run-2"))
+        await harness.stop()
+        await until_true(partial(has_step, harness, "run.stopped"))
+    assert harness.scripted.received == [a]
+
+
+async def test_unfreeze_does_not_lift_a_freeze_that_was_repeated_meanwhile(harness: Harness) -> None:
+    await harness.plan(tag("a"))
+    await freeze(harness)
+    seen = await harness.head()
+    await freeze(harness)  # A retry records nothing.
+    assert await harness.head() == seen
+    await freeze(harness, "INC-2")
+    with pytest.raises(CommandRefusedError, match="frozen it again"):
+        await harness.ledger.unfreeze(await harness.binding_id(), ADA, "over", position=seen)
+
+
+async def test_verify_reports_every_write_but_the_one_in_flight(harness: Harness, private_dsns: dict[str, str]) -> None:
+    signature = "ledger.check_not_frozen(p_binding_id bigint, p_stays_on_branch boolean)"
+    await edit(private_dsns, f"create or replace function {signature} returns void language sql as ''")
+    async with await Ledger.open(private_dsns["writer"], allow_unsafe_fsync=True) as ledger:
+        harness = replace(harness, dsn=private_dsns["writer"], ledger=ledger)
+        a, b = await harness.plan(tag("a"), tag("b"))
+        harness.during(a, partial(freeze, harness))
+        harness.during(b, partial(freeze, harness, "INC-2"))
+        await harness.drain()
+        [second_write] = [event for event in await harness.events() if event.operation_id == b]
+        [problem] = (await verify_binding(ledger, harness.binding)).problems
+    assert (problem.check, problem.position) == ("freezes", second_write.position)
