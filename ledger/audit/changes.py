@@ -49,7 +49,7 @@ class ChangeFilter:
 
     Attributes:
         start, end: The first and the last position or time.
-        actor: The name of a run's committer, approver or releaser, whether it is proven or claimed.
+        actor: The name of a run's committer, approver or releaser, proven or claimed, or of a user of its source.
         selector: The object, which includes its components.
         reason: Whole words in the reason of a run or of its approval, or in a source's message, from ``parse_reason``.
     """
@@ -146,7 +146,10 @@ async def resolve_filter(
     if where.source is not None:
         _require_known("of the source", where.source, await ledger.list_run_sources())
     if where.actor is not None:
-        _require_known("by", where.actor, await ledger.list_run_people())
+        people = await ledger.list_run_people()
+        if where.actor not in people:  # Only then, because this reads all writes.
+            people += await ledger.list_source_users()
+        _require_known("by", where.actor, people)
     nodes = [] if where.selector is None else await find_nodes(ledger, binding_ids, where.selector, notify)
     pattern = None if where.reason is None else build_reason_pattern(where.reason)
 
@@ -309,9 +312,9 @@ def _list_cells(change: FieldChange) -> list[Any]:
         cells["stated_edited_by"] = author.account
         cells["stated_edited_at"] = author.edited_at
     if edits := select_source_edits(change.source_edits, change.field):
-        cells["source_edited_by"] = " | ".join(edit.user for edit in edits)
+        cells["source_edited_by"] = " | ".join(edit.format_user() for edit in edits)
         cells["source_edited_at"] = " | ".join(edit.time for edit in edits)
-        cells["source_message"] = " | ".join(edit.message for edit in edits)
+        cells["source_message"] = " | ".join(edit.format_message() for edit in edits)
     for role in ("committer", "approver", "releaser"):
         if principal := cells[role]:
             cells[role] = principal.name

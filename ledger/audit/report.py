@@ -235,9 +235,10 @@ async def _add_runs(ledger: Ledger, selection: Selection, summary: Summary) -> N
         runs = await load_runs(ledger, candidates[start : start + _RUNS_PER_QUERY])
         unchecked = await ledger.find_unchecked_runs(list(runs))
         for logged, run in runs.items():
-            if not selection.includes_run(run.source, run.committer, run.approver, run.releaser):
+            # A run that has selected writes may have the person or the reason only in an entry of its source's log.
+            people = (run.committer, run.approver, run.releaser)
+            if logged not in summary.runs and not selection.includes_run(run.source, *people):
                 continue
-            # A run that has selected writes may have the reason only in a message of its source.
             if logged not in summary.runs and not selection.includes_reason(run.reason, run.approval_reason):
                 continue
             forced = await _list_forced_conflicts(ledger, selection, run)

@@ -99,7 +99,11 @@ def _build_filter(
     kind: Annotated[str | None, typer.Option("--kind", metavar="KIND", help="Only the objects of this kind.")] = None,
     actor: Annotated[
         str | None,
-        typer.Option("--actor", metavar="NAME", help="Only the runs that this name committed, approved or released."),
+        typer.Option(
+            "--actor",
+            metavar="NAME",
+            help="Only what this name committed, approved, released, or edited in the source.",
+        ),
     ] = None,
     reason: Annotated[
         str | None,

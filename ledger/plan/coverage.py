@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -23,7 +24,7 @@ from typing import Annotated, Any, ClassVar, Literal, Self, get_args
 from pydantic import AfterValidator, Field, ValidationInfo, model_validator
 
 from ledger.core.errors import Finding
-from ledger.core.text import shorten_text
+from ledger.core.text import escape_text, shorten_text
 from ledger.plan.canonical import (
     Identity,
     canonical_identity,
@@ -76,6 +77,7 @@ AFTER_RELEASE = "after_release"
 
 MAX_SOURCE_EDITS = 5
 MAX_MESSAGE_LENGTH = 500
+_PLAIN_USER = re.compile(r"[\w.@+-]+")
 _UTC_TIME = r"^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:]{8}(\.[0-9]{1,6})?(Z|\+00:00)$"
 
 
@@ -158,7 +160,7 @@ class SourceEdit(StrictModel):
         user: The name of the account in the source.
         time: The time in UTC by the source's clock, such as ``2027-01-05T09:00:00Z``.
         message: What the user gave as the reason, such as a ticket. It may be empty.
-        fields: The written fields whose columns it changed. Empty if it is about the whole object, as a create is.
+        fields: The written fields to whose values it has led. Empty if it is about the whole object.
     """
 
     user: str = Field(min_length=1, max_length=MAX_NAME_LENGTH)
@@ -167,8 +169,19 @@ class SourceEdit(StrictModel):
     fields: list[str] = Field(default_factory=list, exclude_if=lambda fields: not fields)
 
     def __str__(self) -> str:
-        user = escape_name(self.user)
-        return f"{user}, {shorten_text(self.message, MAX_MESSAGE_LENGTH)}" if self.message else user
+        return f"{self.format_user()}, {self.format_message()}" if self.message else self.format_user()
+
+    def format_user(self) -> str:
+        """Return the user's name, in quotes if it could pass for more than a name."""
+        return escape_text(self.user) if _PLAIN_USER.fullmatch(self.user) else _quote_text(self.user)
+
+    def format_message(self) -> str:
+        """Return the message in quotes that it cannot close, so that it cannot imitate another entry."""
+        return _quote_text(self.message) if self.message else ""
+
+
+def _quote_text(text: str) -> str:
+    return escape_text(json.dumps(text, ensure_ascii=False))
 
 
 def select_source_edits(edits: Iterable[SourceEdit], field: str | None) -> list[SourceEdit]:
@@ -177,7 +190,7 @@ def select_source_edits(edits: Iterable[SourceEdit], field: str | None) -> list[
 
 
 def describe_source_edits(source: str, edits: Iterable[SourceEdit], field: str | None = None) -> str:
-    """Return what a source says about an operation or a field, such as ``in netbox: ada, CHG-77; bob``, or ``""``."""
+    """Return what a source says about a write or a field, such as ``in netbox: ada, "CHG-77"; bob``, or ``""``."""
     statements = dict.fromkeys(str(edit) for edit in select_source_edits(edits, field))
     return f"in {escape_name(source)}: {'; '.join(statements)}" if statements else ""
 

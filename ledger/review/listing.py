@@ -201,7 +201,7 @@ def _contains_words(resource: Resource, words: Sequence[set[str]]) -> bool:
         parts += [change.field, change.mask_values()]
     parts += [[item.kind, mask_fields(item.values | item.identity)] for item in resource.cascade]
     if resource.line is not None:
-        parts += [str(edit) for edit in resource.line.source_edits]
+        parts += [[edit.user, edit.message] for edit in resource.line.source_edits]
     # The values in these descriptions are JSON already.
     conflicts = [describe_conflict(resource, conflict) for conflict in resource.conflicts]
     text = " ".join([canonical_json_text(parts), *conflicts]).casefold()

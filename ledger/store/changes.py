@@ -32,7 +32,7 @@ class Selection:
         after, until: The position before the first selected event, and that of the last.
         lag: The number of events after ``until`` that were asked for, but that the tables do not include yet.
         node_keys: The node ids of the selected objects, and the object keys of their names in hex.
-        actor: The name of a run's committer, approver or releaser.
+        actor: The name of a run's committer, approver or releaser, or of the source's user behind a value.
         reason_pattern: A regular expression for the reason of a run or of its approval, or for a source's message.
         node_periods: The periods to which some of the selected objects are limited, by node id.
     """
@@ -134,3 +134,7 @@ class ChangeQueries:
     async def list_run_people(self) -> list[str]:
         """Return the names of all who have committed, approved or released a run, sorted."""
         return [row["name"] for row in await self._session.fetch_all("run_people")]
+
+    async def list_source_users(self) -> list[str]:
+        """Return the names of the sources' users whose edits have led to a write, sorted."""
+        return [row["name"] for row in await self._session.fetch_all("source_users")]

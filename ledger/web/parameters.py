@@ -78,7 +78,11 @@ class AttemptParameters(BaseModel):
     to: str | None = Field(default=None, max_length=64, description="The same, for the end. A date includes that day.")
     source: SourceName | None = None
     kind: KindName | None = None
-    actor: str | None = Field(default=None, max_length=1024, description="Who committed, approved or released the run.")
+    actor: str | None = Field(
+        default=None,
+        max_length=1024,
+        description="Who committed, approved or released the run, or made the edit in the source.",
+    )
     reason: str | None = Field(
         default=None,
         max_length=1024,

@@ -89,6 +89,7 @@ class DecidedPlan:
         waits_for: The run of the standing request, if some changes wait in it or behind it.
         records: The row behind each create and update.
         unlinks: What the updates give up because of deletes.
+        matches: Which row describes which node.
     """
 
     parts: Sequence[PlanPart]
@@ -103,6 +104,7 @@ class DecidedPlan:
     waits_for: str | None
     records: Mapping[TargetId, SourceRecord]
     unlinks: Sequence[Unlink]
+    matches: Matches
 
 
 async def decide_plan(
@@ -199,6 +201,7 @@ async def decide_plan(
         waits_for=triage.standing.run_id if triage.standing else None,
         records={draft.operation.target: draft.record for draft in computed.drafts},
         unlinks=computed.unlinks,
+        matches=computed.matches,
     )
 
 

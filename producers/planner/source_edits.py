@@ -1,70 +1,66 @@
 """Who changed a row in the source, according to its change log (ADR 0070).
 
-Suppose that a plan updates the serial of sw1, and that NetBox has these entries for the device::
+Suppose that a plan updates the serial of sw1 from B to C, and that NetBox has these entries for the device::
 
-    Monday     ada  serial       CHG-70
+    Monday     ada  serial: A -> B   CHG-70
     (a pass notes the end of the log, reads the rows, and writes ada's serial)
     Tuesday    bot  last_seen
-    Wednesday  bob  serial       CHG-77
+    Wednesday  bob  serial: B -> C   CHG-77
 
-The update's coverage line gets bob's entry. That of ada precedes the read behind the last write, and that of the bot
-changed no column from which the serial comes. It is the read that counts, and not the write: while a plan waits for an
-approver, people go on editing.
+The update's coverage line gets bob's entry. That of ada precedes the read behind the last write. It is the read that
+counts, and not the write: while a plan waits for an approver, people go on editing. To choose among the later entries,
+``row_history`` applies the mapping to the versions of the row that they show.
 
 This runs after triage, so the entries cannot influence what is applied, held or skipped.
 """
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
-from functools import cache
+from functools import cache, partial
+from typing import Any
 
+import structlog
+
+from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import shorten_text
 from ledger.plan.canonical import object_key
 from ledger.plan.changes import Change
-from ledger.plan.coverage import MAX_MESSAGE_LENGTH, MAX_SOURCE_EDITS, SourceEdit
+from ledger.plan.coverage import MAX_MESSAGE_LENGTH, MAX_SOURCE_EDITS, SourceEdit, select_source_edits
 from ledger.plan.describe import escape_name
 from ledger.plan.ids import TargetId
-from producers.config.model import EntryTable, SyncConfiguration, TransformTable
-from producers.config.paths import ColumnPath, split_path
-from producers.config.transforms import find_transform_paths
+from ledger.plan.values import is_blank, normal_form
+from producers.config.paths import ABSENT, get_path_value
+from producers.config.transforms import apply_transforms
+from producers.planner.extract.cells import convert_value
+from producers.planner.extract.mapping import EntryMapping, FieldMapping
 from producers.planner.extract.records import SourceRecord
-from producers.planner.extract.source import SourceSide
-from producers.planner.model import PlanningContext
+from producers.planner.extract.references import PlainValues, Reference, RowId, parse_references
+from producers.planner.extract.rows import RowSet, SourceRow, read_row_id
+from producers.planner.extract.source import SourceSide, select_transforms
+from producers.planner.model import Matches, PlanningContext
 from producers.planner.pipeline import DecidedPlan
+from producers.planner.row_history import RowHistory
 from producers.planner.run import PlanningRun
 from producers.planner.triage.parts import PlanPart
-from producers.sources.context import resolve_path
-from producers.sources.log_entries import RowEdit, RowKey
+from producers.sources.log_entries import PartialObject, RowEdit, RowKey, RowVersion
+from producers.sources.pages import Row
 from producers.sources.rest import LoggedSource
 
-_CUSTOM_FIELDS = ("custom_fields",)
-
-
-@dataclass(frozen=True, slots=True)
-class _Columns:
-    """The columns of an endpoint that a mapping entry reads.
-
-    Attributes:
-        by_field: Those from which each field comes.
-        selecting: Those that decide whether a row gives a certain object: the columns of filters and identifiers.
-    """
-
-    by_field: Mapping[str, Collection[ColumnPath]]
-    selecting: Collection[ColumnPath]
+_log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
 class _Origin:
-    """The row behind a change."""
+    """The row behind a change. A delete has no record."""
 
     change: Change
     row: RowKey
-    columns: _Columns
+    entry: EntryMapping
+    record: SourceRecord | None = None
 
     @property
     def node_key(self) -> str:
@@ -79,50 +75,56 @@ async def mark_source_edits(
     decided: DecidedPlan,
     *,
     source: LoggedSource,
-    config: SyncConfiguration,
     extracted: SourceSide,
+    log_time: datetime | None,
 ) -> DecidedPlan:
-    """Return the plan with the ``source_edits`` of its writes. It stays without them if the log cannot be read."""
+    """Return the plan with the ``source_edits`` of its writes, as far as the log can be read.
+
+    ``log_time`` is the end of the log before the rows were read.
+    """
     is_first_load = not context.ledger.fingerprints
     if is_first_load or run.request.find_read_times is None:
         return decided
-    finder = _OriginFinder(context, source, config, extracted)
-    origins = await run.reporter.run_in_thread(finder.list_origins, decided)
+    finder = _AuthorFinder(context, decided, source, extracted, log_time)
+    origins = await run.reporter.run_in_thread(finder.list_origins)
     if not origins:
         return decided
     read_times = await run.request.find_read_times([origin.node_key for origin in origins])
-    found = await run.reporter.run_in_thread(_read_edits, context, source, origins, read_times)
-    found = await run.reporter.run_in_thread(_credit_unlinks, decided, found)
-    parts = await run.reporter.run_in_thread(_mark_parts, context, decided.parts, found)
-    return replace(decided, parts=parts)
+    return replace(decided, parts=await run.reporter.run_in_thread(finder.mark_parts, origins, read_times))
 
 
-# Which row is behind a change?
-
-
-class _OriginFinder:
+class _AuthorFinder:
     def __init__(
-        self, context: PlanningContext, source: LoggedSource, config: SyncConfiguration, extracted: SourceSide
+        self,
+        context: PlanningContext,
+        decided: DecidedPlan,
+        source: LoggedSource,
+        extracted: SourceSide,
+        log_time: datetime | None,
     ) -> None:
         self._context = context
+        self._decided = decided
         self._source = source
-        self._config = config
         self._extracted = extracted
-        self._get_columns = cache(self._find_columns)
+        self._log_time = log_time
+        self._get_read_ids = cache(self._collect_read_ids)
+        self._get_server_filters = cache(source.list_value_filters)
+        self._found: dict[TargetId, list[SourceEdit]] = {}
+        self._judged_times: set[str] = set()  # Those of the entries that the log still has.
 
-    def list_origins(self, decided: DecidedPlan) -> list[_Origin]:
+    # Which row is behind a change?
+
+    def list_origins(self) -> list[_Origin]:
         origins = []
-        for part in decided.parts:
+        for part in self._decided.parts:
             for change in part.content.writes:
-                if change.action == "delete":
-                    origin = self._find_former_row(change)
-                else:
-                    origin = self._find_row(change, decided.records.get(change.target))
+                origin = self._find_former_row(change) if change.action == "delete" else self._find_row(change)
                 if origin is not None:
                     origins.append(origin)
         return origins
 
-    def _find_row(self, change: Change, record: SourceRecord | None) -> _Origin | None:
+    def _find_row(self, change: Change) -> _Origin | None:
+        record = self._decided.records.get(change.target)
         if record is None:
             return None
         entry = record.entry
@@ -130,9 +132,7 @@ class _OriginFinder:
         row_id = self._extracted.endpoint_ids[entry.endpoint][record.row_number - 1]
         if is_one_of_identical_rows or row_id is None:
             return None
-        return _Origin(
-            change, RowKey(self._source.get_type(entry.endpoint), str(row_id)), self._get_columns(entry.index)
-        )
+        return _Origin(change, RowKey(self._source.get_type(entry.endpoint), str(row_id)), entry, record)
 
     def _find_former_row(self, change: Change) -> _Origin | None:
         """Return the row of a delete, whose id only the source's last claim still has."""
@@ -143,147 +143,337 @@ class _OriginFinder:
         for entry in mapped.entries:
             has_server_ids = not entry.for_each and entry.id_paths == (("id",),)
             if has_server_ids and entry.row_set in claim.rows:
-                row = RowKey(self._source.get_type(entry.endpoint), claim.rows[entry.row_set])
-                return _Origin(change, row, self._get_columns(entry.index))
+                return _Origin(change, RowKey(self._source.get_type(entry.endpoint), claim.rows[entry.row_set]), entry)
         return None
 
-    def _find_columns(self, index: int) -> _Columns:
-        entry = self._config.schema_mapping[index]
-        by_field = {}
-        for mapped in entry.fields:
-            if mapped.mapping is not None:
-                by_field[mapped.name] = _trace_column(entry, split_path(mapped.mapping))
+    # Which entries have led to it?
 
-        selecting = {resolve_path(entry, split_path(condition.field)) for condition in entry.filters}
-        for name in self._source.find_filtered_fields(str(entry.mapping)):
-            selecting.add((name,))
-        for name in self._context.mapping.kinds[entry.name].identifiers:
-            selecting.update(by_field.get(name, ()))
-        return _Columns(by_field, selecting)
+    def mark_parts(self, origins: Sequence[_Origin], read_times: Mapping[str, datetime]) -> list[PlanPart]:
+        for origin, versions, current in self._read_histories(origins, read_times):
+            start = read_times[origin.node_key]
+            self._found[origin.change.target] = self._explain(origin, _drop_earlier(versions, start), current)
+            self._judged_times.update(_format_time(edit.time) for _, edit in versions if edit is not None)
+        self._keep_expired_entries()
+        self._credit_unlinks()
+
+        parts = []
+        for part in self._decided.parts:
+            changes = [_mark_change(change, self._found.get(change.target, ())) for change in part.content.changes]
+            parts.append(replace(part, content=replace(part.content, changes=changes)))
+        return parts
+
+    def _read_histories(
+        self, origins: Sequence[_Origin], read_times: Mapping[str, datetime]
+    ) -> Iterator[tuple[_Origin, list[RowVersion], Row | None]]:
+        """Yield each origin that has new entries, with the versions of its row, and with that row if it still exists."""
+        origins_by_row: dict[RowKey, list[_Origin]] = defaultdict(list)  # Several objects can come from one row.
+        starts: dict[RowKey, datetime] = {}
+        for origin in origins:
+            if start := read_times.get(origin.node_key):
+                origins_by_row[origin.row].append(origin)
+                starts[origin.row] = min(start, starts.get(origin.row, start))
+
+        progress = partial(self._context.progress, "reading the change log")
+        log = self._source.change_log
+        for batch in log.read_versions(starts, ids_per_request=self._source.IDS_PER_REQUEST, progress=progress):
+            edited = [origin for row in batch for origin in origins_by_row[row]]
+            try:
+                rows = self._fetch_rows(origin for origin in edited if not _find_deletion(batch[origin.row]))
+            except ApplyLedgerError as exc:
+                _log.info("the change log names no further authors", reason=exc.message)
+                return
+            for origin in edited:
+                yield origin, batch[origin.row], rows.get((origin.entry.endpoint, origin.row.id))
+
+    def _fetch_rows(self, origins: Iterable[_Origin]) -> dict[tuple[str, str], Row]:
+        """Return rows by endpoint and id. To keep all rows of the read for these few would take too much memory."""
+        ids: dict[str, set[str]] = defaultdict(set)
+        for origin in origins:
+            ids[origin.entry.endpoint].add(origin.row.id)
+        rows = {}
+        for endpoint, row_ids in ids.items():
+            for row in self._source.fetch_rows(endpoint, row_ids):
+                rows[endpoint, str(row["id"])] = row
+        return rows
+
+    def _explain(self, origin: _Origin, versions: Sequence[RowVersion], current: Row | None) -> list[SourceEdit]:
+        if origin.record is None:
+            return _build_edits(dict.fromkeys(self._explain_delete(origin, versions, current), ()))
+        change = origin.change
+        is_create = change.action == "create"
+        is_restore = is_create and change.line is not None and bool(change.line.undone_edits)
+        if current is None or is_restore:
+            return []
+
+        history = RowHistory(versions, current, self._log_time)
+        first_edit = versions[0].edit
+        creation = first_edit if first_edit and first_edit.action == "create" else None
+        admissions = set()  # The edits that have made the row pass the filters.
+        if is_create:
+            admissions = history.find_authors(partial(self._passes_filters, origin), True, has_changed=not creation)
+            admissions |= self._explain_server_filters(origin, versions, is_selected=True)
+
+        values = _FieldValues(self._context, self._decided.matches, change, origin.record)
+        written = [mapped for mapped in origin.entry.fields if is_create or mapped.name in change.observed]
+        fields_by_edit: dict[RowEdit, list[str]] = defaultdict(list)
+        for mapped in written:
+            formula = partial(values.compute, mapped)
+            planned, previous = values.get_planned(mapped), values.get_previous(mapped)
+            authors = history.find_authors(formula, planned, previous)
+            is_original = not authors and planned != previous and history.starts_with(formula, planned)
+            if is_original:
+                authors = {*admissions, creation} if creation else admissions
+            for edit in authors:
+                fields_by_edit[edit].append(mapped.name)
+
+        for fields in fields_by_edit.values():
+            if is_create and len(fields) == len(written):
+                fields.clear()  # It is about the whole object.
+        return _build_edits(fields_by_edit)
+
+    def _explain_delete(self, origin: _Origin, versions: Sequence[RowVersion], current: Row | None) -> set[RowEdit]:
+        if origin.row.id not in self._get_read_ids(origin.entry.endpoint):
+            deletion = _find_deletion(versions)
+            return {deletion} if deletion else self._explain_server_filters(origin, versions, is_selected=False)
+        if current is None:  # It was deleted after the read, so that is not the cause.
+            return set()
+        history = RowHistory(versions, current, self._log_time)
+        return history.find_authors(partial(self._passes_filters, origin), False, True)
+
+    def _collect_read_ids(self, endpoint: str) -> set[str]:
+        return set(map(str, self._extracted.endpoint_ids.get(endpoint, ())))
+
+    def _passes_filters(self, origin: _Origin, row: Mapping[str, Any]) -> bool:
+        """Return whether any entry takes an object of the origin's kind from a row. A filter on items does not count."""
+        for entry in self._context.mapping.kinds[origin.entry.kind].entries:
+            if entry.row_set != origin.entry.row_set:
+                continue
+            if entry.for_each or all(condition.matches(row) for condition in entry.filters):
+                return True
+        return False
+
+    def _explain_server_filters(
+        self, origin: _Origin, versions: Sequence[RowVersion], *, is_selected: bool
+    ) -> set[RowEdit]:
+        """Return the edits that have set or removed a value which a query parameter names, as in ``status=active``."""
+        authors = set()
+        for condition in self._get_server_filters(origin.entry.endpoint):
+            history = RowHistory(versions, {condition.column: None}, self._log_time)
+            authors |= history.find_authors(condition.matches, is_selected, not is_selected)
+        return authors
+
+    def _keep_expired_entries(self) -> None:
+        """Give each change the authors from its request, which can outlast the log's entries and then be replaced."""
+        requested = {}
+        for held in [*self._context.ledger.waiting, *self._context.ledger.proposed]:
+            if held.change.line is not None and held.change.line.source_edits:
+                requested[held.change.fingerprint] = held.change.line.source_edits
+        if not requested:
+            return
+
+        for part in self._decided.parts:
+            for change in part.content.writes:
+                found = self._found.get(change.target, [])
+                kept = []
+                for edit in requested.get(change.fingerprint, ()):
+                    if edit.time in self._judged_times:
+                        continue
+                    unexplained = [name for name in edit.fields if not select_source_edits(found, name)]
+                    if unexplained or not found:
+                        kept.append(edit.model_copy(update={"fields": unexplained}))
+                self._found[change.target] = [*kept, *found]
+
+    def _credit_unlinks(self) -> None:
+        """Give an unlink the authors of the delete that it follows, unless the entries of its own row explain it."""
+        deleted_by: dict[str, TargetId] = {}
+        for part in self._decided.parts:
+            for change in part.content.changes:
+                for member in change.cascade:
+                    if member.id == change.target or member.id not in deleted_by:
+                        deleted_by[member.id] = change.target
+        causes: dict[tuple[TargetId, str], list[SourceEdit]] = defaultdict(list)
+        for unlink in self._decided.unlinks:
+            if unlink.peer.id in deleted_by:
+                causes[TargetId(unlink.node.id), unlink.field] += self._found.get(deleted_by[unlink.peer.id], ())
+
+        for (target, name), inherited in causes.items():
+            own = self._found.get(target, [])
+            if not self._source.LOG_API.has_old_values:  # The row's next entry then seems to have removed the link.
+                own = _withdraw_field(own, name, since=min((edit.time for edit in inherited), default=""))
+            if not select_source_edits(own, name):
+                own = [*own, *(edit.model_copy(update={"fields": [name]}) for edit in inherited)]
+            self._found[target] = own
 
 
-def _trace_column(entry: EntryTable, path: ColumnPath) -> set[ColumnPath]:
-    """Return the columns of the endpoint from which a value comes, through any transforms."""
-    paths = {path}
-    for transform in reversed(entry.transforms):  # A transform can use the result of an earlier one.
-        results = {path for path in paths if path[0] == transform.field}
-        if results:
-            paths = (paths - results) | _list_inputs(transform)
-    return {resolve_path(entry, path) for path in paths} - {()}
+class _FieldValues:
+    """The values of an object's fields in comparable form: as planned, as last written, and in any version of its row.
+
+    A relationship is a set. It has the node id of each peer of the last write, and the reference to each other one.
+    """
+
+    def __init__(self, context: PlanningContext, matches: Matches, change: Change, record: SourceRecord) -> None:
+        self._context = context
+        self._matches = matches
+        self._record = record
+        self._entry = record.entry
+        self._node = context.destination.nodes.get(change.target)
+        self._baseline = context.claims.get_baseline(change.target)
+        self._previous_peers: dict[str, dict[str, list[str]]] = {}
+
+    def get_planned(self, mapped: FieldMapping) -> Any:
+        if mapped.attribute is not None:
+            return _fold_blank(self._record.values.get(mapped.name))
+        return self._identify_peers(mapped.name, self._record.references.get(mapped.name, ()))
+
+    def get_previous(self, mapped: FieldMapping) -> Any:
+        if self._node is None:
+            return ABSENT
+        if mapped.attribute is not None:
+            return _fold_blank(self._baseline.values.get(mapped.name))
+        return set(self._list_previous_peers(mapped.name))
+
+    def compute(self, mapped: FieldMapping, columns: Mapping[str, Any]) -> Any:
+        """Return the value that a row of the endpoint gives, or ``ABSENT`` if its list lacks the object's item."""
+        row = SourceRow(columns, self._entry.endpoint, self._record.row_number)
+        if not self._entry.for_each:
+            return self._read_field(mapped, row)
+        for item in RowSet([self._entry], is_text=False).expand(row):
+            if not item.missing_levels and self._is_own_item(item):
+                return self._read_field(mapped, item)
+        return ABSENT
+
+    def _is_own_item(self, item: SourceRow) -> bool:
+        if self._record.row_id is not None:
+            return read_row_id(item, self._entry.id_paths) == self._record.row_id
+        for mapped in self._entry.fields:
+            if mapped.name in self._entry.identifiers and self._read_field(mapped, item) != self.get_planned(mapped):
+                return False
+        return True
+
+    def _read_field(self, mapped: FieldMapping, row: SourceRow) -> Any:
+        if mapped.is_static:
+            return self.get_planned(mapped)
+        columns = row.columns
+        if mapped.is_transformed:
+            columns = apply_transforms(tuple(select_transforms(self._entry, [mapped])), columns)
+        value = get_path_value(columns, mapped.path)
+        if mapped.attribute is not None:
+            if value is ABSENT:
+                return None
+            value = convert_value(_unwrap_choice(value), mapped, is_cell=False)
+            return _fold_blank(normal_form(mapped.attribute, value, kind=self._entry.kind))
+
+        if value is ABSENT:
+            return set()
+        if row.find_ancestor(value):
+            return self.get_planned(mapped)
+        value = convert_value(_unwrap_peers(value), mapped, is_cell=False)
+        references = parse_references(value, many=True, field=mapped.name, plain=PlainValues("key", "id"))
+        return self._identify_peers(mapped.name, references or ())
+
+    def _list_previous_peers(self, name: str) -> Sequence[str]:
+        if self._node is None:
+            return []
+        if name in self._node.one:
+            peer_id = self._baseline.links.get(name)
+            return [peer_id] if peer_id else []
+        claim = self._context.claims.get_own_claim(self._node.id)  # The baseline has the peers of all sources.
+        if claim is not None and name in claim.peers:
+            return claim.peers[name]
+        return [peer.id for peer in self._node.get_pointers(name)]
+
+    def _identify_peers(self, name: str, references: Iterable[Reference]) -> set[str]:
+        if name not in self._previous_peers:
+            self._previous_peers[name] = self._index_previous_peers(name)
+        peers = set()
+        for reference in references:
+            candidates = self._previous_peers[name].get(reference.text, ())
+            node_ids = [node_id for node_id in candidates if self._has_type(node_id, reference)]
+            peers.add(node_ids[0] if node_ids else reference.text)
+        return peers
+
+    def _index_previous_peers(self, name: str) -> dict[str, list[str]]:
+        """Return the node ids of the last write's peers, by their row ids and by their names."""
+        index = defaultdict(list)
+        for node_id in self._list_previous_peers(name):
+            row = self._matches.get_row(node_id)
+            if row is not None and row.record.row_id is not None:
+                index[row.record.row_id].append(node_id)
+            ref = self._matches.get_final_ref(node_id)
+            if ref is not None and list(ref.identity) == ["name"]:
+                index[str(ref.identity["name"])].append(node_id)
+        return index
+
+    def _has_type(self, node_id: str, reference: Reference) -> bool:
+        row = self._matches.get_row(node_id)
+        if row is None or not isinstance(reference, RowId):
+            return True
+        return reference.accepts(row.record.url_type, row.record.entry.endpoint)
 
 
-def _list_inputs(transform: TransformTable) -> set[ColumnPath]:
-    paths = find_transform_paths(transform)
-    inputs = paths - {path[:-1] for path in paths}  # Whoever reads site.name does not read all of site.
-    if _CUSTOM_FIELDS in inputs:  # As in custom_fields.get('owner'). The other custom fields are not mapped.
-        inputs.remove(_CUSTOM_FIELDS)
-        inputs.update((*_CUSTOM_FIELDS, word) for word in re.findall(r"\w+", transform.expression))
-    return inputs
+def _fold_blank(value: Any) -> Any:
+    return None if is_blank(value) else value
 
 
-# Which entries have led to it?
+def _unwrap_choice(value: Any) -> Any:
+    if isinstance(value, list):
+        return [_unwrap_choice(item) for item in value]
+    return value["value"] if isinstance(value, PartialObject) else value
 
 
-def _read_edits(
-    context: PlanningContext, source: LoggedSource, origins: Sequence[_Origin], read_times: Mapping[str, datetime]
-) -> dict[TargetId, list[SourceEdit]]:
-    starts = {}
-    starts_by_row: dict[RowKey, datetime] = {}  # Several objects can come from one row.
-    for origin in origins:
-        start = read_times.get(origin.node_key)
-        if start is not None:
-            starts[origin.change.target] = start
-            starts_by_row[origin.row] = min(start, starts_by_row.get(origin.row, start))
-
-    edits_by_row = source.change_log.read_edits(
-        starts_by_row,
-        ids_per_request=source.IDS_PER_REQUEST,
-        progress=lambda done, total: context.progress("reading the change log", done, total),
-    )
-    found = {}
-    for origin in origins:
-        target = origin.change.target
-        if target in starts:
-            later = [edit for edit in edits_by_row.get(origin.row, ()) if edit.time > starts[target]]
-            found[target] = _select_causes(origin, later)
-    return found
+def _unwrap_peers(value: Any) -> Any:
+    if isinstance(value, list):
+        return [_unwrap_peers(item) for item in value]
+    return value.to_reference() if isinstance(value, PartialObject) else value
 
 
-def _select_causes(origin: _Origin, edits: Iterable[RowEdit]) -> list[SourceEdit]:
-    action = origin.change.action
-    causes = []
+def _drop_earlier(versions: Sequence[RowVersion], start: datetime) -> list[RowVersion]:
+    """Return the versions after a time, preceded by the row as it was then."""
+    kept: list[RowVersion] = []
+    for version in versions:
+        if version.edit is not None and version.edit.time <= start:
+            kept = [RowVersion(version.columns, None)]
+        else:
+            kept.append(version)
+    return kept
+
+
+def _find_deletion(versions: Sequence[RowVersion]) -> RowEdit | None:
+    for _, edit in versions:  # NetBox can log an update of a row after its deletion.
+        if edit is not None and edit.action == "delete":
+            return edit
+    return None
+
+
+def _build_edits(fields_by_edit: Mapping[RowEdit, Collection[str]]) -> list[SourceEdit]:
+    edits = []
+    for edit, fields in fields_by_edit.items():
+        if edit.user:
+            user, message = escape_name(edit.user), shorten_text(edit.message, MAX_MESSAGE_LENGTH)
+            edits.append(SourceEdit(user=user, time=_format_time(edit.time), message=message, fields=sorted(fields)))
+    return edits
+
+
+def _format_time(time: datetime) -> str:
+    return time.isoformat(timespec="microseconds").replace("+00:00", "Z")
+
+
+def _withdraw_field(edits: Iterable[SourceEdit], name: str, *, since: str) -> list[SourceEdit]:
+    kept = []
     for edit in edits:
-        fields = _list_affected_fields(origin, edit)
-        if edit.action == "create":
-            is_about_object = action != "delete"
-        elif edit.action == "delete":
-            is_about_object = action == "delete"
-        else:  # A row that enters or leaves a filter is created or deleted.
-            is_about_object = action != "update" and edit.changes_any(origin.columns.selecting)
-        if is_about_object or fields:
-            cause = SourceEdit(
-                user=escape_name(edit.user),
-                time=edit.time.isoformat(timespec="microseconds").replace("+00:00", "Z"),
-                message=shorten_text(edit.message, MAX_MESSAGE_LENGTH),
-                fields=[] if is_about_object else fields,
-            )
-            causes.append(cause)
-    return causes
-
-
-def _list_affected_fields(origin: _Origin, edit: RowEdit) -> list[str]:
-    """Return the fields that a change writes, and of which an edit has changed a column."""
-    change = origin.change
-    if change.action == "delete":
-        return []
-    written = change.observed if change.action == "update" else origin.columns.by_field
-    return [name for name in sorted(written) if edit.changes_any(origin.columns.by_field.get(name, ()))]
-
-
-def _credit_unlinks(
-    decided: DecidedPlan, found: Mapping[TargetId, list[SourceEdit]]
-) -> dict[TargetId, list[SourceEdit]]:
-    """Add the entries of each delete to the updates that follow from it. The log has none for their own rows."""
-    deleted_by: dict[str, TargetId] = {}
-    for part in decided.parts:
-        for change in part.content.changes:
-            deleted_by.update((member.id, change.target) for member in change.cascade)
-    fields: dict[tuple[TargetId, TargetId], set[str]] = defaultdict(set)
-    for unlink in decided.unlinks:
-        if unlink.peer.id in deleted_by:
-            fields[TargetId(unlink.node.id), deleted_by[unlink.peer.id]].add(unlink.field)
-
-    credited = dict(found)
-    for (update, delete), names in fields.items():
-        inherited = [edit.model_copy(update={"fields": sorted(names)}) for edit in found.get(delete, ())]
-        credited[update] = [*inherited, *credited.get(update, ())]
-    return credited
-
-
-def _mark_parts(
-    context: PlanningContext, parts: Sequence[PlanPart], found: Mapping[TargetId, list[SourceEdit]]
-) -> list[PlanPart]:
-    # A request can outlast the log's entries, and then be replaced. Its changes keep what is known about them.
-    requested = {}
-    for held in [*context.ledger.waiting, *context.ledger.proposed]:
-        if held.change.line is not None and held.change.line.source_edits:
-            requested[held.change.fingerprint] = held.change.line.source_edits
-
-    marked_parts = []
-    for part in parts:
-        changes = []
-        for change in part.content.changes:
-            edits = found.get(change.target, [])
-            if requested and change.operation is not None:
-                edits = [*requested.get(change.fingerprint, ()), *edits]
-            changes.append(_mark_change(change, edits))
-        marked_parts.append(replace(part, content=replace(part.content, changes=changes)))
-    return marked_parts
+        if edit.time < since:
+            kept.append(edit)
+        elif others := [field for field in edit.fields if field != name]:
+            kept.append(edit.model_copy(update={"fields": others}))
+    return kept
 
 
 def _mark_change(change: Change, edits: Sequence[SourceEdit]) -> Change:
     if not edits or change.line is None:
         return change
-    distinct = {(edit.time, edit.user): edit for edit in edits}
+    distinct: dict[tuple[str, str], SourceEdit] = {}
+    for edit in edits:  # One delete can unlink several fields.
+        same = distinct.get((edit.time, edit.user), edit)
+        distinct[edit.time, edit.user] = edit.model_copy(update={"fields": sorted({*same.fields, *edit.fields})})
     latest = [distinct[key] for key in sorted(distinct)[-MAX_SOURCE_EDITS:]]
     return replace(change, line=change.line.model_copy(update={"source_edits": latest}))

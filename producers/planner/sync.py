@@ -139,7 +139,7 @@ async def _plan(
         source_snapshot = await run.reporter.run_in_thread(snapshots.close)
 
     if isinstance(source, LoggedSource):
-        decided = await mark_source_edits(run, context, decided, source=source, config=config, extracted=extracted)
+        decided = await mark_source_edits(run, context, decided, source=source, extracted=extracted, log_time=log_time)
     mapping_version = config_version({"schema_mapping": loaded.document["schema_mapping"]})
     run.warnings += extracted.collect_warnings(mapping)
     run.warnings += await run.reporter.run_in_thread(watch.list_warnings, schema)

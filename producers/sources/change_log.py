@@ -20,7 +20,7 @@ from pydantic import AwareDatetime, BaseModel
 from ledger.core.errors import ApplyLedgerError
 from producers.cache import FullReadRequiredError
 from producers.sources.http import RestClient, RestSettings
-from producers.sources.log_entries import LogEntry, RowEdit, RowKey, compare_entries
+from producers.sources.log_entries import LogEntry, RowKey, RowVersion, list_versions
 from producers.sources.pager import read_by_id, read_by_offset
 from producers.sources.pages import PagedEndpoint, Row
 
@@ -175,10 +175,10 @@ class ChangeLog:
         except FullReadRequiredError:
             return None
 
-    def read_edits(
+    def read_versions(
         self, starts: Mapping[RowKey, datetime], *, ids_per_request: int, progress: Callable[[int, int], None]
-    ) -> dict[RowKey, list[RowEdit]]:
-        """Return the latest edits of some rows, oldest first, or none at all if the log cannot be read.
+    ) -> Iterator[dict[RowKey, list[RowVersion]]]:
+        """Yield the latest versions of the edited rows in batches, oldest first. Stop if the log cannot be read.
 
         Args:
             starts: For each row, the time after which its edits are wanted. The result may have earlier ones too.
@@ -191,18 +191,20 @@ class ChangeLog:
             starts_by_id[row.id] = min(start, starts_by_id.get(row.id, start))
         ids = sorted(starts_by_id)
 
-        edits = {}
         for done in range(0, len(ids), ids_per_request):
             progress(done, len(ids))
             batch = ids[done : done + ids_per_request]
             try:
-                found = compare_entries(self._read_latest(batch, min(starts_by_id[row_id] for row_id in batch)))
+                found = list_versions(self._read_latest(batch, min(starts_by_id[row_id] for row_id in batch)))
             except (ApplyLedgerError, ValueError, OverflowError, RecursionError) as exc:
                 reason = exc.message if isinstance(exc, ApplyLedgerError) else "it has an unknown format"
-                _log.info("the change log names no authors", reason=reason)
-                return {}
-            edits.update({row: found[row] for row in found if row in starts})
-        return edits
+                _log.info("the change log names no further authors", reason=reason)
+                return
+            edited = {}
+            for row, versions in found.items():
+                if row in starts and any(edit and edit.time > starts[row] for _, edit in versions):
+                    edited[row] = versions
+            yield edited
 
     def _read_latest(self, ids: Sequence[str], start: datetime) -> list[LogEntry]:
         """Read newest first. An entry that arrives meanwhile makes a page repeat one, but never skip one."""

@@ -1,28 +1,42 @@
-"""What an entry in the change log of NetBox or Nautobot says: who has changed which columns of a row.
+"""What the change log of NetBox or Nautobot says: the versions of a row, and who has made each.
 
-NetBox stores an object before and after each change. Nautobot stores only the result, so an entry is compared with the
-previous one of its object::
+NetBox stores an object before and after each change. Nautobot stores only the result, so its oldest entry does not
+show what was changed. Neither has the row in the form that a mapping reads::
 
-    09:00  ada  create  {"serial": "A", "custom_fields": {"owner": "noc"}}
-    10:00  bob  update  {"serial": "A", "custom_fields": {"owner": "lab"}}    changes custom_fields.owner
+    in NetBox's log  {"status": "planned", "site": 7, "position": "4.0"}
+    in the API now   {"status": {"value": "active", "label": "Active"}, "site": {"id": 7, "name": "ams"}, "position": 5}
+    restored         {"status": {"value": "planned"}, "site": {"id": 7, "name": "ams"}, "position": 4.0}
 
-If the first entry has expired, nobody can tell what bob has changed, and his entry has no columns.
+Reading what neither of them has, such as the label of the old status, is an error. It must not pass for an empty value.
+
+The versions have columns that are not mapped, and values that were taken back. Either may be a secret, so they are
+never saved or logged.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
+from jinja2 import StrictUndefined
 from pydantic import AliasPath, AwareDatetime, BaseModel, Field
 
-from producers.config.paths import ColumnPath
+from producers.errors import InvalidRowError
 from producers.sources import side_effects
 from producers.sources.object_types import normalize_type
 
-_COLUMNS_OF_FIELDS = {"primary_ip4": "primary_ip", "primary_ip6": "primary_ip", "primary_mac_address": "mac_address"}
-"""The columns of the API that show a stored field of another name."""
+_DERIVED_COLUMNS = {
+    "primary_ip": ("primary_ip4", "primary_ip6"),
+    "mac_address": ("primary_mac_address",),
+    "a_terminations": ("a_terminations",),  # The log has the ids of a cable's terminations, and the API their ports.
+    "b_terminations": ("b_terminations",),
+}
+"""The columns of the API that cannot be computed from the log, each with the logged fields on which it depends."""
+
+_DECIMAL = re.compile(r"-?\d+(\.\d+)?")
 
 
 class RowKey(NamedTuple):
@@ -33,22 +47,81 @@ class RowKey(NamedTuple):
 
 
 class RowEdit(NamedTuple):
-    """One change of a row. ``action`` is ``create``, ``update`` or ``delete``, and only an update has ``columns``."""
+    """One change of a row. ``action`` is ``create``, ``update`` or ``delete``, and ``user`` may be empty."""
 
     user: str
     time: datetime
     message: str
     action: str
-    columns: frozenset[ColumnPath]
 
-    def changes_any(self, paths: Iterable[ColumnPath]) -> bool:
-        """Return whether it has changed one of some paths, or what contains it, or a part of it."""
-        for path in paths:
-            for column in self.columns:
-                length = min(len(path), len(column))
-                if path[:length] == column[:length]:
-                    return True
-        return False
+
+class RowVersion(NamedTuple):
+    """The logged columns of a row, and the edit that has left it so. That is None if the log does not have it."""
+
+    columns: dict[str, Any]
+    edit: RowEdit | None
+
+
+class PartialObject(Mapping[str, Any]):
+    """A peer or a choice, as far as the log describes it. Asking for any other key raises ``InvalidRowError``.
+
+    Objects are compared by type and key alone, because the rest changes without an edit of the row.
+    """
+
+    def __init__(self, key_name: str, known: Mapping[str, Any]) -> None:
+        self._key_name = key_name
+        self._known = known
+        self._identity = (str(known.get("object_type")), str(known[key_name]))
+
+    def __getitem__(self, name: str) -> Any:
+        if name not in self._known:
+            raise InvalidRowError("The change log does not have this value.")
+        return _wrap_objects(self._known[name])
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._known)
+
+    def __len__(self) -> int:
+        return len(self._known)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, PartialObject) and self._identity == other._identity
+
+    def __hash__(self) -> int:
+        return hash(self._identity)
+
+    def __str__(self) -> str:
+        return str(self._known[self._key_name])
+
+    def to_reference(self) -> Any:
+        """Return how a row would refer to this peer: by ``{"id": ...}``, or by its name."""
+        return {"id": self["id"]} if self._key_name == "id" else str(self)
+
+
+@dataclass(frozen=True, slots=True)
+class _Opaque:
+    """Stands for a column of which the log shows when it has changed, but not its value."""
+
+    inputs: Any
+
+
+class ValueFilter(NamedTuple):
+    """A query parameter that selects rows by the values of a column, such as ``status=active`` or ``tag__n=lab``."""
+
+    column: str
+    values: frozenset[str]
+    is_negated: bool
+
+    def matches(self, columns: Mapping[str, Any]) -> bool:
+        """Return whether logged columns pass, going by the ids, names and values that the log has."""
+        value = columns.get(self.column)
+        spellings = set()
+        for item in value if isinstance(value, list) else [value]:
+            spellings.add(str(item).lower())
+            if isinstance(item, PartialObject) and "name" in list(item):
+                spellings.add(str(item["name"]).lower())
+        has_value = any(wanted.lower() in spellings for wanted in self.values)
+        return has_value != self.is_negated
 
 
 class LogEntry(BaseModel):
@@ -66,65 +139,127 @@ class LogEntry(BaseModel):
     object_data_v2: dict[str, Any] | None = None
 
     @property
-    def result(self) -> dict[str, Any] | None:
+    def result(self) -> dict[str, Any]:
         """The object after the change."""
         if self.object_data_v2 is None:
-            return self.postchange_data
+            return self.postchange_data or {}
         # This is Nautobot's row. What it shows of other objects changes without an entry of its own.
         stored = {}
         for name, value in self.object_data_v2.items():
             if not side_effects.is_computed(name):
-                stored[name] = _replace_peers_by_ids(value)
+                stored[name] = _wrap_objects(value)
         return stored
 
 
-def compare_entries(entries: Iterable[LogEntry]) -> dict[RowKey, list[RowEdit]]:
-    """Return the edits of each row, oldest first. ``entries`` must have no gap between two entries of one row."""
-    edits: dict[RowKey, list[RowEdit]] = {}
-    last_results: dict[RowKey, dict[str, Any] | None] = {}
+def list_versions(entries: Iterable[LogEntry]) -> dict[RowKey, list[RowVersion]]:
+    """Return the versions of each row, oldest first. ``entries`` must have no gap between two entries of one row."""
+    versions_by_row: dict[RowKey, list[RowVersion]] = {}
     for entry in sorted(entries, key=lambda entry: entry.time):
         key = RowKey(normalize_type(entry.changed_object_type or ""), str(entry.changed_object_id))
-        before = entry.prechange_data or last_results.get(key)
-        after = entry.result
-        last_results[key] = after
-
-        columns: frozenset[ColumnPath] = frozenset()
-        if entry.action == "update" and before and after:
-            columns = frozenset(_list_changed_columns(before, after))
-        if entry.user_name:
-            edit = RowEdit(entry.user_name, entry.time.astimezone(UTC), entry.message or "", entry.action, columns)
-            edits.setdefault(key, []).append(edit)
-    return edits
-
-
-def _list_changed_columns(before: Mapping[str, Any], after: Mapping[str, Any]) -> Iterator[ColumnPath]:
-    for path in _list_differences(before, after):
-        yield path
-        name = path[0]
-        if name in _COLUMNS_OF_FIELDS:
-            yield (_COLUMNS_OF_FIELDS[name],)
-        # A generic relation, such as the column scope, is stored as scope_type and scope_id.
-        relation, _, part = name.rpartition("_")
-        if part in ("id", "type") and f"{relation}_id" in after and f"{relation}_type" in after:
-            yield (relation,)
-            yield (f"{relation}_id",)
+        versions = versions_by_row.setdefault(key, [])
+        if entry.prechange_data and entry.action == "update":
+            before = _convert_fields(entry.prechange_data)
+            if not versions or versions[-1].columns != before:  # A row can also change without an entry.
+                versions.append(RowVersion(before, None))
+        edit = RowEdit(entry.user_name, entry.time.astimezone(UTC), entry.message or "", entry.action)
+        after = _convert_fields(entry.result)
+        if not after:  # Nothing shows what this entry has changed, or the next one.
+            versions.clear()
+        if after or entry.action == "delete":
+            versions.append(RowVersion(after, edit))
+    return versions_by_row
 
 
-def _list_differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> Iterator[ColumnPath]:
-    for name in before.keys() | after.keys():
-        old, new = before.get(name), after.get(name)
-        if isinstance(old, dict) and isinstance(new, dict):
-            for path in _list_differences(old, new):
-                yield (name, *path)
-        elif old != new:
-            yield (name,)
+def _convert_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the stored fields of an object under the names of the API's columns."""
+    columns = dict(fields)
+    for column, inputs in _DERIVED_COLUMNS.items():
+        if inputs[0] in fields:
+            columns[column] = _Opaque([fields.get(name) for name in inputs])
+    if isinstance(fields.get("tags"), list):  # NetBox logs their names.
+        columns["tags"] = [
+            PartialObject("name", {"name": tag}) if isinstance(tag, str) else tag for tag in fields["tags"]
+        ]
+
+    # A generic relation, such as the column scope, is stored as scope_type and scope_id.
+    for name, peer_id in fields.items():
+        relation = name.removesuffix("_id")
+        if relation in fields or f"{relation}_type" not in fields:
+            continue
+        peer_type = fields[f"{relation}_type"]
+        columns[relation] = None if peer_id is None else PartialObject("id", {"id": peer_id, "object_type": peer_type})
+        if isinstance(peer_type, int):  # The API has the type's name.
+            columns[f"{relation}_type"] = _Opaque(peer_type)
+    return columns
 
 
-def _replace_peers_by_ids(value: Any) -> Any:
+def _wrap_objects(value: Any) -> Any:
     if isinstance(value, list):
-        return sorted(map(_replace_peers_by_ids, value), key=str)  # Peers come in the order of their names.
+        return [_wrap_objects(item) for item in value]
     if isinstance(value, dict) and "id" in value and "object_type" in value:
-        return value["id"]
-    if isinstance(value, dict) and value.keys() == {"value", "label"}:  # A choice.
-        return value["value"]
-    return value
+        return PartialObject("id", value)
+    return PartialObject("value", value) if _is_choice(value) else value
+
+
+def _is_choice(value: Any) -> bool:
+    return isinstance(value, dict) and value.keys() == {"value", "label"}
+
+
+def restore_row(columns: Mapping[str, Any], latest: Mapping[str, Any], current: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a version of a row as the API would have shown it.
+
+    Args:
+        columns: Those of the version.
+        latest: Those of the newest version in the log.
+        current: The row as the API shows it now. The columns that the log lacks are taken from here.
+    """
+    row = dict(current)
+    for name in columns.keys() & current.keys():
+        logged, shown = columns[name], current[name]
+        if isinstance(logged, _Opaque):
+            row[name] = shown if logged == latest.get(name) else StrictUndefined(name=name)
+        elif name == "custom_fields" and isinstance(logged, dict) and isinstance(shown, dict):
+            row[name] = {key: _restore_value(logged.get(key), value) for key, value in shown.items()}
+        else:
+            row[name] = _restore_value(logged, shown)
+    return row
+
+
+def _restore_value(logged: Any, shown: Any) -> Any:
+    if logged is None or isinstance(logged, dict):
+        return logged
+    if isinstance(logged, list):
+        return _restore_list(logged, shown) if isinstance(shown, list) and shown else logged
+    if key_name := _find_key_name(logged, shown):
+        if str(shown[key_name]) == str(logged):
+            return shown
+        if isinstance(logged, PartialObject):
+            return logged
+        return None if logged == "" else PartialObject(key_name, {key_name: logged})
+    if isinstance(logged, str) and _DECIMAL.fullmatch(logged):  # NetBox logs a decimal as text.
+        is_number = isinstance(shown, float) or (shown is None and "." in logged)
+        return float(logged) if is_number else logged
+    return logged
+
+
+def _restore_list(logged: list[Any], shown: list[Any]) -> list[Any]:
+    key_name = _find_key_name(logged[0], shown[0]) if logged else None
+    if key_name is None:
+        return logged
+    remaining = {str(item): item for item in logged}
+    restored = []
+    for item in shown:  # A transform may depend on the API's order.
+        if isinstance(item, dict) and remaining.pop(str(item.get(key_name)), None) is not None:
+            restored.append(item)
+    return restored + [_restore_value(item, shown[0]) for item in remaining.values()]
+
+
+def _find_key_name(logged: Any, shown: Any) -> str | None:
+    """Return the key by which the log names a peer or a choice, or None if ``shown`` is neither."""
+    if isinstance(logged, dict | list) or not isinstance(shown, dict):
+        return None
+    if _is_choice(shown):
+        return "value"
+    is_tag = isinstance(logged, PartialObject) and list(logged) == ["name"]
+    key_name = "name" if is_tag else "id"
+    return key_name if key_name in shown else None

@@ -17,6 +17,7 @@ from producers.sources import side_effects
 from producers.sources.change_log import NAUTOBOT_LOG, NETBOX_LOG, ChangeLog, LogApi
 from producers.sources.context import SourceContext
 from producers.sources.http import RestClient, RestSettings
+from producers.sources.log_entries import ValueFilter
 from producers.sources.object_types import normalize_type
 from producers.sources.pager import read_by_id, read_by_offset, read_in_sequence
 from producers.sources.pages import DEFAULT_ID_COLUMNS, FIRST_PAGE, PagedEndpoint, PageRequest, Row, SourcePage
@@ -221,9 +222,19 @@ class LoggedSource(_DjangoSource, ABC):
         for param in set(params) - find_secret_settings(params):
             is_custom_field = param.startswith("cf_")  # Its value changes only with the row itself.
             if not is_custom_field and not _NOT_FILTERS.fullmatch(param):
-                name = param.partition("__")[0].removesuffix("_id")
-                fields.add("tags" if name == "tag" else name)
+                fields.add(_get_filtered_field(param))
         return fields
+
+    def list_value_filters(self, endpoint: str) -> list[ValueFilter]:
+        """Return those of the server's filters on an endpoint that ask for certain values, or exclude them."""
+        params = self._client.get_configured_params(self._build_path(endpoint))
+        fields = self.find_filtered_fields(endpoint)
+        filters = []
+        for param in params:
+            field, lookup = _get_filtered_field(param), param.partition("__")[2]
+            if field in fields and lookup in ("", "n"):
+                filters.append(ValueFilter(field, frozenset(params.get_list(param)), is_negated=lookup == "n"))
+        return filters
 
     def _get_resource(self, endpoint: str) -> str:
         return self._build_path(endpoint).partition("?")[0].rstrip("/")
@@ -305,6 +316,11 @@ class NautobotSource(LoggedSource):
             major = response.headers.get("api-version", "").partition(".")[0]
             self._major_version = int(major) if major.isdecimal() else 3
         return self._major_version
+
+
+def _get_filtered_field(param: str) -> str:
+    name = param.partition("__")[0].removesuffix("_id")
+    return "tags" if name == "tag" else name
 
 
 def _count_expansions(path: tuple[str, ...]) -> int:

@@ -34,7 +34,11 @@ with logged_run as not materialized (
       and (w.node_id <> all ($14::text[]) or exists (
           select from unnest($14, $15::bigint[], $16::bigint[]) as period (node_id, first, last)
           where period.node_id = w.node_id and w.position between period.first and period.last))
-      and ($10 is null or (log.id, w.run_id) in (select * from run_of_person))
+      and ($10 is null or (log.id, w.run_id) in (select * from run_of_person) or exists (
+          -- With a reason too, another user's message does not count.
+          select from jsonb_array_elements(w.source_edits) edit
+          where edit ->> 'user' = $10 and coalesce(edit -> 'fields' ? w.field, true)
+            and ($13 is null or edit ->> 'message' ~ $13 or (log.id, w.run_id) in (select * from run_with_reason))))
       and ($13 is null or (log.id, w.run_id) in (select * from run_with_reason) or exists (
           -- One write can join the edits of several tickets. An edit without fields is about the whole object.
           select from jsonb_array_elements(w.source_edits) edit
@@ -78,7 +82,8 @@ with logged_run as not materialized (
       and ($7 is null or o.source = $7)
       and ($8 is null or o.kind = $8)
       and ($9 is null or encode(o.object_key, 'hex') = any ($9))
-      and ($10 is null or (o.binding_id, o.run_id) in (select * from run_of_person))
+      and ($10 is null or (o.binding_id, o.run_id) in (select * from run_of_person) or exists (
+          select from jsonb_array_elements(p.source_edits) edit where edit ->> 'user' = $10))
       and ($13 is null or (o.binding_id, o.run_id) in (select * from run_with_reason) or exists (
           select from jsonb_array_elements(p.source_edits) edit where edit ->> 'message' ~ $13))
       and not exists (
@@ -124,6 +129,20 @@ where exists (
 
 -- name: run_sources
 select distinct source from ledger.run order by source;
+
+-- name: source_users
+-- A create with an unknown outcome has no rows in field_write.
+select distinct edit ->> 'user' as name
+from (
+    select source_edits from ledger.field_write where source_edits is not null
+    union all
+    select c.line::jsonb -> 'source_edits'
+    from ledger.operation o
+    join ledger.artifact a using (binding_id, run_id)
+    join ledger.plan_coverage c on (c.plan_checksum, c.operation_id) = (a.plan_checksum, o.operation_id)
+    where o.outcome = 'unknown' and o.node_id is null
+) written, jsonb_array_elements(source_edits) edit
+order by name;
 
 -- name: run_people
 select distinct name from ledger.run, unnest(array[actor, approved_by, released_by]) as name

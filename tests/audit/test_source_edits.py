@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import csv
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -15,6 +17,7 @@ from ledger.plan.coverage import describe_source_edits
 from ledger.plan.describe import format_name
 from ledger.plan.read import load_plan_artifact
 from ledger.review.listing import ChangeList
+from producers.planner.extract.source import load_source
 from producers.planner.result import Plan
 from producers.planner.sync import make_plan
 from tests.support.harness.cli import CommandLine, make_tags
@@ -39,6 +42,8 @@ class Sync:
     server: LoggedServer
     note: str = "serial"
     host: dict[str, Any] = field(default_factory=dict)
+    endpoint: str = DEVICES
+    more_fields: Sequence[dict[str, Any]] = ()
     more_entries: Sequence[dict[str, Any]] = ()
     fingerprints: dict[str, str] = field(default_factory=dict)
 
@@ -49,11 +54,37 @@ class Sync:
         self.server.user = user
         self.server.update(DEVICES, {"id": self.find(device), **columns})
 
+    def compute_note(self, expression: str) -> None:
+        self.note = "result"
+        self.host = {"transforms": [{"field": "result", "expression": f"{{{{ {expression} }}}}"}]}
+
+    @contextmanager
+    def edit_during_pass(self, user: str, *, is_seen: bool, **columns: Any) -> Iterator[None]:
+        """Edit a device just before or just after the next pass reads the rows."""
+
+        def load(*arguments: Any, **options: Any) -> Any:
+            if is_seen:
+                self.edit(user, **columns)
+            side = load_source(*arguments, **options)
+            if not is_seen:
+                self.edit(user, **columns)
+            return side
+
+        with patch("producers.planner.sync.load_source", load):
+            yield
+
+    async def read_authors(self, **options: Any) -> dict[str, list[str]]:
+        """Apply a plan, and return the fields for which it names each user."""
+        plan = await self.plan(use_cache=False, **options)
+        await self.apply(plan)
+        lines = load_plan_artifact(plan.run_dir).coverage or ()
+        return {edit.user: edit.fields for line in lines for edit in line.source_edits}
+
     async def plan(self, **options: Any) -> Plan:
         fields = mapped("name"), mapped("note", self.note), mapped("mtu"), mapped("place", "site", "LabCampus")
         mapping = [
             entry("LabCampus", "dcim.sites", ["name"], mapped("name")),
-            entry("LabHost", DEVICES, ["name"], *fields, **self.host),
+            entry("LabHost", self.endpoint, ["name"], *fields, *self.more_fields, **self.host),
             *self.more_entries,
         ]
         source = {"name": self.server.name, "settings": {"url": self.server.url, "token": self.server.token}}
@@ -117,15 +148,90 @@ async def test_update_names_only_those_who_changed_its_columns_since_the_last_wr
     assert await sync.read_statements() == {"a": "ada; bob", "b": "eve"}
 
 
-async def test_unlink_has_the_author_of_the_delete_that_it_follows(sync: Sync) -> None:
-    [site] = sync.server.create("dcim.sites", [{"name": "fra"}])
-    sync.edit("earlier", site=site)
+@BOTH
+async def test_edit_during_a_pass_is_named_once_and_for_its_own_value(sync: Sync) -> None:
     await sync.apply()
-    sync.edit("netbox", site=None)
-    sync.server.user = "ada"
-    sync.server.delete("dcim.sites", {"id": sync.find("fra", "dcim.sites")})
+    sync.edit("ada", serial="ADA")
+    with sync.edit_during_pass("bob", is_seen=False, serial="BOB"):
+        assert await sync.read_authors() == {"ada": ["note"]}
+    with sync.edit_during_pass("max", is_seen=True, mtu=2):
+        assert await sync.read_authors() == {"bob": ["note"], "max": ["mtu"]}
+    sync.lab.edit("a", mtu=9)
 
-    assert await sync.read_statements(prune=True) == {"fra": "ada", "a": "netbox; ada"}
+    assert await sync.read_authors() == {}
+
+
+async def test_edit_that_was_taken_back_leaves_neither_its_author_nor_its_value(sync: Sync) -> None:
+    await sync.apply()
+    sync.edit("eve", serial="pasted-password")
+    sync.edit("eve", serial="1")
+    sync.lab.edit("a", note="by hand")
+
+    plan = await sync.plan()
+
+    saved = b"".join(path.read_bytes() for path in plan.run_dir.rglob("*.json*"))
+    assert (b"by hand" in saved, b'"eve"' in saved, b"pasted-password" in saved) == (True, False, False)
+
+
+async def test_unused_fallback_of_a_transform_has_no_author(sync: Sync) -> None:
+    sync.compute_note("serial or 'U' ~ mtu")
+    await sync.apply()
+    sync.edit("ada", serial="core")
+    sync.edit("max", mtu=30)
+
+    assert await sync.read_authors() == {"ada": ["note"], "max": ["mtu"]}
+
+
+@BOTH
+async def test_links_name_those_whose_peers_are_written(sync: Sync) -> None:
+    red, blue, green = sync.server.create("extras.tags", [{"name": name} for name in ("red", "blue", "green")])
+    fra, ber = sync.server.create("dcim.sites", [{"name": "fra"}, {"name": "ber"}])
+    sync.more_entries = [entry("LabTag", "extras.tags", ["name"], mapped("name"))]
+    sync.more_fields = [mapped("tags", "tags", "LabTag")]
+    with sync.edit_during_pass("earlier", is_seen=True, tags=[red]):
+        await sync.apply()
+    sync.edit("eve", site=fra)
+    sync.edit("ada", tags=[red, blue])
+    sync.edit("bob", tags=[red, blue, green], site=ber)
+
+    assert await sync.read_authors() == {"ada": ["tags"], "bob": ["place", "tags"]}
+
+
+@BOTH
+async def test_creator_is_not_named_for_a_value_that_somebody_has_replaced(sync: Sync) -> None:
+    await sync.apply()
+    sync.server.user = "ada"
+    sync.server.create(DEVICES, [{"name": "d", "serial": "1", "mtu": 1, "site": None}])
+    sync.edit("bob", "d", serial="2")
+
+    assert await sync.read_authors() == {"ada": ["mtu", "name", "place"], "bob": ["note"]}
+
+
+@pytest.mark.parametrize("is_on_server", [False, True])
+async def test_delete_names_only_the_edit_by_which_a_row_left_its_filter(sync: Sync, is_on_server: bool) -> None:
+    if is_on_server:
+        sync.endpoint = "dcim/devices/?status=active"
+    else:
+        sync.host = {"filters": [{"field": "status", "operation": "==", "value": "active"}]}
+    await sync.apply()
+    sync.edit("ada", status="offline")
+    sync.edit("bob", status="retired", name="old-a")
+
+    assert await sync.read_statements(prune=True) == {"a": "ada"}
+
+
+@BOTH
+async def test_unlink_has_the_author_of_its_delete_unless_somebody_made_it_before(sync: Sync) -> None:
+    [site] = sync.server.create("dcim.sites", [{"name": "fra"}])
+    for device in "abc":
+        sync.edit("earlier", device, site=site)
+    await sync.apply()
+    sync.edit("bob", site=None)
+    sync.server.user = "ada"
+    sync.server.delete("dcim.sites", {"id": site})
+    sync.edit("bot", "c", status="seen")
+
+    assert await sync.read_statements(prune=True) == {"fra": "ada", "a": "bob", "b": "ada", "c": "ada"}
 
 
 async def test_edit_between_a_read_and_its_write_belongs_to_the_next_write(sync: Sync) -> None:
@@ -139,9 +245,10 @@ async def test_edit_between_a_read_and_its_write_belongs_to_the_next_write(sync:
 
 
 async def test_plan_has_the_five_latest_edits_with_and_without_a_cache(sync: Sync) -> None:
+    sync.compute_note("custom_fields.values() | select | join")
     await sync.apply()
     for number in range(7):
-        sync.edit(f"u{number}", serial=f"s{number}")
+        sync.edit(f"u{number}", custom_fields={"owner": "noc"} | {f"f{index}": "x" for index in range(number + 1)})
 
     assert await sync.read_statements() == {"a": "u2; u3; u4; u5; u6"}
     assert (await sync.plan()).plan_checksum == (await sync.plan(use_cache=False)).plan_checksum
@@ -232,8 +339,8 @@ async def test_hostile_message_is_escaped_and_shortened(sync: Sync) -> None:
     sync.edit("ada", serial="2")
 
     statement = (await sync.read_statements())["a"]
-    assert statement.startswith("ada, \\u0000\\u001b[2Jx")
-    assert statement.endswith("(1,005 characters)")
+    assert statement.startswith(r'ada, "\\u0000\\u001b[2Jx')
+    assert statement.endswith('(1,005 characters)"')
 
 
 async def test_bulk_edit_is_read_in_batches_and_found_by_its_ticket(sync: Sync) -> None:
@@ -263,7 +370,7 @@ def test_authors_stay_with_a_waiting_change_and_reach_the_report(cli: CommandLin
         server.edit_site("bob", "CHG-78", 1, facility="F1")
         server.edit_site("eve", "", 2, description="first")
         first = cli.sync(code=7)["run"]["run_id"]
-        assert "in netbox: ada, CHG-77; bob, CHG-78" in cli.expect(0, "show", first)
+        assert 'in netbox: ada, "CHG-77"; bob, "CHG-78"' in cli.expect(0, "show", first)
 
         server.log.clear()  # The entries expire, which does not make it another request.
         assert cli.sync(code=7)["run"]["run_id"] == first
@@ -273,14 +380,39 @@ def test_authors_stay_with_a_waiting_change_and_reach_the_report(cli: CommandLin
         cli.expect(0, "approve", second, "--reason", "CAB-1", APPLY_LEDGER_APPROVER_TOKEN=token)
 
     branch = ("--branch", cli.branch)
-    assert "(in netbox: ada, CHG-77; bob, CHG-78)" in cli.expect(0, "history", "ams", *branch)
+    assert '(in netbox: ada, "CHG-77"; bob, "CHG-78")' in cli.expect(0, "history", "ams", *branch)
     blame = cli.expect(0, "blame", "ams", *branch)
-    assert ('"new" (in netbox: ada, CHG-77)' in blame, '"F1" (in netbox: bob, CHG-78)' in blame) == (True, True)
+    assert ('"new" (in netbox: ada, "CHG-77")' in blame, '"F1" (in netbox: bob, "CHG-78")' in blame) == (True, True)
     rows = csv.DictReader(cli.run("history", "ams", *branch, "--output", "csv").stdout.splitlines())
     updates = {row["field"]: (row["source_edited_by"], row["source_message"]) for row in rows if row["old"]}
-    assert updates == {"description": ("ada", "CHG-77"), "facility": ("bob", "CHG-78")}
+    assert updates == {"description": ("ada", '"CHG-77"'), "facility": ("bob", '"CHG-78"')}
     report = cli.expect(0, "history", *branch, "--output", "html")
-    assert ("in netbox: ada, CHG-77" in report, "in netbox: bob, CHG-78" in report) == (True, True)
+    assert ("ada, &#34;CHG-77&#34;" in report, "bob, &#34;CHG-78&#34;" in report) == (True, True)
+
+    def list_fields(*options: str) -> list[str]:
+        result = cli.run("history", *branch, *options, "--output", "csv")
+        assert result.returncode == 0
+        return [row["field"] for row in csv.DictReader(result.stdout.splitlines())]
+
+    assert list_fields("--actor", "bob") == ["facility"]
+    assert list_fields("--actor", "bob", "--reason", "CAB-1") == ["facility"]
+    assert list_fields("--actor", "bob", "--reason", "CHG-77") == []
+    assert "did you mean bob?" in cli.run("history", *branch, "--actor", "bobb").stderr
+
+
+def test_replaced_request_drops_an_author_whose_edit_was_taken_back(cli: CommandLine) -> None:
+    with serve_sites(cli.folder) as server:
+        cli.sync()
+        cli.declare('require_approval = "always"')
+        server.edit_site("ada", "CHG-77", 1, description="new")
+        server.edit_site("eve", "", 2, description="first")
+        cli.sync(code=7)
+        server.edit_site("ada", "CHG-77", 1, description="old")
+        server.edit_site("bob", "CHG-78", 1, description="new")
+        server.edit_site("eve", "", 2, description="second")
+        review = cli.expect(0, "show", cli.sync(code=7)["run"]["run_id"])
+
+    assert ("CHG-77" in review, "CHG-78" in review) == (False, True)
 
 
 def test_revert_has_no_authors_and_hides_none(cli: CommandLine) -> None:

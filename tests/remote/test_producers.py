@@ -100,8 +100,8 @@ def test_plan_names_the_author_of_an_edit_in_the_source(remote: CommandLine) -> 
     with serve_sites(remote.folder) as server:
         remote.sync()
         server.edit_site("ada", "CHG-77", 1, description="new")
-        assert "in netbox: ada, CHG-77" in remote.expect(0, *SYNC)
-    assert "in netbox: ada, CHG-77" in remote.expect(0, "blame", "ams", "--branch", remote.branch)
+        assert 'in netbox: ada, "CHG-77"' in remote.expect(0, *SYNC)
+    assert 'in netbox: ada, "CHG-77"' in remote.expect(0, "blame", "ams", "--branch", remote.branch)
 
 
 def test_grace_period_is_dated_by_the_server(remote: CommandLine) -> None:

@@ -56,7 +56,7 @@ from producers.sources import Source
 from producers.sources.context import RowObserver
 from producers.sources.object_types import parse_type_name, parse_url_type
 
-__all__ = ["ABSENT", "SourceSide", "get_path_value", "load_source"]
+__all__ = ["ABSENT", "SourceSide", "get_path_value", "load_source", "select_transforms"]
 
 
 @dataclass(slots=True)
@@ -519,6 +519,11 @@ def _select_key_readers(
 ) -> tuple[list[FieldMapping], list[CompiledTransform]]:
     """Return the key fields of an entry, and the transforms that they need."""
     fields = [mapped for mapped in entry.fields if mapped.name in list_key_fields(mapping, entry)]
+    return fields, select_transforms(entry, fields)
+
+
+def select_transforms(entry: EntryMapping, fields: Iterable[FieldMapping]) -> list[CompiledTransform]:
+    """Return the transforms that some fields of an entry need, in order."""
     needed: set[str] = set()
     for mapped in fields:
         if mapped.is_transformed:
@@ -528,7 +533,7 @@ def _select_key_readers(
         if transform.field in needed:
             transforms.insert(0, transform)
             needed.update(transform.columns)
-    return fields, transforms
+    return transforms
 
 
 def _set_row_id(row: SourceRow, record: SourceRecord) -> None:
