@@ -24,7 +24,7 @@ from typing import Annotated, Any, ClassVar, Literal, Self, get_args
 from pydantic import AfterValidator, Field, ValidationInfo, model_validator
 
 from ledger.core.errors import Finding
-from ledger.core.text import escape_text, shorten_text
+from ledger.core.text import escape_text
 from ledger.plan.canonical import (
     Identity,
     canonical_identity,

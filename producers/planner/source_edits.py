@@ -165,7 +165,7 @@ class _AuthorFinder:
     def _read_histories(
         self, origins: Sequence[_Origin], read_times: Mapping[str, datetime]
     ) -> Iterator[tuple[_Origin, list[RowVersion], Row | None]]:
-        """Yield each origin that has new entries, with the versions of its row, and with that row if it still exists."""
+        """Yield each origin that has new entries, with the versions of its row, and with that row if it exists."""
         origins_by_row: dict[RowKey, list[_Origin]] = defaultdict(list)  # Several objects can come from one row.
         starts: dict[RowKey, datetime] = {}
         for origin in origins:
@@ -244,7 +244,7 @@ class _AuthorFinder:
         return set(map(str, self._extracted.endpoint_ids.get(endpoint, ())))
 
     def _passes_filters(self, origin: _Origin, row: Mapping[str, Any]) -> bool:
-        """Return whether any entry takes an object of the origin's kind from a row. A filter on items does not count."""
+        """Return whether any entry takes an object of the origin's kind from a row. Filters on items do not count."""
         for entry in self._context.mapping.kinds[origin.entry.kind].entries:
             if entry.row_set != origin.entry.row_set:
                 continue

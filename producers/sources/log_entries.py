@@ -75,7 +75,7 @@ class PartialObject(Mapping[str, Any]):
 
     def __getitem__(self, name: str) -> Any:
         if name not in self._known:
-            raise InvalidRowError("The change log does not have this value.")
+            raise InvalidRowError("The change log does not have this value.", next_action="treat it as unknown")
         return _wrap_objects(self._known[name])
 
     def __iter__(self) -> Iterator[str]:

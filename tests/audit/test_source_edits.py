@@ -198,6 +198,20 @@ async def test_links_name_those_whose_peers_are_written(sync: Sync) -> None:
 
 
 @BOTH
+async def test_field_and_filter_that_look_into_a_former_peer_name_the_only_editor(sync: Sync) -> None:
+    [site] = sync.server.create("dcim.sites", [{"name": "fra"}])
+    [tag] = sync.server.create("extras.tags", [{"name": "no-sync"}])
+    sync.note = "site.name"
+    sync.host = {"filters": [{"field": "tags.name", "operation": "not contains", "value": "no-sync"}]}
+    sync.edit("earlier", "b", tags=[tag])
+    await sync.apply()
+    sync.edit("ada", site=site)
+    sync.edit("bob", "b", tags=[])
+
+    assert await sync.read_authors() == {"ada": ["note", "place"], "bob": []}
+
+
+@BOTH
 async def test_creator_is_not_named_for_a_value_that_somebody_has_replaced(sync: Sync) -> None:
     await sync.apply()
     sync.server.user = "ada"

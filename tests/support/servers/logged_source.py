@@ -121,11 +121,16 @@ class LoggedServer(RestServer):
         self.log.append(entry)
 
     def _serialize(self, endpoint: str, row_id: Any) -> Row:
-        """Return an object as the log has it: with the ids of its peers in NetBox, and as a row in Nautobot."""
+        """Return an object as the log has it: with peers' ids and tags' names in NetBox, as a row in Nautobot."""
         row = self._tables[endpoint].get(row_id)
         if row is None:
             return {}
-        return dict(row) if self._is_netbox else self._render(endpoint, row)
+        if not self._is_netbox:
+            return self._render(endpoint, row)
+        if "tags" not in row:
+            return dict(row)
+        tags = [self._nest("extras.tags", tag) for tag in row["tags"]]
+        return row | {"tags": sorted(tag["name"] for tag in tags if tag)}
 
     def respond(self, request: httpx.Request) -> httpx.Response:
         endpoint = request.url.path.removeprefix("/api/").strip("/").replace("/", ".")
