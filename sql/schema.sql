@@ -1501,7 +1501,11 @@ create table ledger.api_token (
     -- Set if a person got the token by signing in: the provider's issuer and its ID of the person.
     subject text collate "C" check (octet_length(subject) between 1 and 1024),
     -- Set if the token is a dashboard session: the token that was used to log in.
-    parent_id text collate "C" references ledger.api_token
+    parent_id text collate "C" references ledger.api_token,
+    -- created_by and revoked_by are database logins. The actors are the names that the people behind them gave.
+    created_actor text,
+    revoked_by text,
+    revoked_actor text
 );
 -- A person who commits and approves has two tokens of the same name, which is how their own commits are recognized.
 create unique index api_token_active_name on ledger.api_token (name, ('approver' = any(roles)))
@@ -1517,6 +1521,10 @@ begin
         return old;
     end if;
     if tg_op = 'UPDATE' and (old.revoked_at is null or new.revoked_at = old.revoked_at) then
+        if old.revoked_at is null and new.revoked_at is not null then
+            old.revoked_by := new.revoked_by;
+            old.revoked_actor := new.revoked_actor;
+        end if;
         old.revoked_at := new.revoked_at;
         old.last_used_at := new.last_used_at;
         if old is not distinct from new then
@@ -1531,7 +1539,7 @@ select ledger.protect_table('ledger.api_token', 'ledger.refuse_token_change');
 -- Create a token that is valid for p_seconds, or for ever if that is null. Return its expiry time.
 create function ledger.create_api_token(
     p_token_id text, p_name text, p_role text, p_digest bytea, p_seconds double precision,
-    p_sources text[] default null)
+    p_sources text[] default null, p_actor text default null)
 returns timestamptz
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
@@ -1555,17 +1563,18 @@ begin
                  and revoked_at is null and subject is null and parent_id is null) then
         raise exception 'an active token has this name' using errcode = 'LG030';
     end if;
-    insert into ledger.api_token (token_id, name, roles, sources, digest, expires_at)
-    values (p_token_id, p_name, array[p_role], p_sources, p_digest, v_expires_at);
+    insert into ledger.api_token (token_id, name, roles, sources, digest, expires_at, created_actor)
+    values (p_token_id, p_name, array[p_role], p_sources, p_digest, v_expires_at, p_actor);
     return v_expires_at;
 end
 $$;
 
 -- Revoke a token, and return whether it exists.
-create function ledger.revoke_api_token(p_token_id text) returns boolean
+create function ledger.revoke_api_token(p_token_id text, p_actor text default null) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
-    update ledger.api_token set revoked_at = clock_timestamp() where token_id = p_token_id and revoked_at is null;
+    update ledger.api_token set revoked_at = clock_timestamp(), revoked_by = session_user, revoked_actor = p_actor
+    where token_id = p_token_id and revoked_at is null;
     return exists (select from ledger.api_token where token_id = p_token_id);
 end
 $$;

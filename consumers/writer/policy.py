@@ -14,11 +14,14 @@ import structlog
 from pydantic import TypeAdapter
 
 from consumers.writer.lease import LeaseKeeper
+from consumers.writer.session import WriterSession
 from consumers.writer.settings import POLICY_SETTINGS, WriterSettings
+from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema
 from ledger.database.log import BindingRow
 from ledger.events.catalog import ApprovalRules, PolicyChanged, Precedence
 from ledger.lifecycle.approval_rules import validate_approval_kinds
+from ledger.lifecycle.controls import inherit_policy
 from ledger.ownership.precedence import resolve_precedence
 from ledger.plan.kinds import collect_kinds
 from ledger.plan.read import PlanArtifact
@@ -78,6 +81,9 @@ async def record_policy(
     position, recorded = await ledger.get_last_policy(lease.binding_id)
     policy = await ledger.read_policy(lease.binding_id, base.id if base else None, inherits=settings.inherits_policy)
     if is_worker_start and declared:
+        if policy.set_by == "default_branch" and (former := await ledger.get_worker_policy(lease.binding_id)):
+            # The branch has only inherited while its own worker was away.
+            policy = former.model_copy(update={"approve_deletes": policy.approve_deletes})
         policy = policy.model_copy(update=declared | {"set_by": "worker"})
     elif policy.set_by is None:
         policy = policy.model_copy(update=declared)
@@ -93,6 +99,26 @@ async def record_policy(
         if recorded.precedence.source_names and not policy.precedence.source_names:
             _log.warning("the recorded precedence was removed, because this writer's settings have none")
     return policy
+
+
+async def record_inheritance(session: WriterSession, base: DestinationBinding) -> None:
+    """Let a branch inherit from the default branch ``base`` again, if no worker has the entry that set its policy."""
+    ledger, binding = session.ledger, session.binding
+    position, recorded = await ledger.get_last_policy(session.binding_id)
+    if recorded.set_by != "worker" or await ledger.has_worker_entry(binding):
+        return
+    _, base_policy = await ledger.get_last_policy(await ledger.register_binding(base))
+    policy = inherit_policy(base_policy, recorded)
+    await session.keeper.record(policy, key=position)
+
+    log = _log.bind(url=binding.url, branch=binding.branch)
+    log.info("no worker has an entry for this branch any more, so it inherits the default branch's policy")
+    if kept := policy.list_differences(dict(inherit_policy(base_policy, None))):
+        log.warning(
+            "these stricter settings of the branch's former entry are still in force",
+            settings=", ".join(kept),
+            next_action="To lift them, start a worker once with an entry that sets them to their defaults.",
+        )
 
 
 async def record_schema(

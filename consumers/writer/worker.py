@@ -24,6 +24,7 @@ from consumers.writer.commands import prepare_queue
 from consumers.writer.control import ShutdownRequested, Signals, wait_for_any
 from consumers.writer.freezes import select_executable
 from consumers.writer.lease import LeaseExpiringError, LeaseLostError, read_clock
+from consumers.writer.policy import record_inheritance
 from consumers.writer.recovery.checks import check_leftover_writes
 from consumers.writer.recovery.outages import OutageRecovery
 from consumers.writer.refusals import RETRY_LATER_ERRORS, HandoverRequested
@@ -31,7 +32,7 @@ from consumers.writer.run import RunOutcome, execute_command
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import WriterProgress
 from consumers.writer.writer import BindingWriter, publish_policy
-from ledger.core.binding import ANY_BRANCH, DestinationBinding
+from ledger.core.binding import ANY_BRANCH, DEFAULT_BRANCH, DestinationBinding
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UnavailableError
 from ledger.database.errors import (
@@ -94,6 +95,8 @@ class Worker:
                 tasks.create_task(self._continue_runs(item, ledger, finished))
                 if item.writer.settings.covers_branches:
                     tasks.create_task(self._serve_branches(item, ledger, listener, stop))
+                if item.writer.settings.covers_branches or item.writer.binding.branch == DEFAULT_BRANCH:
+                    tasks.create_task(self._notice_removed_entries(item, ledger, finished))
             await asyncio.gather(*(item.run_until(ledger, listener, stop) for item in self._supervisors))
             finished.set()
         errors = [item.permanent_error for item in self._supervisors if item.permanent_error]
@@ -117,10 +120,31 @@ class Worker:
                         is_declared = any(item.writer.binding == binding for item in self._supervisors)
                         is_served = is_declared or binding in self._branch_supervisors
                         if not is_served and default.problem != _STARTING:  # The branch needs the new policy.
-                            supervisor = _Supervisor(default.writer.for_branch(binding.branch), is_temporary=True)
+                            writer = default.writer.for_branch(binding.branch)
+                            supervisor = _Supervisor(writer, base=default.writer.binding)
                             self._branch_supervisors[binding] = supervisor
                             tasks.create_task(serve(supervisor))
                 await wait_unless_stopped(stop, default.writer.settings.poll_interval)
+
+    async def _notice_removed_entries(self, default: _Supervisor, ledger: Ledger, stop: asyncio.Event) -> None:
+        """Let the branches whose entries this worker lacks inherit again, without waiting for their next runs.
+
+        In a rolling restart, the worker with the old settings is still alive, so this waits until it is gone.
+        """
+        base = default.writer.binding
+        own = {item.writer.binding for item in self._supervisors}
+        pending: set[DestinationBinding] | None = None
+        while not stop.is_set() and default.permanent_error is None:
+            if pending is None and default.problem != _STARTING:  # The branches need the new policy.
+                with suppress(StoreError):  # The writers report a ledger that does not respond.
+                    pending = {base.with_branch(name) for name in await ledger.list_declared_branches(base.url)} - own
+            if pending is not None:
+                for binding in list(pending):
+                    if await _try_inheriting(default.writer, binding, ledger):
+                        pending.remove(binding)
+                if not pending:
+                    return
+            await wait_unless_stopped(stop, default.writer.settings.poll_interval)
 
     async def _continue_runs(self, supervisor: _Supervisor, ledger: Ledger, stop: asyncio.Event) -> None:
         writer = supervisor.writer
@@ -144,6 +168,20 @@ class Worker:
             await asyncio.wait_for(ledger.remove_worker(self._id), _HEARTBEAT_TTL)
 
 
+async def _try_inheriting(default: BindingWriter, binding: DestinationBinding, ledger: Ledger) -> bool:
+    """Record that a branch inherits its policy. Return False if that has to be tried again."""
+    try:
+        if await ledger.has_worker_entry(binding):
+            return False
+        async with default.claim_branch(binding.branch) as session:
+            await record_inheritance(session, default.binding)
+    except (LeaseHeldError, LeaseLostError, LedgerUnavailableError):
+        return False
+    except ApplyLedgerError as error:  # The branch's next run tries again.
+        _log.error("policy not recorded", error=str(error), url=binding.url, branch=binding.branch)
+    return True
+
+
 class _Supervisor:
     """Starts one binding's writer whenever there is work for it. A temporary one ends when there is none.
 
@@ -152,12 +190,14 @@ class _Supervisor:
         permanent_error: The error after which it is no longer served at all.
     """
 
-    def __init__(self, writer: BindingWriter, *, is_temporary: bool = False) -> None:
+    def __init__(self, writer: BindingWriter, *, base: DestinationBinding | None = None) -> None:
+        """Supervise a writer. It is temporary if it has no entry, and is covered by the default branch ``base``."""
+        is_temporary = base is not None
         self.writer = writer
         self.problem = "" if is_temporary else _STARTING
         self.permanent_error: ApplyLedgerError | None = None
         self._log = _log.bind(url=writer.binding.url, branch=writer.binding.branch)
-        self._is_temporary = is_temporary
+        self._base = base
         # A temporary writer has nothing to publish: its first admission records the policy that it inherits.
         self._must_publish_policy = not is_temporary
         self._next_publish_at = 0.0
@@ -223,7 +263,7 @@ class _Supervisor:
                 if not has_work and not has_checks:
                     failure = ""
                     self._turn_seconds = 0.0
-                if self._is_temporary and not failure:
+                if self._base is not None and not failure:
                     return False
                 self.problem = failure
             except LedgerUnavailableError as error:
@@ -318,7 +358,9 @@ class _Supervisor:
         return self._must_publish_policy and read_clock() >= self._next_publish_at
 
     async def _publish_policy(self, session: WriterSession) -> None:
-        if self._must_publish_policy:
+        if self._base is not None:
+            await record_inheritance(session, self._base)
+        elif self._must_publish_policy:
             await publish_policy(session)
             self._must_publish_policy = False
 

@@ -149,11 +149,17 @@ async def verify_token(store: TokenQueries, token: str) -> Caller | None:
 
 
 async def create_token(
-    context: Context, name: str, role: Role, *, days: float | None = None, sources: Sequence[str] = ()
+    context: Context,
+    name: str,
+    role: Role,
+    *,
+    days: float | None = None,
+    sources: Sequence[str] = (),
+    actor: str | None = None,
 ) -> NewToken:
     """Create a token that expires after ``days``, or never. Its text cannot be retrieved later.
 
-    With ``sources``, it can act only for those.
+    With ``sources``, it can act only for those. ``actor`` is recorded as its creator, beside the database login.
 
     Raises:
         UsageError: The name or a source is invalid.
@@ -187,11 +193,12 @@ async def create_token(
             digest=token.digest,
             seconds=seconds,
             sources=sorted(set(sources)) or None,
+            actor=actor,
         )
     return replace(token, expires_at=expires_at)
 
 
-async def revoke_token(context: Context, id_or_name: str) -> list[StoredToken]:
+async def revoke_token(context: Context, id_or_name: str, *, actor: str | None = None) -> list[StoredToken]:
     """Revoke a token, or all active tokens of a name, and return them. Raise ``NotFoundError`` if there is none.
 
     A name also stands for everyone who has signed in under it, so their sign-ins under other names end too.
@@ -207,11 +214,11 @@ async def revoke_token(context: Context, id_or_name: str) -> list[StoredToken]:
     active = [token for token in matches if token.active]
     selected = active or matches[-1:]  # If none is active, revoke the newest match all the same.
     for token in selected:
-        await ledger.revoke_token(token.token_id)
+        await ledger.revoke_token(token.token_id, actor=actor)
     return selected
 
 
 async def list_tokens(context: Context) -> list[StoredToken]:
-    """Return the current sign-ins and all created tokens, including revoked and expired ones, oldest first."""
+    """Return all created tokens, and the sign-ins that are current or that somebody revoked, oldest first."""
     ledger = await context.get_existing_ledger()
     return await ledger.list_tokens()

@@ -1,4 +1,4 @@
-"""The plans that the writer refused or a person rejected in a period, for the audit report."""
+"""The plans and the writes that were refused in a period, for the audit report."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from datetime import datetime
 from typing import NamedTuple
 
 from ledger.audit.changes import build_missing_row_error
-from ledger.events.catalog import EventKind, PlanDecided, PlanRefused, StoredEvent
+from ledger.events.catalog import DeliveryFailed, EventKind, PlanDecided, PlanRefused, StoredEvent, strip_doubt
 from ledger.events.loaded import parse_body
 from ledger.lifecycle.run import Run
 from ledger.plan.describe import format_object
 from ledger.plan.model import PlannedOperation
-from ledger.store.changes import Selection
+from ledger.store.changes import FailedAttempt, Selection
 from ledger.store.ledger import Ledger
 from ledger.store.runs import RunFilter
 
@@ -35,6 +35,14 @@ class Refusal(NamedTuple):
     rejection: PlanDecided | None
     examples: Sequence[str]
     total: int
+
+
+class RefusedWrite(NamedTuple):
+    """A refused or failed attempt, with its run and the reason to show."""
+
+    attempt: FailedAttempt
+    run: Run
+    reason: str
 
 
 async def list_refusals(ledger: Ledger, selection: Selection) -> list[Refusal]:
@@ -86,3 +94,35 @@ async def _describe_rejection(ledger: Ledger, event: StoredEvent, run: Run, reje
             if total <= _MAX_EXAMPLES:
                 examples.append(f"{operation.action} {format_object(operation.kind, operation.identity)}")
     return Refusal(event.position, event.recorded_at, run, rejection, examples, total)
+
+
+async def list_refused_writes(ledger: Ledger, selection: Selection) -> list[RefusedWrite]:
+    """Return the selected writes that Infrahub refused or that failed, oldest first.
+
+    Raises:
+        TamperingError: The tables lack the run of one.
+    """
+    attempts = await ledger.list_failed_attempts(selection)
+    if not attempts:
+        return []
+    runs = {}
+    for run in await ledger.list_runs(RunFilter(run_ids=[attempt.run_id for attempt in attempts]), limit=None):
+        runs[run.binding_id, run.run_id] = run
+        runs[run.outcome_binding_id, run.run_id] = run
+    writes = []
+    for attempt in attempts:
+        if (attempt.log_id, attempt.run_id) not in runs:
+            raise build_missing_row_error(f"run {attempt.run_id}")
+        run = runs[attempt.log_id, attempt.run_id]
+        is_run_selected = selection.includes_run(run.source, run.committer, run.approver, run.releaser)
+        if is_run_selected and selection.includes_reason(run.reason, run.approval_reason):
+            writes.append(RefusedWrite(attempt, run, strip_doubt(await _read_message(ledger, attempt))))
+    return writes
+
+
+async def _read_message(ledger: Ledger, attempt: FailedAttempt) -> str:
+    if attempt.action is not None:
+        return attempt.message or ""
+    [event] = await ledger.list_events(attempt.log_id, after=attempt.position - 1, until=attempt.position, limit=1)
+    body = parse_body(event)
+    return (body.message or body.error) if isinstance(body, DeliveryFailed) else ""

@@ -23,11 +23,20 @@ from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, label_eq
 from ledger.audit.checkpoint import parse_checkpoint_event
 from ledger.audit.evidence import EvidenceEnd, find_ledger_end, get_export_end
 from ledger.audit.freezes import Halt, list_halts
-from ledger.audit.refusals import Refusal, list_refusals
+from ledger.audit.merged_runs import MergedRunCheck, WeakerRun
+from ledger.audit.refusals import Refusal, RefusedWrite, list_refusals, list_refused_writes
 from ledger.audit.verify import VerifyReport
 from ledger.core.principal import Principal
 from ledger.core.text import escape_text, format_count
-from ledger.events.catalog import ApprovalRules, EventKind, LossAccepted, PolicyChanged, Precedence, StoredEvent
+from ledger.events.catalog import (
+    EFFECT_LABELS,
+    ApprovalRules,
+    EventKind,
+    LossAccepted,
+    PolicyChanged,
+    Precedence,
+    StoredEvent,
+)
 from ledger.events.loaded import parse_body
 from ledger.lifecycle.run import Run
 from ledger.plan.claims import ClaimChange
@@ -137,6 +146,8 @@ class Summary:
     claimed_names: Counter[tuple[Principal, str]] = field(default_factory=Counter)
     unchecked_values: Counter[LoggedRun] = field(default_factory=Counter)
     unchecked_runs: list[UncheckedRun] = field(default_factory=list)
+    weaker_runs: list[WeakerRun] = field(default_factory=list)
+    refused_writes: list[RefusedWrite] = field(default_factory=list)
     refusals: list[Refusal] = field(default_factory=list)
     halts: list[Halt] = field(default_factory=list)
     first_rules: dict[str, str] = field(default_factory=dict)
@@ -203,6 +214,7 @@ async def stream_report(
         await _add_runs(ledger, selection, summary)
         await _add_policy(ledger, selection, summary)
         summary.halts = await list_halts(ledger, selection)
+        summary.refused_writes = await list_refused_writes(ledger, selection)
         summary.refusals = await list_refusals(ledger, selection)
         summary.losses = await _list_losses(ledger, selection)
         checkpoint = await _find_signed_head(ledger, where, selection, verification)
@@ -231,6 +243,7 @@ async def _add_runs(ledger: Ledger, selection: Selection, summary: Summary) -> N
     started = await ledger.list_started_runs(selection.binding.id, selection.after, selection.until)
     candidates = sorted(summary.runs.union(started))
     selects_all_objects = selection.kind is None and selection.node_keys is None
+    merged_runs = await MergedRunCheck.load(ledger, selection)
     for start in range(0, len(candidates), _RUNS_PER_QUERY):
         runs = await load_runs(ledger, candidates[start : start + _RUNS_PER_QUERY])
         unchecked = await ledger.find_unchecked_runs(list(runs))
@@ -245,6 +258,8 @@ async def _add_runs(ledger: Ledger, selection: Selection, summary: Summary) -> N
             summary.forced_conflicts += forced
             if selects_all_objects or forced or logged in summary.runs:
                 summary.add_run(run, await _list_waived_holds(ledger, run))
+                if weaker := await merged_runs.check(run):
+                    summary.weaker_runs.append(weaker)
                 old_values = summary.unchecked_values[logged]
                 if logged in unchecked or old_values:
                     summary.unchecked_runs.append(UncheckedRun(run, logged in unchecked, old_values))
@@ -381,6 +396,7 @@ def _create_environment() -> Environment:
     environment.filters |= {"value": partial(format_value, limit=None), "count": format_count}
     environment.globals.update(label_equal_values=label_equal_values, setting_titles=_SETTING_TITLES)
     environment.globals.update(describe_source_edits=describe_source_edits)
+    environment.globals.update(describe_setting=_describe_setting, effect_labels=EFFECT_LABELS)
     return environment
 
 

@@ -19,20 +19,23 @@ import typer
 
 from ledger.app import tokens
 from ledger.app.admin import database
-from ledger.app.context import Context, get_embedded_server
+from ledger.app.context import Context, get_current_user, get_embedded_server
 from ledger.app.settings import Settings
 from ledger.app.tokens import Role
 from ledger.cli.invocation import call_app, create_stop_event, get_settings
 from ledger.cli.options import OutputOption
 from ledger.cli.output import (
     OutputFormat,
+    format_time,
     print_next,
+    print_table,
     print_warning,
     stderr,
     write_result,
     write_rows,
 )
 from ledger.core.errors import UsageError
+from ledger.core.principal import Principal
 from ledger.core.telemetry import log_notice
 from ledger.database.migrate import get_schema_state
 from ledger.store.tokens import StoredToken
@@ -55,17 +58,15 @@ MetricsHostOption = Annotated[str, typer.Option("--metrics-host", metavar="HOST"
 
 DEFAULT_PORT = 8400
 MAX_TOKEN_DAYS = 3650
-TOKEN_COLUMNS = (
-    "token_id",
-    "name",
-    "role",
-    "sources",
-    "proof",
-    "state",
+TOKEN_COLUMNS = ("token_id", "name", "role", "sources", "proof", "state", "expires_at", "last_used_at")
+TOKEN_FIELDS = (
+    *TOKEN_COLUMNS,
     "created_at",
-    "expires_at",
-    "last_used_at",
     "created_by",
+    "created_actor",
+    "revoked_at",
+    "revoked_by",
+    "revoked_actor",
 )
 """All that is shown of a token, in any format."""
 
@@ -334,7 +335,10 @@ def create_token(
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Create a token for the HTTP API and print it. Only its digest is stored."""
-    token = call_app(context, lambda app: tokens.create_token(app, name, role, days=days, sources=sources or ()))
+    actor = get_current_user()
+    token = call_app(
+        context, lambda app: tokens.create_token(app, name, role, days=days, sources=sources or (), actor=actor)
+    )
     expires_at = _format_value(token.expires_at)
     record = {
         "token_id": token.token_id,
@@ -353,10 +357,14 @@ def create_token(
 
 @token_commands.command("list", short_help="List tokens.")
 def list_tokens(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> None:
-    """List tokens, including revoked and expired ones. Their secrets are not stored and cannot be shown."""
+    """List all tokens, and who created and revoked them. Their secrets are not stored and cannot be shown."""
     stored = call_app(context, tokens.list_tokens)
     rows = [_describe_token(token) for token in stored]
-    write_rows(rows, output, stream="tokens", columns=TOKEN_COLUMNS, spare=("created_by", "created_at", "last_used_at"))
+    write_rows(rows, output, stream="tokens", columns=TOKEN_COLUMNS, spare=("last_used_at",))
+    if rows and output is OutputFormat.TABLE:
+        typer.echo()
+        columns = ("time", "action", "token_id", "name", "by", "login")
+        print_table(_list_token_actions(stored), columns, spare=("token_id",))
     if not rows:
         stderr.print("There are no tokens.")
         print_next("apply-ledger token create NAME --role reader")
@@ -364,7 +372,30 @@ def list_tokens(context: typer.Context, output: OutputOption = OutputFormat.TABL
 
 def _describe_token(token: StoredToken) -> dict[str, object]:
     values = asdict(token) | {"role": ", ".join(token.roles), "proof": token.principal.proof, "state": token.state}
-    return {name: _format_value(values[name]) for name in TOKEN_COLUMNS}
+    if token.state != "revoked":
+        values["revoked_at"] = None
+    return {name: _format_value(values[name]) for name in TOKEN_FIELDS}
+
+
+def _list_token_actions(stored: list[StoredToken]) -> list[dict[str, object]]:
+    """Return a row for the creation of each token, followed by one for its revocation."""
+    rows: list[dict[str, object]] = []
+    for token in stored:
+        names = {"token_id": token.token_id, "name": token.name}
+        creator = str(token.principal) if token.subject else _describe_actor(token.created_actor, token.created_by)
+        time = format_time(token.created_at)
+        rows.append({**names, "time": time, "action": "created", "by": creator, "login": token.created_by})
+        if token.state == "revoked":
+            revoker = _describe_actor(token.revoked_actor, token.revoked_by)
+            time = format_time(token.revoked_at)
+            rows.append({**names, "time": time, "action": "revoked", "by": revoker, "login": token.revoked_by})
+    return rows
+
+
+def _describe_actor(actor: str | None, login: str | None) -> str:
+    if actor is None:
+        return "not recorded"
+    return str(Principal(name=actor, proof="database_login" if actor == login else "claim"))
 
 
 @token_commands.command("revoke", short_help="Revoke a token.")
@@ -372,7 +403,7 @@ def revoke_token(
     context: typer.Context, id_or_name: Annotated[str, typer.Argument(help="The token's ID or name.", metavar="TOKEN")]
 ) -> None:
     """Revoke a token immediately. It stays in the list, because events refer to it."""
-    for token in call_app(context, lambda app: tokens.revoke_token(app, id_or_name)):
+    for token in call_app(context, lambda app: tokens.revoke_token(app, id_or_name, actor=get_current_user())):
         stderr.print(f"Revoked token {token.token_id} ({token.name}).")
 
 

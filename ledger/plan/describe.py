@@ -139,6 +139,12 @@ def format_name(identity: Mapping[str, Any], *, kind: str = "", secrets: SecretF
     return escape_name(" / ".join(parts)) or "(unnamed)"
 
 
+def is_same_name(stated: Mapping[str, Any], found: Mapping[str, Any]) -> bool:
+    """Return whether a plan's name is the real one. Its source may put a parent in front, as in ``ams / sw1``."""
+    stated_name, found_name = format_name(stated), format_name(found)
+    return stated_name == found_name or stated_name.endswith(f" / {found_name}")
+
+
 def _list_name_parts(kind: str, identity: Mapping[str, Any], secrets: SecretFields) -> list[str]:
     if _is_keyless(identity):
         object_id = str(identity["id"])

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from ledger.lifecycle.retries import MIN_REPEATS
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.records import observed_values
+from ledger.projections.found_names import PeerUpdate, is_explained_by_renames, read_peer_updates
 from ledger.projections.names import Name, NodeIndex
 from ledger.projections.outcomes import FieldWriteRow, OldValue, Outcome, encode_source_edits
 from ledger.projections.page import Transaction
@@ -49,12 +50,14 @@ class _Run(NamedTuple):
         is_checked: Whether the run has last started or resumed with a freshness check.
         previous_start: The position at which the source's last fully applied run started, or 0.
         update_coverage: The coverage line of the main update, for each node that has a step among the outcomes.
+        peer_updates: The updates that may explain why the writer has found an object under another name.
     """
 
     has_partial_updates: bool
     is_checked: bool
     previous_start: int
     update_coverage: Mapping[str | None, dict[str, Any]]
+    peer_updates: Mapping[str, PeerUpdate]
 
 
 class _Observation(NamedTuple):
@@ -153,6 +156,7 @@ async def _read_run(tx: Transaction, outcomes: Sequence[Outcome]) -> _Run:
         is_checked=freshness == "fresh",
         previous_start=previous_start or 0,
         update_coverage=update_coverage,
+        peer_updates=await read_peer_updates(tx, outcomes),
     )
 
 
@@ -202,6 +206,8 @@ def _build_node_rows(write: _NodeWrite, run: _Run, last_writes: _LastWrites) -> 
         peer_ids = write.peer_ids.get(field)
         row = outcome.build_row(write.node_id, field, old=old, new=new, peer_ids=peer_ids, repeats=repeats)
         rows.append(row._replace(action=write.action, source_edits=observation.source_edits))
+    if is_explained_by_renames(outcome, observation.differing, run.peer_updates):
+        return [row._replace(found_name=None) for row in rows]
     return rows
 
 

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from ledger.core.principal import Principal
 from ledger.database.connections import Record, Session
 from ledger.database.log import BindingRow
+from ledger.events.catalog import Effect
 from ledger.store.history import END_OF_LOG
 
 
@@ -76,6 +77,29 @@ class LoggedRun(NamedTuple):
     run_id: str
 
 
+class FailedAttempt(NamedTuple):
+    """An attempt to write that Infrahub refused, or that failed for another reason.
+
+    Attributes:
+        position, branch_position: As for a change.
+        log_id: The binding whose log has the event.
+        action, kind, name, message: None for the branch of a proposal. The event is then ``delivery.failed``.
+        effect: What a check has found afterwards, if there was one.
+    """
+
+    position: int
+    branch_position: int
+    log_id: int
+    run_id: str
+    time: datetime
+    action: str | None
+    kind: str | None
+    name: str | None
+    is_refused: bool
+    effect: Effect | None
+    message: str | None
+
+
 class ChangeQueries:
     """The methods of ``Ledger`` behind the history of a period."""
 
@@ -105,6 +129,12 @@ class ChangeQueries:
     async def list_started_runs(self, binding_id: int, after: int, until: int) -> list[LoggedRun]:
         """Return the runs that started, resumed or were merged after one position and up to another."""
         return [LoggedRun(*row) for row in await self._session.fetch_all("started_runs", binding_id, after, until)]
+
+    async def list_failed_attempts(self, selection: Selection) -> list[FailedAttempt]:
+        """Return those of the selected period, kind and objects, oldest first."""
+        period = (selection.binding.id, selection.after, selection.until)
+        rows = await self._session.fetch_all("failed_writes_of_period", *period, selection.kind, selection.node_keys)
+        return [FailedAttempt(**row) for row in rows]
 
     async def find_unchecked_runs(self, runs: Sequence[LoggedRun]) -> set[LoggedRun]:
         """Return those of some runs that have started or resumed without a freshness check."""

@@ -6,6 +6,7 @@ from typing import NamedTuple, Self
 
 from ledger.database.connections import PooledSession, Timeouts
 from ledger.events.catalog import PolicyChanged
+from ledger.lifecycle.controls import inherit_policy
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.branches import BranchQueries
 from ledger.store.changes import ChangeQueries
@@ -102,14 +103,15 @@ class Ledger(
         """Return the recorded policy of a binding, with the present schedules' ``approve_deletes``.
 
         ``base_id`` is the default branch, if the binding is another. A policy that a worker has declared there holds
-        for each branch for which no worker has. Any other counts only for a branch that ``inherits`` and has none.
+        for each branch for which no worker has an entry. Any other counts only for a branch that ``inherits`` and has
+        no policy yet.
         """
         position, policy = await self.get_last_policy(binding_id)
         sources = set(await self.list_approve_deletes(binding_id))
         if base_id is not None:
             _, base_policy = await self.get_last_policy(base_id)
-            if base_policy.set_by == "worker" and policy.set_by != "worker":
-                policy = base_policy.model_copy(update={"deliver": "direct", "set_by": "default_branch"})
+            if policy.set_by == "default_branch" or (policy.set_by is None and base_policy.set_by == "worker"):
+                policy = inherit_policy(base_policy, await self.get_worker_policy(binding_id))
             elif inherits and position == 0:
                 policy = base_policy.model_copy(update={"deliver": "direct"})
             if inherits or policy.set_by == "default_branch":

@@ -56,12 +56,21 @@ class SourceQueries:
         rows = await self._session.fetch_all("relevant_events", binding_id, position, source, pattern)
         return [RunEvents(*row) for row in rows]
 
-    async def get_last_policy(self, binding_id: int) -> tuple[int, PolicyChanged]:
-        """Return the position and body of the last ``policy.changed``, or 0 and the defaults."""
-        row = await self._session.fetch_optional("policy_at", binding_id, None)
+    async def get_last_policy(self, binding_id: int, *, until: int | None = None) -> tuple[int, PolicyChanged]:
+        """Return the position and body of the last ``policy.changed`` up to a position, or 0 and the defaults."""
+        row = await self._session.fetch_optional("policy_at", binding_id, until)
         if row is None:
             return 0, PolicyChanged(precedence=Precedence())
         return row["position"], PolicyChanged.model_validate_json(row["body"])
+
+    async def get_worker_policy(self, binding_id: int) -> PolicyChanged | None:
+        """Return the last policy that a worker has declared for this very binding, or None."""
+        body = await self._session.fetch_value("worker_policy", binding_id)
+        return None if body is None else PolicyChanged.model_validate_json(body)
+
+    async def list_declared_branches(self, url: str) -> list[str]:
+        """Return the branches of a server whose present policy comes from an entry of their own in a worker."""
+        return [row["branch"] for row in await self._session.fetch_all("declared_branches", url)]
 
     async def get_source_revision(
         self, binding_id: int, source: str, *, without_run: str | None = None

@@ -21,6 +21,8 @@ class StoredToken:
         sources: The sources that it may act for, or None for any.
         subject: Set if a person got it by signing in. See ``Principal``.
         parent_id: Set if it is a dashboard session: the token that was used to log in.
+        created_by, revoked_by: The database logins. Versions up to 0.6.0 recorded only the first.
+        created_actor, revoked_actor: The names that the people behind those logins gave, if any.
     """
 
     token_id: str
@@ -34,6 +36,9 @@ class StoredToken:
     created_by: str
     expires_at: datetime | None
     revoked_at: datetime | None
+    created_actor: str | None
+    revoked_by: str | None
+    revoked_actor: str | None
     last_used_at: datetime | None
     active: bool
 
@@ -48,7 +53,8 @@ class StoredToken:
         """Whether the token is valid, or else why it is not."""
         if self.active:
             return "active"
-        return "revoked" if self.revoked_at else "expired"
+        # To free the name of an expired token, the database marks it as revoked at its expiry.
+        return "expired" if self.revoked_at in (None, self.expires_at) else "revoked"
 
 
 class TokenQueries:
@@ -65,6 +71,7 @@ class TokenQueries:
         digest: bytes,
         seconds: float | None,
         sources: Sequence[str] | None = None,
+        actor: str | None = None,
     ) -> datetime | None:
         """Store a token and return its expiry time, or None if it never expires.
 
@@ -75,19 +82,20 @@ class TokenQueries:
             digest: The SHA-256 of the token.
             seconds: A lifetime of at most ten years, or None.
             sources: The sources that it may act for, or None for any.
+            actor: The name of the person who creates it.
 
         Raises:
             CommandRefusedError: An active token has this name.
             StoreError: The lifetime is invalid.
         """
         expires_at: datetime | None = await self._session.fetch_value(
-            "create_api_token", token_id, name, role, digest, seconds, sources
+            "create_api_token", token_id, name, role, digest, seconds, sources, actor
         )
         return expires_at
 
-    async def revoke_token(self, token_id: str) -> bool:
+    async def revoke_token(self, token_id: str, *, actor: str | None = None) -> bool:
         """Revoke a token and return whether it exists. Revoking it twice is harmless."""
-        return bool(await self._session.fetch_value("revoke_api_token", token_id))
+        return bool(await self._session.fetch_value("revoke_api_token", token_id, actor))
 
     async def record_token_use(self, token_id: str) -> None:
         """Update the token's last-used time, at most once a minute."""
@@ -99,7 +107,7 @@ class TokenQueries:
         return None if row is None else StoredToken(**row)
 
     async def list_tokens(self) -> list[StoredToken]:
-        """Return the tokens that were created by name and those of current sign-ins, oldest first."""
+        """Return the tokens that were created by name and those of current or revoked sign-ins, oldest first."""
         return [StoredToken(**row) for row in await self._session.fetch_all("api_tokens")]
 
     async def list_people(self) -> list[tuple[str, str]]:

@@ -79,6 +79,10 @@ class WorkerQueries(BindingQueries):
         """Return a live worker that serves a binding, or None."""
         return next((worker for worker in await self.list_live_workers() if worker.covers(binding)), None)
 
+    async def has_worker_entry(self, binding: DestinationBinding) -> bool:
+        """Return whether a live worker has an entry for this very branch."""
+        return any(str(binding) in worker.serves for worker in await self.list_live_workers())
+
     async def count_other_sessions(self, own_name: str) -> dict[str, int]:
         """Count the database's connections by application name, excluding ``own_name``."""
         return {row["name"]: row["sessions"] for row in await self._session.fetch_all("other_sessions", own_name)}

@@ -127,6 +127,27 @@ where exists (
       and body::json #>> '{freshness,result}' is distinct from 'fresh'
     offset 0);
 
+-- name: failed_writes_of_period
+-- The attempts that Infrahub refused or that failed, on binding $1 or a branch merged into it, at positions ($2, $3].
+-- The kind $4 and the node keys $5 may be null.
+--
+-- A proposal's branch is only exported once it is merged. So the attempt that has ended a delivery is taken from
+-- delivery.failed in the log of $1, which does not say what its object is.
+select e.position, e.branch_position, o.binding_id as log_id, o.run_id, o.recorded_at as time, o.action, o.kind, o.name,
+       o.refused as is_refused, o.effect, o.message
+from ledger.effective_event e
+join ledger.operation o
+  on (o.binding_id, o.position) = (e.log_binding_id, coalesce(nullif(e.branch_position, 0), e.position))
+where e.binding_id = $1 and e.position > $2 and e.position <= $3 and e.kind in ('operation.failed', 'operation.unknown')
+  and (o.refused or o.outcome = 'failed')
+  and ($4::text is null or o.kind = $4)
+  and ($5::text[] is null or coalesce(o.node_id, encode(o.object_key, 'hex')) = any ($5))
+  and not exists (select from ledger.event where (binding_id, run_id, kind) = ($1, o.run_id, 'delivery.failed'))
+union all
+select position, 0, binding_id, run_id, recorded_at, null, null, null, false, null, null
+from ledger.event where binding_id = $1 and position > $2 and position <= $3 and kind = 'delivery.failed'
+order by position, branch_position;
+
 -- name: run_sources
 select distinct source from ledger.run order by source;
 

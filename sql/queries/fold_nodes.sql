@@ -59,6 +59,22 @@ where plan_checksum = $1
   and case when starts_with(line, '{"action":"update",') then line::json ->> 'destination_id' = any($2::text[]) end
 order by ordinal;
 
+-- name: fold_read_applied
+-- Those of the operations $4 that run $2 has applied in log $1, with the run's next resumption, if any, and their
+-- coverage lines in plan $3.
+select e.operation_id, e.position, c.line,
+       (select min(position) from ledger.event
+        where binding_id = $1 and run_id = $2 and kind = 'run.resumed' and position > e.position) as resumed_position
+from unnest($4::text[]) as wanted (operation_id)
+cross join lateral (
+    select operation_id, position from ledger.event
+    where (binding_id, run_id, operation_id) = ($1, $2, wanted.operation_id) and kind = 'operation.applied' limit 1
+) e
+cross join lateral (
+    select line from ledger.plan_coverage where plan_checksum = $3 and operation_id = e.operation_id
+    order by ordinal + 0 limit 1  -- The sum keeps this a lookup by operation, even without statistics.
+) c;
+
 -- name: fold_read_last_writes
 -- The last confirmed write for each pair of a node in $2 and a field in $3.
 select w.*

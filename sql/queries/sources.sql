@@ -58,6 +58,20 @@ select position, body from ledger.event
 where binding_id = $1 and kind = 'policy.changed' and position <= coalesce($2::bigint, 9223372036854775807)
 order by position desc limit 1;
 
+-- name: worker_policy
+-- The last policy that a worker has declared for binding $1, or null.
+select (select body from ledger.event
+        where binding_id = $1 and kind = 'policy.changed' and body::json ->> 'set_by' = 'worker'
+        order by position desc limit 1);
+
+-- name: declared_branches
+-- The branches of server $1 whose last policy is a worker's. Ended ones count too, because a name can be used again.
+select b.branch from ledger.binding b
+where b.url = $1 and 'worker' = (
+    select body::json ->> 'set_by' from ledger.event
+    where binding_id = b.id and kind = 'policy.changed' order by position desc limit 1)
+order by b.branch;
+
 -- name: schema_records
 -- The schema.recorded events up to position $2, or to the end if that is null, including those of merged branches.
 -- On a branch, those of earlier branches of its name are left out.

@@ -1,12 +1,12 @@
 -- name: create_api_token
 -- action: create the token
 -- Create a token and return its expiry time.
-select ledger.create_api_token($1, $2, $3, $4, $5, $6);
+select ledger.create_api_token($1, $2, $3, $4, $5, $6, $7);
 
 -- name: revoke_api_token
 -- action: revoke the token
 -- Revoke a token and return whether it exists.
-select ledger.revoke_api_token($1);
+select ledger.revoke_api_token($1, $2);
 
 -- name: use_api_token
 -- action: record the token's last use
@@ -16,15 +16,18 @@ select ledger.use_api_token($1);
 -- name: api_token
 -- One token by ID.
 select token_id, name, roles, sources, subject, parent_id, digest, created_at, created_by, expires_at, revoked_at,
-       last_used_at, revoked_at is null and (expires_at is null or expires_at > clock_timestamp()) as active
+       created_actor, revoked_by, revoked_actor, last_used_at,
+       revoked_at is null and (expires_at is null or expires_at > clock_timestamp()) as active
 from ledger.api_token where token_id = $1;
 
 -- name: api_tokens
--- The tokens that were created by name, and those of the people who are signed in, oldest first.
+-- The tokens that were created by name, and the sign-ins that are current or that somebody revoked, oldest first.
 select token_id, name, roles, sources, subject, parent_id, digest, created_at, created_by, expires_at, revoked_at,
-       last_used_at, revoked_at is null and (expires_at is null or expires_at > clock_timestamp()) as active
+       created_actor, revoked_by, revoked_actor, last_used_at,
+       revoked_at is null and (expires_at is null or expires_at > clock_timestamp()) as active
 from ledger.api_token
-where parent_id is null and (subject is null or revoked_at is null and expires_at > clock_timestamp())
+where parent_id is null
+  and (subject is null or revoked_by is not null or revoked_at is null and expires_at > clock_timestamp())
 order by created_at, token_id;
 
 -- name: people

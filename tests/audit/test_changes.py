@@ -175,7 +175,7 @@ async def test_report_marks_a_value_that_was_written_again(projected: Ledger) ->
 async def test_report_counts_whole_writes_and_lists_those_in_doubt(projected: Ledger) -> None:
     report = await read_report(projected)
     assert "Total 3 3 0 0 14" in report["all"]
-    assert report.keys() == {"all", "rules", "unchecked", "claimed", "unknown"}
+    assert report.keys() == {"all", "rules", "unchecked", "claimed", "unknown", "refused_writes"}
     assert report["unknown"].count("update red") == 2
     assert "ada" not in (await read_report(projected, ChangeFilter(source="library")))["claimed"]
 

@@ -205,6 +205,20 @@ async def test_every_table_of_records_is_protected(admin: Any) -> None:
         assert await try_statement(admin, "truncate ledger.event") == "LG011"
 
 
+async def test_token_keeps_who_revoked_it_first(admin: Any, ledger: Ledger) -> None:
+    expired, revoked = uuid.uuid4().hex[:16], uuid.uuid4().hex[:16]
+    for token_id, seconds in ((expired, 1e-6), (revoked, None)):
+        await ledger.create_token(token_id, name=expired, role="reader", digest=token_id.encode() * 2, seconds=seconds)
+    for actor in ("ada", "eve"):
+        await ledger.revoke_token(revoked, actor=actor)
+
+    tokens = [token for token in await ledger.list_tokens() if token.name == expired]
+    assert [(token.state, token.revoked_actor) for token in tokens] == [("expired", None), ("revoked", "ada")]
+    async with rolled_back(admin):
+        forgery = "update ledger.api_token set revoked_actor = 'eve' where revoked_actor = 'ada'"
+        assert await try_statement(admin, forgery) == "LG011"
+
+
 async def test_only_an_administrator_creates_an_approver(ledger: Ledger) -> None:
     with pytest.raises(LedgerPermissionError, match="administrator"):
         await ledger.create_token("1" * 16, name="me", role="approver", digest=bytes(32), seconds=None)

@@ -11,6 +11,7 @@ from contextlib import contextmanager
 import httpx
 import pytest
 
+from ledger.app.context import get_current_user
 from tests.service.workers import run_worker
 from tests.support.harness.cli import CommandLine
 from tests.support.servers.webhook import SECRET, Webhook
@@ -116,7 +117,12 @@ def test_tokens_are_created_listed_and_revoked(cli: CommandLine) -> None:
     assert (entry["role"], entry["state"], entry["token_id"]) == ("reader", "active", token[4:20])
     assert cli.run("token", "revoke", cli.branch).returncode == 0
     tokens = json.loads(cli.run("token", "list", "--output", "json").stdout)
-    assert [row["state"] for row in tokens if row["name"] == cli.branch] == ["revoked"]
+    [revoked] = [row for row in tokens if row["name"] == cli.branch]
+    user = get_current_user()
+    assert (entry["created_actor"], entry["revoked_actor"], entry["revoked_at"]) == (user, None, None)
+    assert (revoked["state"], revoked["revoked_actor"], revoked["revoked_by"]) == ("revoked", user, entry["created_by"])
+    assert revoked["revoked_at"] >= revoked["created_at"]
+    assert f"{user} (claimed)" in cli.run("token", "list", "--output", "table").stdout
     assert cli.run("token", "revoke", "no such token").returncode == 1
     assert cli.run("token", "create", "a\nb", "--role", "reader").returncode == 64
 

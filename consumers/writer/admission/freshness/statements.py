@@ -22,7 +22,7 @@ from ledger.events.catalog import MAX_BODY_BYTES, CheckedWrite
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.nodes import NodeLookup, PeerPointer, iter_batches, list_peers
 from ledger.plan.canonical import Identity, canonical_identity, canonical_json_bytes
-from ledger.plan.describe import format_name
+from ledger.plan.describe import is_same_name
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact
@@ -95,7 +95,7 @@ class StatementCheck:
         for statement in statements:
             node = statement.node
             found = identities.get(node.id)
-            if found is not None and not _is_same_name(statement.identity, found):
+            if found is not None and not is_same_name(statement.identity, found):
                 with suppress(UnserializablePayloadValueError):  # No event can hold such a name.
                     self._found_names[node.id] = canonical_identity(found, kind=node.kind)
 
@@ -149,12 +149,6 @@ def _list_statements(artifact: PlanArtifact, operations: Sequence[PlannedOperati
             node = PeerPointer(operation.kind, operation.destination_id)
             statements.append(_Statement(node, identity, sent | observed))
     return statements
-
-
-def _is_same_name(stated: Identity, found: Identity) -> bool:
-    """Return whether a plan's name is the real one. Its source may put a parent in front, as in ``ams / sw1``."""
-    stated_name, found_name = format_name(stated), format_name(found)
-    return stated_name == found_name or stated_name.endswith(f" / {found_name}")
 
 
 def _encode_peers(value: Any) -> set[str]:

@@ -1,0 +1,104 @@
+"""The comparison of two policies, for the audit report and for the rules that a branch inherits (ADR 0093).
+
+Say ``main`` needs an approval for deletes, and ``staging`` for changes of more than 10 objects. ``staging`` then lets a
+single delete pass that ``main`` would hold, so its ``require_approval`` is *weaker*. That of ``main`` is weaker too,
+because it lets 11 updates pass. A setting is weaker unless it is certain to stop every plan that the other stops.
+
+The precedence is no control: it decides between sources, and no order of them is stricter than another.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from fnmatch import fnmatchcase
+
+from ledger.core.schema import DestinationSchema
+from ledger.events.catalog import ApprovalPolicy, ApprovalRules, PolicyChanged, Precedence
+from ledger.lifecycle.scopes import is_administrative
+
+_BRANCH_CONTROLS = ("max_deletes", "require_approval", "require_authentication", "require_scope", "scopes")
+"""The controls that the entry of a branch can set."""
+
+
+def list_weaker_settings(
+    policy: PolicyChanged, reference: PolicyChanged, *, source: str | None = None, node_kinds: Collection[str] = ()
+) -> list[str]:
+    """Return the sorted names of the settings in which ``policy`` may admit a plan that ``reference`` would stop.
+
+    Args:
+        policy: The policy to judge.
+        reference: The policy that it should match.
+        source: Judge only the plans of this source. By default, those of any source count.
+        node_kinds: Names that are known to be kinds of nodes. Any other name in a scope may be a generic.
+    """
+    weaker = set()
+    if policy.max_deletes > reference.max_deletes:
+        weaker.add("max_deletes")
+    if reference.deliver == "proposed_change" and policy.deliver != "proposed_change":
+        weaker.add("deliver")
+    if reference.require_authentication and not policy.require_authentication:
+        weaker.add("require_authentication")
+    if reference.require_scope and not policy.require_scope and source not in policy.scopes:
+        weaker.add("require_scope")
+    approval = policy.require_approval if source is None else policy.get_approval_policy(source)
+    if not _covers_approvals(approval, reference.require_approval):
+        weaker.add("require_approval")
+
+    sources = {*policy.scopes, *reference.scopes, *reference.approve_deletes} if source is None else {source}
+    for name in sources:
+        holds_deletes = _covers_approvals(policy.get_approval_policy(name), ApprovalRules(deletes=True))
+        if name in reference.approve_deletes and not holds_deletes:
+            weaker.add("approve_deletes")
+        if name in policy.scopes or name in reference.scopes:
+            allowed = _get_scope(reference, name)
+            if not all(_is_within(entry, allowed, node_kinds) for entry in _get_scope(policy, name)):
+                weaker.add("scopes")
+    return sorted(weaker)
+
+
+def inherit_policy(base: PolicyChanged, former: PolicyChanged | None) -> PolicyChanged:
+    """Return the policy of a branch without an entry, given that of the default branch.
+
+    ``former`` is what a worker last declared for the branch, if any has. Its stricter settings remain, because only an
+    explicit setting lifts a control.
+    """
+    inherited = base.model_copy(update={"deliver": "direct", "set_by": "default_branch"})
+    if former is None:
+        return inherited
+    defaults = PolicyChanged(precedence=Precedence())
+    weaker = list_weaker_settings(former, inherited)
+    kept = {}
+    for name in _BRANCH_CONTROLS:
+        value = getattr(former, name)
+        if name not in weaker and value != getattr(defaults, name):
+            kept[name] = value
+    return inherited.model_copy(update=kept)
+
+
+def _covers_approvals(rules: ApprovalPolicy, required: ApprovalPolicy) -> bool:
+    if rules == "always" or required == "never":
+        return True
+    if rules == "never" or required == "always":
+        return False
+    if required.deletes and not rules.deletes:
+        return False
+    if required.forced_conflicts and not rules.forced_conflicts:
+        return False
+    if required.more_than is not None and (rules.more_than is None or rules.more_than > required.more_than):
+        return False
+    return set(required.kinds) <= set(rules.kinds)
+
+
+def _get_scope(policy: PolicyChanged, source: str) -> Sequence[str]:
+    return policy.scopes.get(source, [] if policy.require_scope else ["*"])
+
+
+def _is_within(entry: str, scope: Sequence[str], node_kinds: Collection[str]) -> bool:
+    if entry in scope:
+        return True
+    is_pattern = "*" in entry
+    if not is_pattern and is_administrative(entry, DestinationSchema({})):
+        return False  # Only its own name allows such a kind.
+    if is_pattern or entry in node_kinds:
+        return any(fnmatchcase(entry, pattern) for pattern in scope)
+    return "*" in scope  # The kinds of a generic can have any names.

@@ -1,0 +1,85 @@
+"""Which of the names that the writer found in Infrahub are explained by the run's own renames (ADR 0093).
+
+A run renames ``sw1`` to ``core1`` and edits one of its ports. The plan calls the port ``core1 / eth0``. The writer
+reads names before it writes anything, so the outcome records that it found ``sw1 / eth0``. Both are right, and the
+history does not mark the write.
+
+A rename counts only once it is applied. Its own outcome then shows whether the plan was right about the old name.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from ledger.plan.canonical import Identity, canonical_operation_id
+from ledger.plan.describe import is_reference, is_same_name
+from ledger.plan.records import observed_values
+from ledger.projections.outcomes import Outcome
+from ledger.projections.page import Transaction
+
+
+class PeerUpdate(NamedTuple):
+    """An applied update, with the values that it replaced. The positions are in the log of its run."""
+
+    position: int
+    resumed_position: int | None
+    observed: Mapping[str, Any]
+
+    def explains(self, position: int) -> bool:
+        """Return whether it came between the reading of names and an outcome. A resumed run reads them again."""
+        return self.position < position and (self.resumed_position is None or position < self.resumed_position)
+
+
+async def read_peer_updates(tx: Transaction, outcomes: Sequence[Outcome]) -> dict[str, PeerUpdate]:
+    """Return one run's updates of the peers in the names that the writer did not find, by operation id."""
+    operation_ids: set[str] = set()
+    for outcome in outcomes:
+        if outcome.check.found_names:
+            operation_ids.update(_iter_update_ids(outcome.operation.identity))
+    if not operation_ids:
+        return {}
+    first = outcomes[0]
+    run = (first.log_binding_id, first.run_id, bytes.fromhex(first.checksum))
+    updates = {}
+    for row in await tx.session.fetch_all("fold_read_applied", *run, sorted(operation_ids)):
+        observed = observed_values(json.loads(row["line"]))
+        updates[row["operation_id"]] = PeerUpdate(row["position"], row["resumed_position"], observed)
+    return updates
+
+
+def is_explained_by_renames(outcome: Outcome, observed: Mapping[str, Any], updates: Mapping[str, PeerUpdate]) -> bool:
+    """Return whether the found name of an update's object is the one that it had before the run renamed its peers.
+
+    ``observed`` has the values that the update itself replaces, and ``updates`` is from :func:`read_peer_updates`.
+    """
+    found = outcome.check.found_names.get(outcome.operation.target)
+    if found is None:
+        return False
+    position = outcome.branch_position or outcome.position
+    return is_same_name(_undo_renames(outcome.operation.identity, observed, updates, position), found)
+
+
+def _undo_renames(
+    identity: Identity, observed: Mapping[str, Any], updates: Mapping[str, PeerUpdate], position: int
+) -> Identity:
+    former = dict(identity)
+    for field, value in identity.items():
+        if field in observed:
+            former[field] = observed[field]
+        elif is_reference(value):
+            update = updates.get(_get_update_id(value))
+            replaced = update.observed if update is not None and update.explains(position) else {}
+            former[field] = {**value, "identity": _undo_renames(value["identity"], replaced, updates, position)}
+    return former
+
+
+def _iter_update_ids(identity: Identity) -> Iterator[str]:
+    for peer in filter(is_reference, identity.values()):
+        yield _get_update_id(peer)
+        yield from _iter_update_ids(peer["identity"])
+
+
+def _get_update_id(peer: Mapping[str, Any]) -> str:
+    return canonical_operation_id("update", peer["peer_kind"], peer["identity"])

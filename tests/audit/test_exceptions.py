@@ -1,0 +1,149 @@
+"""What the report says about merged runs, refused writes and renames, after runs of the real writer."""
+
+from __future__ import annotations
+
+import html
+import re
+from collections.abc import Iterator
+from copy import deepcopy
+from pathlib import Path
+
+import pytest
+
+from consumers.writer.writer import publish_policy
+from ledger.audit.changes import ChangeFilter
+from ledger.audit.report import stream_report
+from scripts.servers.sandbox import FaultAnswer
+from tests.audit.test_evidence import ALL, read_changes, select
+from tests.support.harness.delivery import PROPOSE, DeliveryLab, hosts
+from tests.support.harness.lab import NODES, SCHEMA, Inventory, Lab
+from tests.support.harness.pipeline import Pipeline, open_branch
+from tests.support.plans.sandbox_schema import attribute
+from tests.support.servers.sandbox import RunningSandbox
+
+
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[DeliveryLab]:
+    """Yield a lab on the default branch, whose ports have a note."""
+    nodes = deepcopy(NODES)
+    nodes[-1]["attributes"].append(attribute("note"))
+    with RunningSandbox(SCHEMA | {"main": "exceptions", "nodes": nodes}, token="exceptions-token") as sandbox:
+        yield DeliveryLab(Pipeline(tmp_path / "main", sandbox, "main"))
+
+
+@pytest.fixture
+def staging(lab: Lab, tmp_path: Path) -> Lab:
+    return Lab(open_branch(lab.pipeline.sandbox, tmp_path / "staging"))
+
+
+async def declare(*labs: Lab) -> None:
+    """Record their settings as a worker that starts would."""
+    for lab in labs:
+        async with lab.pipeline.writer().claim() as session:
+            await publish_policy(session)
+
+
+def merge(branch: Lab) -> None:
+    branch.pipeline.sandbox.store.merge_branch(branch.pipeline.branch)
+
+
+async def read_sections(lab: Lab, where: ChangeFilter = ALL) -> dict[str, str]:
+    async with lab.pipeline.open_ledger() as ledger:
+        document = "".join([chunk async for chunk in stream_report(ledger, where, await select(lab, ledger, where))])
+    sections = re.findall(r'<section id="(\w+)">(.*?)</section>', document, re.DOTALL)
+    return {name: " ".join(html.unescape(re.sub(r"<[^>]*>", " ", part)).split()) for name, part in sections}
+
+
+async def test_run_merged_from_a_branch_without_the_approval_rule_is_an_exception(
+    lab: DeliveryLab, staging: Lab
+) -> None:
+    lab.pipeline.require_approval = "always"
+    await declare(lab, staging)
+    run = await staging.sync("a", hosts(h="one"))
+    staging.pipeline.require_approval = "always"  # Too late for that run.
+    await declare(staging)
+    merge(staging)
+    await lab.admit_anything()
+
+    report = await read_sections(lab, ChangeFilter(start=3))
+    assert re.search(f"{run.run_id} .* {staging.pipeline.branch} .* was never instead of always$", report["weaker"])
+    assert "They did not all apply to 1 merged run" in report["rules"]
+    assert "weaker" not in await read_sections(lab, ChangeFilter(start=len(lab.pipeline.log)))
+
+
+@pytest.mark.slow
+async def test_rule_lifted_before_the_merge_is_noticed_still_counts(lab: DeliveryLab, staging: Lab) -> None:
+    lab.pipeline.deliver = "proposed_change"
+    await declare(lab)
+    await staging.sync("a", hosts(h="one"))
+    merge(staging)
+    lab.pipeline.deliver = "direct"
+    await declare(lab)
+    await lab.admit_anything()
+    assert "deliver was direct instead of proposed_change" in (await read_sections(lab))["weaker"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("limit_at_merge", [5, 500])
+async def test_proposal_is_an_exception_only_if_a_rule_was_tightened_since(
+    lab: DeliveryLab, limit_at_merge: int
+) -> None:
+    lab.pipeline.deliver = "proposed_change"
+    await lab.propose(hosts(h="one"))
+    lab.pipeline.max_deletes = limit_at_merge
+    await declare(lab)
+    lab.merge()
+    await lab.admit_anything()
+    weaker = re.findall(r"\w+ was \w+ instead of \w+", (await read_sections(lab)).get("weaker", ""))
+    assert weaker == (["max_deletes was 100 instead of 5"] if limit_at_merge == 5 else [])
+
+
+@pytest.mark.parametrize("is_on_branch", [False, pytest.param(True, marks=pytest.mark.slow)])
+async def test_report_has_the_write_that_infrahub_refused(lab: DeliveryLab, staging: Lab, is_on_branch: bool) -> None:
+    target = staging if is_on_branch else lab
+    await target.sync("b", {"Tag": {"red": {}}})
+    lab.fail(answer=FaultAnswer.UNAUTHORISED_401, contains="LabHostUpsert")
+    await target.apply(await target.plan("a", hosts(h="one")))
+    if is_on_branch:
+        merge(staging)
+        await lab.admit_anything()
+
+    text = (await read_sections(lab))["refused_writes"]
+    assert re.search("Refused by Infrahub: create h LabHost .*401.* no effect seen$", text)
+    for where in (ChangeFilter(source="b"), ChangeFilter(kind="LabTag"), ALL.with_object(["red"]), ChangeFilter(end=1)):
+        assert "refused_writes" not in await read_sections(lab, where)
+
+
+@pytest.mark.slow
+async def test_refused_write_of_a_proposal_is_listed_once_whether_or_not_it_is_merged(lab: DeliveryLab) -> None:
+    lab.fail(answer=FaultAnswer.UNAUTHORISED_401, contains="LabHostUpsert")
+    outcome = await lab.propose(hosts(h="one"))
+    before = (await read_sections(lab))["refused_writes"]
+    assert "create LabHost 'h'" in before
+
+    await lab.pipeline.resume(outcome.run_id, PROPOSE)
+    lab.merge()
+    await lab.admit_anything()
+    assert (await read_sections(lab))["refused_writes"] == before
+
+
+@pytest.mark.parametrize("port_name", ["eth0", "xe0"])
+async def test_port_edited_with_the_rename_of_its_device_is_no_exception(lab: Lab, port_name: str) -> None:
+    for host, port, note in (("sw1", "eth0", "old"), ("core1", port_name, "new")):
+        inventory: Inventory = {"Host": {host: {"id": 1}}, "Port": {port: {"id": 1, "host": host, "note": note}}}
+        await lab.sync("a", inventory, config={"track_renames": True})
+
+    changes = await read_changes(lab)
+    assert {(item.name, item.found_name) for item in changes} == {("core1", None), (f"core1 / {port_name}", None)}
+    assert (await read_sections(lab)).keys().isdisjoint({"misnamed", "unchecked"})
+
+
+async def test_rename_of_a_device_does_not_hide_that_somebody_renamed_its_port(lab: Lab) -> None:
+    def build_inventory(host: str) -> Inventory:
+        return {"Host": {host: {"id": 1}}, "Port": {"eth0": {"id": 1, "host": host, "note": host}}}
+
+    await lab.sync("a", build_inventory("sw1"), config={"track_renames": True})
+    run = await lab.plan("a", build_inventory("core1"), config={"track_renames": True})
+    lab.edit("eth0", name="manual")
+    await lab.apply(run)
+    assert [change.found_name for change in await read_changes(lab)] == [None, "sw1 / manual"]
