@@ -806,6 +806,13 @@ MUTANTS = (
         "tests/writer/test_ownership.py::test_conflict_must_be_the_reviewed_one",
     ),
     Mutant(
+        "G1 a chosen value was chosen in the ledger",
+        "consumers/writer/admission/ownership.py",
+        'return status == "chosen" if name in change.chosen else status != "overruled"',
+        "return True",
+        "tests/ownership/test_choices.py::test_writer_refuses_a_plan_that_invents_a_choice",
+    ),
+    Mutant(
         "G8 trigger blocks row changes",
         "sql/migrations/0000_schema.sql",
         "execute format('alter table %s enable always trigger refuse_row_change', p_table);",

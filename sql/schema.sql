@@ -257,6 +257,7 @@ insert into ledger.event_kind (kind, by_writer, by_control) values
     ('destination.unfrozen',  false, false),
     ('sync.paused',           false, false),
     ('sync.unpaused',         false, false),
+    ('conflict.resolved',     false, false),
     ('loss.accepted',         false, false),
     ('ownership.transferred', false, true),
     ('checkpoint.published',  false, true);
@@ -1706,7 +1707,7 @@ begin
 end
 $$;
 
--- Return whether a person committed or resumed a run before it first asked for a decision.
+-- Return whether a person committed or resumed a run before it first asked for a decision, or chose one of its values.
 create function ledger.has_submitted(p_binding_id bigint, p_run_id text, p_principal jsonb) returns boolean
 language sql stable
 return exists (
@@ -1714,7 +1715,11 @@ return exists (
     where binding_id = p_binding_id and run_id = p_run_id and kind <> 'stop'
       and ledger.list_names(body::jsonb) && ledger.list_names(p_principal)
       and position < (select min(position) from ledger.event
-                      where binding_id = p_binding_id and run_id = p_run_id and kind = 'approval.requested'));
+                      where binding_id = p_binding_id and run_id = p_run_id and kind = 'approval.requested'))
+or exists (
+    select from ledger.event e cross join jsonb_array_elements(e.body::jsonb -> 'choosers') chooser
+    where e.binding_id = p_binding_id and e.run_id = p_run_id and e.kind = 'approval.requested'
+      and ledger.list_names(chooser || jsonb_build_object('actor', chooser -> 'name')) && ledger.list_names(p_principal));
 
 -- Approve or reject a plan, or lift a rejection. Repeating the last decision changes nothing.
 --
@@ -1802,6 +1807,18 @@ begin
         perform ledger.insert_command(
             p_binding_id, gen_random_uuid(), 'narrow', p_run_id, ledger.encode_json(v_body), v_position);
     end if;
+end
+$$;
+
+-- Append conflict.resolved, and return its position. It needs no lease, because only a later run writes the values.
+create function ledger.record_choices(p_binding_id bigint, p_body text) returns bigint
+language plpgsql strict security definer set search_path = pg_catalog, pg_temp as $$
+declare
+    v_binding ledger.binding := ledger.lock_binding(p_binding_id);
+    v_body text := ledger.attribute(p_body);
+begin
+    perform ledger.check_authentication(v_binding, v_body::jsonb, 'resolve a conflict');
+    return ledger.insert_event(v_binding, null, gen_random_uuid(), 'conflict.resolved', null, v_body);
 end
 $$;
 
@@ -2254,6 +2271,9 @@ create table ledger.ownership (
     released json not null default '{}',
     -- The fields with a value or a peer that no source states any more, each with the sources that supplied it.
     unconfirmed json not null default '{}',
+    -- What people have chosen, by field, and what that makes of each present conflict, by field and source.
+    choices json not null default '{}',
+    resolved json not null default '{}',
     primary key (binding_id, node_id, from_position)
 );
 create unique index ownership_present on ledger.ownership (binding_id, node_id) where to_position is null;

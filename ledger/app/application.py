@@ -476,7 +476,7 @@ class Application:
         Args:
             url: Search only the destinations on this server.
             branch: Search only the destinations with this branch.
-            resolved: Include the conflicts that the recorded precedence decides.
+            resolved: Include the conflicts that precedence or a person has decided.
         """
         return await self._daily.find_conflicts(url=url, branch=branch, resolved=resolved)
 

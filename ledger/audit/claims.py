@@ -19,6 +19,7 @@ from typing import Any, Literal
 from pydantic import Field
 
 from ledger.core.models import View
+from ledger.core.principal import Principal
 from ledger.events.catalog import Precedence
 from ledger.ownership.rules import ConflictStatus, ObjectOwnership
 from ledger.plan.claims import Claim
@@ -37,6 +38,7 @@ STATUS_LABELS: Mapping[ClaimStatus, str] = {
     "open": "open conflict",
     "overruled": "overruled",
     "prevails": "prevails on its next run",
+    "chosen": "prevails on its next run",
 }
 REASON_LABELS: Mapping[OwnerReason, str] = {
     "first": "owner, came first",
@@ -54,9 +56,10 @@ class FieldClaim(View):
     peer_ids: list[str] | None = Field(description="The node ID of each peer in `value`.")
     status: ClaimStatus = Field(
         description="`merged` is for a list of peers, which has no owner. A `silent` source has stopped stating its"
-        " value. The last three are those of a conflict."
+        " value. The last four are those of a conflict."
     )
     update_only: bool = Field(description="Whether the source only enriches the object.")
+    chooser: Principal | None = Field(default=None, description="Who has resolved a conflict in favour of this source.")
 
 
 class UnconfirmedValue(View):
@@ -107,14 +110,23 @@ def describe_claims(
         elif field in claim.peers:
             status = "merged"
         elif field not in owned.owners:  # Its owner has let go.
-            status = "prevails"
+            status = "overruled" if owned.is_kept_out(source, field, claim.get(field), precedence) else "prevails"
         elif source in conflicts:
             status = conflicts[source].get_status(owned.kind, precedence)
         else:
             status = "agrees"
+        choice = owned.choices.get(field)
+        chooser = choice.chooser if choice and choice.source == source and status != "overruled" else None
         masked = mask_value(field, value)
         described.append(
-            FieldClaim(source=source, value=masked, peer_ids=peer_ids, status=status, update_only=claim.update_only)
+            FieldClaim(
+                source=source,
+                value=masked,
+                peer_ids=peer_ids,
+                status=status,
+                update_only=claim.update_only,
+                chooser=chooser,
+            )
         )
     return sorted(described, key=lambda item: item.status != "owner")
 
@@ -148,6 +160,8 @@ def explain_owner(
 
 def label_claim(claim: FieldClaim, reason: OwnerReason | None = None) -> str:
     """Return what became of a claim, such as "owner by precedence" or "overruled"."""
+    if claim.chooser is not None:
+        return f"{STATUS_LABELS[claim.status]}, chosen by {claim.chooser}"
     return REASON_LABELS[reason] if reason and claim.status == "owner" else STATUS_LABELS[claim.status]
 
 

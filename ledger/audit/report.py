@@ -31,6 +31,7 @@ from ledger.core.text import escape_text, format_count
 from ledger.events.catalog import (
     EFFECT_LABELS,
     ApprovalRules,
+    ConflictResolved,
     EventKind,
     LossAccepted,
     PolicyChanged,
@@ -100,6 +101,17 @@ class ForcedConflict(NamedTuple):
     owner: str | None
 
 
+class ResolvedConflict(NamedTuple):
+    """A field for which a person has chosen the value of a source."""
+
+    event: StoredEvent
+    decision: ConflictResolved
+    kind: str
+    name: str
+    field: str
+    source: str
+
+
 class ReleasedGuards(NamedTuple):
     """The holds of a run that a person has released at the time ``at``, and the ``reason`` that they gave."""
 
@@ -143,6 +155,7 @@ class Summary:
     misnamed: dict[LoggedRun, ObjectSample] = field(default_factory=lambda: defaultdict(ObjectSample))
     released_guards: list[ReleasedGuards] = field(default_factory=list)
     forced_conflicts: list[ForcedConflict] = field(default_factory=list)
+    resolved_conflicts: list[ResolvedConflict] = field(default_factory=list)
     claimed_names: Counter[tuple[Principal, str]] = field(default_factory=Counter)
     unchecked_values: Counter[LoggedRun] = field(default_factory=Counter)
     unchecked_runs: list[UncheckedRun] = field(default_factory=list)
@@ -212,6 +225,7 @@ async def stream_report(
             rows.write(await asyncio.to_thread(parts.rows, writes, previous))
             previous = writes[-1]
         await _add_runs(ledger, selection, summary)
+        summary.resolved_conflicts = await _list_resolved_conflicts(ledger, selection)
         await _add_policy(ledger, selection, summary)
         summary.halts = await list_halts(ledger, selection)
         summary.refused_writes = await list_refused_writes(ledger, selection)
@@ -292,6 +306,24 @@ async def _list_forced_conflicts(ledger: Ledger, selection: Selection, run: Run)
         for name in claim.forced:
             owner = claim.contested[name].owner if name in claim.contested else None
             conflicts.append(ForcedConflict(run, claim.kind, names.get(claim.node, claim.node), name, owner))
+    return conflicts
+
+
+async def _list_resolved_conflicts(ledger: Ledger, selection: Selection) -> list[ResolvedConflict]:
+    binding_id, kinds = selection.binding.id, [EventKind.CONFLICT_RESOLVED]
+    conflicts = []
+    for event in await ledger.list_events_of_kinds(binding_id, selection.after, selection.until, kinds, limit=None):
+        decision = parse_body(event)
+        if not isinstance(decision, ConflictResolved) or not selection.includes_reason(decision.reason):
+            continue
+        nodes = await ledger.list_nodes([binding_id], [chosen.node_id for chosen in decision.choices])
+        names = {node.node_id: node.name for node in nodes}
+        for chosen in decision.choices:
+            is_node_selected = selection.node_keys is None or chosen.node_id in selection.node_keys
+            is_object_selected = is_node_selected and selection.kind in (None, chosen.kind)
+            if is_object_selected and selection.includes_run(chosen.source, decision.principal):
+                name = names.get(chosen.node_id, chosen.node_id)
+                conflicts.append(ResolvedConflict(event, decision, chosen.kind, name, chosen.field, chosen.source))
     return conflicts
 
 

@@ -759,4 +759,6 @@ def _find_approval_problem(approval: Approval, commit: PlanCommit, *, needs_appr
         return None
     if grant.token_id is None:
         return "an approval rule applied, but no approver decided"
+    if any(grant.principal.is_same_person(chooser) for chooser in approval.request.choosers):
+        return "the person who chose one of its values approved it"
     return "its committer approved it" if grant.principal.is_same_person(commit.principal) else None

@@ -68,6 +68,7 @@ SECTIONS = {
         LazyCommand("freeze", "freezes:freeze", "Halt all writes to a destination."),
         LazyCommand("unfreeze", "freezes:unfreeze", "End a freeze."),
         LazyCommand("revert", "plan:revert", "Save the plan that undoes a run."),
+        LazyCommand("resolve", "ownership:resolve", "Choose the value to use in a conflict."),
         LazyCommand("ownership", "ownership:ownership", "Release or transfer everything that a source claims."),
     ),
     "Audit": (

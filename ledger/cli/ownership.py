@@ -1,4 +1,4 @@
-"""The commands about who owns which value: ``ownership``, ``conflicts`` and ``drift``."""
+"""The commands about who owns which value: ``ownership``, ``conflicts``, ``resolve`` and ``drift``."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from typing import Annotated
 
 import typer
 
+from ledger.app.admin.resolve import ResolvedConflicts, SelectedValue
 from ledger.app.admin.transfer import Transfer, transfer_ownership
-from ledger.app.reports.conflicts import ConflictView
+from ledger.app.daily.interface import DailyBackend
+from ledger.app.reports.conflicts import ConflictView, select_conflicts
 from ledger.app.reports.drift import DriftView
 from ledger.audit.claims import UNCONFIRMED_ADVICE
 from ledger.cli.invocation import call_app, call_daily, get_settings
@@ -127,7 +129,7 @@ def _print_result(result: Transfer, output: OutputFormat) -> int:
 
 def conflicts(
     context: typer.Context,
-    resolved: Annotated[bool, typer.Option("--all", help="Include the conflicts that precedence decides.")] = False,
+    resolved: Annotated[bool, typer.Option("--all", help="Include the conflicts that are decided.")] = False,
     url: UrlOption = None,
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
@@ -144,10 +146,8 @@ def conflicts(
         items = list(group)
         print_line(destination)
         _print_conflicts(items)
-        _print_precedence_lines(items, is_remote=get_settings(context).server is not None)
-    if any(item.status == "open" for item in found):
-        stderr.print("You can also correct a source, or plan with --force-conflicts.")
-    else:
+        _print_advice(items, is_remote=get_settings(context).server is not None)
+    if not any(item.status == "open" for item in found):
         stderr.print("There are no open conflicts.")
 
 
@@ -165,16 +165,71 @@ def _print_conflicts(found: Sequence[ConflictView]) -> None:
         print_table(rows, _CONFLICT_COLUMNS, folded=_FOLDED)
 
 
-def _print_precedence_lines(found: Sequence[ConflictView], *, is_remote: bool) -> None:
+def _print_advice(found: Sequence[ConflictView], *, is_remote: bool) -> None:
     lines = {f"{line}  # prefers {source}" for item in found for source, line in item.precedence_lines.items()}
     if not lines:
         return
     print_line("")
-    print_line("To settle a field, put one of its lines under [destination.precedence]")
+    print_line("To choose a value, run:")
+    print_line("  apply-ledger resolve OBJECT --use SOURCE --reason TEXT")
+    print_line("To decide a field for all objects, put a line under [destination.precedence]")
     file = "the service's apply-ledger.toml" if is_remote else "apply-ledger.toml"
     print_line(f"in {file}, and sync the source that the line prefers:")
     for line in sorted(lines):
         print_line(f"  {line}", no_wrap=True)
+
+
+def resolve(
+    context: typer.Context,
+    objects: Annotated[
+        list[str], typer.Argument(metavar="OBJECT...", help="Objects with a conflict, as 'NAME', 'KIND NAME' or ids.")
+    ],
+    source: Annotated[str, typer.Option("--use", metavar="SOURCE", help="The source whose value is right.")],
+    reason: Annotated[str, typer.Option("--reason", metavar="TEXT", help="Why. It is recorded permanently.")],
+    fields: Annotated[
+        list[str] | None,
+        typer.Option("--field", metavar="FIELD", help="The field, if an object has conflicts in several. Repeatable."),
+    ] = None,
+    yes: YesOption = False,
+    actor: ActorOption = None,
+    url: UrlOption = None,
+    branch: BranchOption = None,
+    output: OutputOption = OutputFormat.TABLE,
+) -> int:
+    """Choose the value to use in a conflict, for these objects only.
+
+    The source's next pass writes the value, and starts now if it is scheduled. The other value is left alone until its
+    source changes it. Precedence, scopes and approval rules still apply.
+    """
+    if not yes:
+        require_terminal("the choice", "add --yes to continue without asking")
+
+    async def choose(backend: DailyBackend) -> ResolvedConflicts | None:
+        found = await backend.find_conflicts(url=url, branch=branch, resolved=True)
+        shown = select_conflicts(found, objects, fields or (), source)
+        # A field has a conflict for each source that disagrees with its owner.
+        keys = dict.fromkeys((item.node_id, item.field) for item in shown)
+        selection = [SelectedValue(node_id=node_id, field=field, source=source) for node_id, field in keys]
+        if output is OutputFormat.TABLE or not yes:
+            _print_conflicts(shown)
+            print_line("")
+        if not yes and not ask(f"Use the value of {source} in {format_count(len(selection), 'conflict')}?"):
+            return None
+        first = shown[0]
+        return await backend.resolve_conflicts(
+            selection, url=first.url, branch=first.branch, shown_at=first.position, reason=reason
+        )
+
+    result = call_daily(context, choose, actor=actor)
+    if result is None:
+        stderr.print("Nothing was changed.")
+        return ExitCode.REFUSED
+    write_result(result.model_dump(mode="json"), output, stream="resolve")
+    if output is OutputFormat.TABLE:
+        print_line(f"Resolved {format_count(result.count, 'conflict')} with the value of {source}.")
+        for next_pass in result.passes:
+            print_line(next_pass.message)
+    return ExitCode.DONE
 
 
 @with_option_groups

@@ -210,7 +210,7 @@ class PlanFlags:
         bool,
         typer.Option(
             "--force-conflicts",
-            help="Take over conflicting fields, unless their owner has precedence.",
+            help="Take over conflicting fields, unless their owner has precedence or was chosen.",
             rich_help_panel=PLANNING_SECTION,
         ),
     ] = False

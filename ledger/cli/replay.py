@@ -239,7 +239,7 @@ def summarize_event(kind: str, body: object) -> str:
         return f"events up to {head}, {_format_values(body, ('actor', 'reason'))}"
     if kind == EventKind.CHECKPOINT_PUBLISHED:
         return f"events up to {escape_name(str(body.get('position')))}"
-    if kind.startswith(("plan.", "run.", "rejection.")):
+    if kind.startswith(("plan.", "run.", "rejection.", "conflict.")):
         commit = body.get("commit")
         return _format_values(commit if isinstance(commit, Mapping) else body, _ORIGIN_KEYS)
     return _format_values(body, ("kind", "effect", "node_id", "error", "reason"))

@@ -282,7 +282,7 @@ def _print_empty_fields(fields: Mapping[str, Sequence[str]]) -> None:
 
 def _print_owned(owned: Mapping[str, Mapping[str, int]]) -> None:
     if owned:
-        print_line("Fields that another source owns. A different value is a conflict until precedence decides:", "bold")
+        print_line("Fields that another source owns. A different value is a conflict until you resolve it:", "bold")
     for field, owners in sorted(owned.items()):
         print_line(f"  {field}: {format_counts(owners)}")
 

@@ -246,7 +246,7 @@ def _print_unchanged(plan: Plan) -> None:
     print_line(f"Nothing to apply: {', '.join(counts) or 'no objects match'}.")
     if count := plan.conflicts.get("overruled"):
         subject = "value is" if count == 1 else "values are"
-        print_line(f"{count:,} {subject} overruled by a source with precedence.")
+        print_line(f"{count:,} {subject} overruled by precedence or by a person's choice.")
     if plan.omissions.unmatched_rows > len(plan.unmatched_examples):
         print_next(f"apply-ledger show {plan.run} --detail")
     elif plan.conflicts or plan.counts["skip"] > in_grace:

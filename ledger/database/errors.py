@@ -156,7 +156,7 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
     "LG031": (LedgerPermissionError, "set APPLY_LEDGER_ADMIN_DSN for this command"),
     # not an active approver's token
     "LG032": (DecisionForbiddenError, "ask the ledger's administrator for a token with the role approver"),
-    "LG033": (DecisionForbiddenError, "ask another approver"),  # the approver's own commit, or another source's
+    "LG033": (DecisionForbiddenError, "ask another approver"),  # their own commit or choice, or another source's
     "LG034": (CommandRefusedError, "review the plan that is waiting now, if any; `apply-ledger syncs` links to it"),
     "LG035": (
         DecisionForbiddenError,

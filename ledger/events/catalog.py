@@ -19,7 +19,7 @@ from pydantic import BaseModel, ConfigDict, Discriminator, Field, Tag, field_val
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, Remedy
-from ledger.core.principal import ProofFields
+from ledger.core.principal import Principal, ProofFields
 from ledger.events.commit import NAMESPACE, Delivery, FreshnessMode, PlanCommit, Policy, SourceName
 from ledger.events.run_state import RunState
 from ledger.plan.canonical import canonical_json_bytes
@@ -324,7 +324,7 @@ class ApprovalRules(BaseModel):
 
     Attributes:
         deletes: Plans that execute a delete.
-        forced_conflicts: Plans that take a field from its owner with ``--force-conflicts``.
+        forced_conflicts: Plans that take a field from its owner with ``--force-conflicts``, or after ``resolve``.
         more_than: Plans that change more objects than this, cascades included.
         kinds: Plans that change an object of these kinds. A generic stands for all of its kinds.
     """
@@ -440,6 +440,7 @@ class ApprovalRequested(Body):
         warnings: Clauses about what the writer could not confirm.
         policy: The policy with which an approval queues the run.
         created_at, reverts, narrows: As in the manifest.
+        choosers: The people who have chosen values that the plan takes over. They count as its committers.
     """
 
     plan_checksum: str
@@ -452,6 +453,7 @@ class ApprovalRequested(Body):
     created_at: str
     reverts: str | None = None
     narrows: str | None = None
+    choosers: list[Principal] = Field(default_factory=list, exclude_if=lambda value: not value)
 
     @property
     def reasons(self) -> list[str]:
@@ -537,6 +539,30 @@ class OwnershipTransferred(Body, ProofFields):
 
     source: SourceName
     to: SourceName | None
+    actor: str
+    reason: str
+
+
+class ChosenValue(BaseModel):
+    """The source whose value a field of an object is to have.
+
+    Attributes:
+        values_digest: The SHA-256 of the disputed values by source. The choice has no effect on any others.
+    """
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
+
+    kind: str
+    node_id: str
+    field: str
+    source: SourceName
+    values_digest: str
+
+
+class ConflictResolved(Body, ProofFields):
+    """A person chose between the values of some conflicts."""
+
+    choices: list[ChosenValue]
     actor: str
     reason: str
 
@@ -662,6 +688,7 @@ class EventKind(StrEnum):
     BRANCH_OPENED = "branch.opened"
     BRANCH_REMOVED = "branch.removed"
     CHECKPOINT_PUBLISHED = "checkpoint.published"
+    CONFLICT_RESOLVED = "conflict.resolved"
     DELIVERY_FAILED = "delivery.failed"
     DELIVERY_STARTED = "delivery.started"
     DESTINATION_FROZEN = "destination.frozen"
@@ -738,6 +765,7 @@ EVENT_KINDS: Mapping[EventKind, KindDefinition] = {
     EventKind.SERVER_IDENTIFIED: KindDefinition(ServerIdentified, EventRole.BINDING, since="0.4.0"),
     EventKind.SCHEMA_RECORDED: KindDefinition(SchemaRecorded, EventRole.BINDING),
     EventKind.OWNERSHIP_TRANSFERRED: KindDefinition(OwnershipTransferred, EventRole.BINDING),
+    EventKind.CONFLICT_RESOLVED: KindDefinition(ConflictResolved, EventRole.BINDING, since="0.7.0"),
     EventKind.LOSS_ACCEPTED: KindDefinition(LossAccepted, EventRole.BINDING, since="0.4.0"),
     EventKind.DESTINATION_FROZEN: KindDefinition(DestinationFrozen, EventRole.BINDING, since="0.7.0"),
     EventKind.DESTINATION_UNFROZEN: KindDefinition(DestinationUnfrozen, EventRole.BINDING, since="0.7.0"),

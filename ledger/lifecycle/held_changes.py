@@ -53,8 +53,8 @@ class HeldChange:
     Attributes:
         approval: The request that it belongs to.
         hold: Why it was held. None if it has no hold of its own, and only needs another held change.
-        forced: The nodes and fields that it takes from their owners. A link can be owned at its far end, so a change
-            of links has all those of its request.
+        forced: The nodes and fields that it takes with ``--force-conflicts``. A link can be owned at its far end, so a
+            change of links has all those of its request.
     """
 
     change: Change
@@ -211,7 +211,7 @@ class HeldChange:
 
 def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldChange]:
     """Return all writes of a request's plan."""
-    all_forced = {(change.target, name) for change in artifact.content.changes for name in change.forced}
+    all_forced = {(change.target, name) for change in artifact.content.changes for name in change.forced_by_option}
     held_changes = []
     for change in artifact.content.writes:
         # A plan without holds of its own waits as a whole, because of a rule.
@@ -219,7 +219,7 @@ def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldCh
         holds = select_holds(approval.request.holds, cause, keeps_object=change.action == "update")
         hold = next(iter(holds), None)
         changes_links = any(link.field in change.observed for link in change.merge_operations().relationships or ())
-        forced = all_forced if changes_links else {(change.target, name) for name in change.forced}
+        forced = all_forced if changes_links else {(change.target, name) for name in change.forced_by_option}
         held_changes.append(HeldChange(change, approval, hold, forced))
     return held_changes
 

@@ -16,6 +16,8 @@ The sheet has a blank    It takes back ``A``, which is cleared. NetBox's next pa
 The sheet lets go        ``A`` is released, and has no owner. NetBox's next pass writes ``B``.
 =======================  ==========================================================================
 
+The settings' precedence decides a conflict first, and then a person's *choice* (see ``choices``).
+
 Only an attribute, or a relationship of cardinality one, has an owner. The value of a relationship is a node id.
 
 Blank text is no value. The log can still have claims on it, which must fold as they always did. Whoever decides
@@ -25,48 +27,54 @@ something therefore reads the ownership ``without_blanks``, and the next plan th
 from __future__ import annotations
 
 import dataclasses
+import hashlib
 from collections.abc import Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
 
 from pydantic import BaseModel, Field
 
+from ledger.core.principal import Principal
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import Precedence
 from ledger.ownership.baseline import Baseline
+from ledger.ownership.choices import Choice, ChoiceVerdict
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.releases import add_values, select_standing, subtract_values
-from ledger.plan.canonical import Identity, canonical_json_text, same_bytes
+from ledger.plan.canonical import Identity, canonical_json_bytes, canonical_json_text, same_bytes
 from ledger.plan.claims import Claim, OwnedValue, Restoration, hash_value, rename_keys
 from ledger.plan.kinds import KindRenames
 from ledger.plan.manifest import DriftPolicies
 from ledger.plan.values import is_blank, omit_blanks
 
-ConflictStatus = Literal["open", "overruled", "prevails"]
+ConflictStatus = Literal["open", "overruled", "prevails", "chosen"]
 
 
 @dataclass(frozen=True, slots=True)
 class Conflict:
-    """A source's value that differs from the owner's."""
+    """A source's value that differs from the owner's. ``choice`` is what a person has decided about it."""
 
     field: str
     owner: str
     owner_value: Any
     source: str
     value: Any
+    choice: ChoiceVerdict | None = dataclasses.field(default=None, compare=False)
 
     def get_status(self, kind: str, precedence: Precedence) -> ConflictStatus:
-        """Return whether precedence leaves the conflict open, or decides against or for ``source``."""
-        return decide_conflict(precedence, kind, self.field, owner=self.owner, source=self.source)
+        """Return whether the conflict is open, or is decided against or for ``source``."""
+        return decide_conflict(precedence, kind, self.field, owner=self.owner, source=self.source, choice=self.choice)
 
 
-def decide_conflict(precedence: Precedence, kind: str, field: str, *, owner: str, source: str) -> ConflictStatus:
-    """Return the status of every conflict that ``source`` has with ``owner`` in a field."""
+def decide_conflict(
+    precedence: Precedence, kind: str, field: str, *, owner: str, source: str, choice: ChoiceVerdict | None = None
+) -> ConflictStatus:
+    """Return the status of a conflict that ``source`` has with ``owner``. Precedence comes before a choice."""
     if precedence.outranks(owner, source, kind, field):
         return "overruled"
     if precedence.outranks(source, owner, kind, field):
         return "prevails"
-    return "open"
+    return choice or "open"
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +82,7 @@ class WriteVerdict:
     """Whether a source may write a value and, if that value is a conflict, what became of it."""
 
     may_write: bool
-    conflict: Literal["open", "overruled", "prevails", "forced"] | None = None
+    conflict: ConflictStatus | Literal["forced"] | None = None
 
 
 class ObjectOwnership(BaseModel):
@@ -92,6 +100,7 @@ class ObjectOwnership(BaseModel):
         former_identities: The identities that sources have replaced with another one.
         former_ids: The node ids that the object had before it was deleted and a revert created it again.
         baseline_overrides: The baselines that differ from what is claimed. Read them with :meth:`get_baseline`.
+        choices: What people have chosen, by field. A choice ends when it no longer covers the owner's value.
     """
 
     kind: str
@@ -104,6 +113,7 @@ class ObjectOwnership(BaseModel):
     former_identities: list[Identity] = Field(default_factory=list)
     former_ids: list[str] = Field(default_factory=list)
     baseline_overrides: Baseline = Field(default_factory=Baseline)
+    choices: dict[str, Choice] = Field(default_factory=dict)
 
     @property
     def claimants(self) -> list[str]:
@@ -140,18 +150,23 @@ class ObjectOwnership(BaseModel):
     ) -> WriteVerdict:
         """Decide whether ``source`` may set a field to ``value``. The planner and the writer both ask this.
 
-        ``force`` wins an open conflict, but does not go against the precedence. For a blank, also ask
+        ``force`` wins an open conflict, but does not go against the precedence or a choice. A chosen value is
+        written only by force too, so that reviews and approval rules see the takeover. For a blank, also ask
         :meth:`find_protector`.
         """
         if is_blank(value):
             # A blank is never a conflict, but it does not clear a value that another source states.
             return WriteVerdict(may_write=not self.list_other_holders(source, field))
+        if self.is_kept_out(source, field, value, precedence):
+            return WriteVerdict(may_write=False, conflict="overruled")
         conflict = self._find_conflict(source, field, value)
         if conflict is None or self._replaces_unconfirmed(source, field, value):
             return WriteVerdict(may_write=True)
         status = conflict.get_status(self.kind, precedence)
         if status == "open" and force:
             return WriteVerdict(may_write=True, conflict="forced")
+        if status == "chosen":
+            return WriteVerdict(may_write=force, conflict=status)
         return WriteVerdict(may_write=status == "prevails", conflict=status)
 
     def find_protector(self, source: str, field: str) -> str | None:
@@ -179,7 +194,7 @@ class ObjectOwnership(BaseModel):
         return sorted(disputed.difference(claim.fields if claim else ()))
 
     def _replaces_unconfirmed(self, source: str, field: str, value: Any) -> bool:
-        if self.list_other_holders(source, field):
+        if self.list_other_holders(source, field) or self._ask_choice(source, field, value):
             return False
         said = self.get_last_said(source).get(field)
         if said is not None:
@@ -197,6 +212,12 @@ class ObjectOwnership(BaseModel):
         """Return the owner of an owned field together with its value, as a plan records them."""
         return OwnedValue(owner=self.owners[field], value=self.get_value(field))
 
+    def get_defender(self, field: str) -> OwnedValue:
+        """Return the source and the value to which another has lost: the owner's or, without one, the chosen ones."""
+        if field in self.owners:
+            return self.get_owned_value(field)
+        return OwnedValue(owner=self.choices[field].source, value=self.choices[field].value)
+
     def list_holders(self, field: str) -> list[str]:
         """Return the sources that state the owner's value of a field now."""
         if field not in self.owners:
@@ -212,7 +233,7 @@ class ObjectOwnership(BaseModel):
         return [holder for holder in self.list_holders(field) if holder != source]
 
     def iter_conflicts(self) -> Iterator[Conflict]:
-        """Yield the conflicts by field and source, including those that precedence decides."""
+        """Yield the conflicts by field and source, including those that precedence or a choice decides."""
         if len(self.claims) < 2:
             return
         for field in sorted(self.owners):
@@ -306,7 +327,82 @@ class ObjectOwnership(BaseModel):
         owner = self.owners.get(field)
         if owner is None or owner == source or value is None or same_bytes(value, self.get_value(field)):
             return None
-        return Conflict(field, owner, self.get_value(field), source, value)
+        return Conflict(field, owner, self.get_value(field), source, value, self._ask_choice(source, field, value))
+
+    # Choices
+
+    def collect_disputed_values(self, field: str) -> dict[str, Any]:
+        """Return the values of a field's conflicts, for each source that has last said one of them."""
+        values = []
+        for conflict in self.iter_conflicts():
+            if conflict.field == field:
+                values += [conflict.owner_value, conflict.value]
+        disputed = {}
+        for source, claim in sorted(self.claims.items()):
+            if any(same_bytes(claim.get(field), value) for value in values):
+                disputed[source] = claim.get(field)
+        return disputed
+
+    def hash_disputed_values(self, field: str) -> str:
+        """Return the SHA-256 hex digest by which an event refers to those values without quoting them."""
+        return hashlib.sha256(canonical_json_bytes(self.collect_disputed_values(field))).hexdigest()
+
+    def choose(self, field: str, source: str, chooser: Principal) -> None:
+        """Prefer a source's disputed value to the others. The field changes its owner only with that source's run."""
+        disputed = self.collect_disputed_values(field)
+        if source not in disputed:
+            return
+        chosen = disputed[source]
+        overruled = {rival: value for rival, value in disputed.items() if not same_bytes(value, chosen)}
+        self._set_choice(field, Choice(source=source, value=chosen, overruled=overruled, chooser=chooser))
+
+    def is_kept_out(self, source: str, field: str, value: Any, precedence: Precedence) -> bool:
+        """Return whether an overruled value must stay out of a field that has lost its owner, but not the chosen value.
+
+        An ordinary entry lets go of an object whose row is missing, and one such export must not undo a choice.
+        """
+        choice = self.choices.get(field)
+        if choice is None or field in self.owners or same_bytes(value, choice.value):
+            return False
+        if choice.decide(source, value) is None or precedence.outranks(source, choice.source, self.kind, field):
+            return False
+        return any(same_bytes(supplied.get(field), choice.value) for supplied in self.collect_unstated().values())
+
+    def list_kept_out(self, source: str, claim: Claim | None, precedence: Precedence) -> list[str]:
+        """Return the fields that a new claim does not get for that reason, although they have no owner."""
+        if claim is None:
+            return []
+        return [field for field in self.choices if self.is_kept_out(source, field, claim.get(field), precedence)]
+
+    def list_chosen(self, source: str, claim: Claim | None, fields: Collection[str]) -> list[str]:
+        """Return those of some fields in which a person has chosen this source with the value of a new claim."""
+        if claim is None:
+            return []
+        return sorted(field for field in fields if self._ask_choice(source, field, claim.get(field)) == "chosen")
+
+    def _ask_choice(self, source: str, field: str, value: Any) -> ChoiceVerdict | None:
+        return self.choices[field].decide(source, value) if field in self.choices else None
+
+    def _update_choices(self, source: str, owned_before: Container[str]) -> None:
+        """Compare the choices with what a source now states. Neither silence nor a missing row ends one."""
+        for field, choice in self.choices.items():
+            claim = self.claims.get(source, Claim())
+            value = claim.stated.get(field)
+            remaining: Choice | None = choice
+            if value is not None:
+                remaining = choice.follow(source, value, was_owner=field in owned_before)
+            elif source == choice.source and claim.has_row and field not in claim.unstated:
+                remaining = None  # It has taken the chosen value back.
+            self._set_choice(field, remaining)
+
+    def _set_choice(self, field: str, choice: Choice | None) -> None:
+        # Copies of this object share the dictionary, so it is replaced.
+        self.choices = _omit(self.choices, [field])
+        if choice is None:
+            return
+        owner = self.owners.get(field)
+        if owner is None or choice.decide(owner, self.get_value(field)):
+            self.choices[field] = choice
 
     # Baselines
 
@@ -376,8 +472,10 @@ class ObjectOwnership(BaseModel):
         source owns. All other baselines stay, even if their fields are released or pass to another source.
         """
         baseline = self.get_baseline()
+        kept_out = self.list_kept_out(source, claim, precedence)
         self._release_all(source, retracted or Claim())  # The new baseline takes out what is still claimed.
         previous = self.claims.pop(source, Claim())
+        owned_before = [field for field in self.choices if self.owners.get(field) == source]
         claimed_fields, unstated = [], []
         if claim is not None:
             self.claims[source] = claim
@@ -392,7 +490,7 @@ class ObjectOwnership(BaseModel):
             owner = self.owners.get(field)
             is_available = owner is None or precedence.outranks(source, owner, self.kind, field)
             may_take = field in forced or (is_available and field not in unstated)
-            if may_take and field not in protected:
+            if may_take and field not in protected and field not in kept_out:
                 self.owners[field] = source
         for field in previous.fields:
             # A field has no owner if only a null was claimed, which a plan from elsewhere can do.
@@ -404,11 +502,14 @@ class ObjectOwnership(BaseModel):
         elif previous.identity is not None:
             self.orphan_of = source if claim is None or not claim.row_keys else self._choose_former_claimant(source)
 
+        self._update_choices(source, owned_before)
         self._advance_baseline(baseline, source, previous.stated, forced)
 
     def retire(self, source: str, precedence: Precedence) -> None:
         """End the claim of a source by a person's decision, so that the other sources may also clear its values."""
         self.set_claim(source, None, precedence, retracted=self.get_supplied(source))
+        for field, choice in self.choices.items():
+            self._set_choice(field, choice.without(source))
 
     def _release_all(self, source: str, retracted: Claim) -> None:
         if source in self.claims or source in self.released:
@@ -470,6 +571,7 @@ class ObjectOwnership(BaseModel):
             is_still_claimed = self.claims.get(owner, Claim()).get(field) is not None
             if self.owners.get(field) == source and is_still_claimed:
                 self.owners[field] = owner
+                self._set_choice(field, None)  # Or the next pass would write the chosen value again.
         if earlier.dropped_by is None or is_new:
             if not self.claimants:
                 self.orphan_of = earlier.orphan_of
@@ -554,6 +656,9 @@ class ObjectOwnership(BaseModel):
             if self.claims[owner].get(field) is None:
                 self._hand_over(field, self.claims[owner], precedence)
         self.claims = {source: claim for source, claim in self.claims.items() if not claim.is_empty}
+        for field, choice in self.choices.items():
+            is_peer_removed = isinstance(choice.value, str) and choice.value in removed
+            self._set_choice(field, None if is_peer_removed else choice)
         self.set_baseline(baseline)
 
     def transfer(self, source: str, to: str, *, issuers: Collection[str] = ()) -> None:
@@ -576,6 +681,8 @@ class ObjectOwnership(BaseModel):
         if to in self.claimants:
             self.dropped_rows.pop(to, None)
         self.owners = {field: to if owner == source else owner for field, owner in self.owners.items()}
+        for field, choice in self.choices.items():
+            self._set_choice(field, choice.transfer(source, to))
         if self.created_by == source:
             self.created_by = to
         if self.orphan_of == source:
@@ -588,6 +695,7 @@ class ObjectOwnership(BaseModel):
         self.dropped_rows = {source: claim.rename_fields(names) for source, claim in self.dropped_rows.items()}
         self.released = {source: claim.rename_fields(names) for source, claim in self.released.items()}
         self.owners = rename_keys(self.owners, names)
+        self.choices = rename_keys(self.choices, names)
         self.baseline_overrides = self.baseline_overrides.rename_fields(names)
         self.former_identities = [rename_keys(identity, names) for identity in self.former_identities]
 

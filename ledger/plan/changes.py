@@ -89,6 +89,11 @@ class Change:
         return self.claim.forced if self.claim else ()
 
     @property
+    def forced_by_option(self) -> Sequence[str]:
+        """Those of them that no person has chosen, so that only a pass with ``--force-conflicts`` repeats them."""
+        return [name for name in self.claim.forced if name not in self.claim.chosen] if self.claim else ()
+
+    @property
     def row_ids(self) -> Mapping[str, str]:
         """The ids of the object's rows by endpoint, if the claim on it changes."""
         return self.claim.claim.rows if self.claim and self.claim.claim else {}
@@ -246,7 +251,7 @@ def _find_claim_target(line: CoverageLine) -> TargetId | None:
     """
     if line.destination_id and line.due_at == AFTER_RELEASE:
         return get_node_target(line.destination_id)
-    forced = [conflict for conflict in line.conflicts if conflict.status == "forced"]
+    forced = [conflict for conflict in line.conflicts if conflict.is_forced]
     if line.destination_id and forced and all(conflict.peer is None for conflict in forced):
         return get_node_target(line.destination_id)
     return line.target

@@ -287,7 +287,8 @@ class ClaimChange(StrictModel):
     Attributes:
         node: The node id, or the id of the operation that creates the object.
         claim: None releases the object.
-        forced: The fields that are taken from their owners with ``--force-conflicts``.
+        forced: The fields that are taken from their owners, with ``--force-conflicts`` or by a person's choice.
+        chosen: The forced fields whose value a person has chosen. The writer refuses the plan unless that still holds.
         contested: The claimed fields that another source owned with a different value when the plan was made. The
             writer refuses the plan if it finds other conflicts than these. Every forced field is among them.
         replaced: The contested fields that are taken over because the source's value is new, and no source states
@@ -307,6 +308,7 @@ class ClaimChange(StrictModel):
     node: TargetIdText
     claim: Claim | None = None
     forced: list[str] = Field(default_factory=list)
+    chosen: list[str] = Field(default_factory=list)
     contested: dict[str, OwnedValue] = Field(default_factory=dict)
     replaced: list[str] = Field(default_factory=list)
     vacated: list[str] = Field(default_factory=list)

@@ -66,7 +66,7 @@ _UNSTORED_SUFFIX = b',"unstored":true}\n'
 IN_GRACE = "in_grace"
 """The key under which a manifest counts the unstored lines that have a due date."""
 
-ConflictStatus = Literal["open", "overruled", "prevails", "forced", "changed"]
+ConflictStatus = Literal["open", "overruled", "prevails", "forced", "chosen", "changed"]
 OnConflict = Literal["skip", "fail"]
 
 DELETION = "the deletion"
@@ -106,8 +106,9 @@ class FieldConflict(StrictModel):
     """A source's value that differs from that of the field's owner. Peers are given by kind and identity.
 
     Attributes:
-        status: ``open`` and ``overruled`` (by precedence) leave the value out of the plan. ``prevails`` (by
-            precedence) and ``forced`` take the field over. ``changed`` skips a value that a revert would restore:
+        status: ``open`` and ``overruled`` (by precedence or a person) leave the value out of the plan. ``prevails``
+            (by precedence), ``chosen`` (by a person) and ``forced`` take the field over.
+            ``changed`` skips a value that a revert would restore:
             ``owner_value`` is then the current value, and ``owner`` is empty unless another source claims the field.
         peer: The object that has ``field``, if the conflict is at the other end of a link.
     """
@@ -123,6 +124,11 @@ class FieldConflict(StrictModel):
     def is_lost(self) -> bool:
         """Whether the value is skipped."""
         return self.status in ("open", "overruled", "changed")
+
+    @property
+    def is_forced(self) -> bool:
+        """Whether the plan's claim lists the field as forced."""
+        return self.status in ("forced", "chosen")
 
     @property
     def disposition(self) -> Disposition:

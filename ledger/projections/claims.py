@@ -1,4 +1,4 @@
-"""The events that change who claims and owns what: the end of a run, a transfer and a rename in the schema.
+"""The events that change who claims and owns what: the end of a run, a transfer, a choice and a rename in the schema.
 
 For example, a run of the source ``netbox`` has created the device ``sw1``. At its end, the plan's claim on ``sw1`` is
 stored under the new node id, and ``netbox`` becomes the owner of the claimed fields.
@@ -15,7 +15,14 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
 
-from ledger.events.catalog import RUN_END_KINDS, EventKind, OwnershipTransferred, Precedence, SchemaRecorded
+from ledger.events.catalog import (
+    RUN_END_KINDS,
+    ConflictResolved,
+    EventKind,
+    OwnershipTransferred,
+    Precedence,
+    SchemaRecorded,
+)
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.rules import ObjectOwnership
@@ -40,6 +47,7 @@ from ledger.projections.progress import RunProgress, build_claim, is_due, read_p
 OWNERSHIP_KINDS = RUN_END_KINDS | {
     EventKind.WRITE_OBSERVED,
     EventKind.OWNERSHIP_TRANSFERRED,
+    EventKind.CONFLICT_RESOLVED,
     EventKind.SCHEMA_RECORDED,
     EventKind.BRANCH_OPENED,
     EventKind.BRANCH_CLOSED,
@@ -95,6 +103,17 @@ async def fold_transfer(tx: Transaction, transfer: OwnershipTransferred, positio
             else:
                 owned.transfer(transfer.source, transfer.to, issuers=issuers)
         await batch.save()
+
+
+async def fold_choices(tx: Transaction, resolved: ConflictResolved, position: int) -> None:
+    """Record a person's choices. One has no effect if a run or a merge has changed its values in the meantime."""
+    base = await _require_base(tx, position)
+    batch = await OwnershipBatch.load(tx, position, base, {chosen.node_id for chosen in resolved.choices})
+    for chosen in resolved.choices:
+        owned = batch.objects.get(chosen.node_id)
+        if owned is not None and owned.hash_disputed_values(chosen.field) == chosen.values_digest:
+            owned.choose(chosen.field, chosen.source, resolved.principal)
+    await batch.save()
 
 
 async def fold_returned_nodes(tx: Transaction, checksum: str, position: int) -> None:

@@ -20,6 +20,7 @@ from ledger.events.catalog import (
     Body,
     BranchClosed,
     BranchOpened,
+    ConflictResolved,
     EventKind,
     OwnershipTransferred,
     RunStarted,
@@ -30,6 +31,7 @@ from ledger.events.loaded import LoadedEvent
 from ledger.projections.branches import MergeReplay
 from ledger.projections.claims import (
     OWNERSHIP_KINDS,
+    fold_choices,
     fold_merged_kinds,
     fold_renames,
     fold_returned_nodes,
@@ -79,6 +81,8 @@ async def _fold_event(tx: Transaction, loaded: LoadedEvent, merge: MergeReplay |
         await _fold_observation(tx, body, event.position, merge)
     elif isinstance(body, OwnershipTransferred):
         await fold_transfer(tx, body, effective_position)
+    elif isinstance(body, ConflictResolved):
+        await fold_choices(tx, body, effective_position)
     elif event.kind in RUN_END_KINDS and event.run_id is not None:
         await fold_run_end(tx, event.run_id, event.position, merge)
     elif merge is None:

@@ -118,6 +118,8 @@ class _Row(NamedTuple):
     baseline_overrides: str
     released: str
     unconfirmed: str
+    choices: str
+    resolved: str
 
 
 class OwnershipBatch:
@@ -199,11 +201,22 @@ class OwnershipBatch:
             baseline_overrides=canonical_json_text(owned.baseline_overrides.model_dump(exclude_defaults=True)),
             released=_encode_claims(owned.released),
             unconfirmed=_encode_unconfirmed(owned),
+            choices=canonical_json_text({field: choice.model_dump() for field, choice in owned.choices.items()}),
+            resolved=_encode_resolved(owned),
         )
 
 
 def _encode_claims(claims: Mapping[str, Claim]) -> str:
     return canonical_json_text({source: claim.model_dump(exclude_defaults=True) for source, claim in claims.items()})
+
+
+def _encode_resolved(owned: ObjectOwnership) -> str:
+    verdicts: dict[str, dict[str, str]] = {}
+    if owned.choices:
+        for conflict in owned.iter_conflicts():
+            if conflict.choice is not None:
+                verdicts.setdefault(conflict.field, {})[conflict.source] = conflict.choice
+    return canonical_json_text(verdicts)
 
 
 def _encode_unconfirmed(owned: ObjectOwnership) -> str:

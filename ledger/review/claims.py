@@ -12,7 +12,7 @@ from typing import Any
 
 from ledger.plan.changes import Change
 from ledger.plan.claims import Claim, ClaimChange
-from ledger.plan.coverage import CoverageLine, FieldConflict
+from ledger.plan.coverage import ConflictStatus, CoverageLine, FieldConflict
 from ledger.plan.ids import NodeId
 from ledger.plan.model import NODE_ID
 from ledger.plan.saved import Resource
@@ -28,7 +28,7 @@ def add_forced_claims(
         if kind not in (None, change.kind):
             continue
         conflicts = _list_forced_conflicts(change)
-        missing = [conflict for conflict in conflicts if (change.node, conflict.field, conflict.owner) not in shown]
+        missing = [item for item in conflicts if (change.node, item.field, item.owner, item.status) not in shown]
         if missing:
             identity = change.claim.identity if change.claim else None
             added.append(Resource(_build_line(change, identity or {NODE_ID: change.node}, conflicts=missing)))
@@ -57,14 +57,14 @@ def add_held_losses(resources: Sequence[Resource], claims: Iterable[ClaimChange]
     return [*others, *losses.values()]
 
 
-def _collect_forced_fields(resources: Sequence[Resource]) -> set[tuple[str | None, str, str]]:
-    """Return the node, the field and the owner of each conflict that is shown as forced."""
-    fields: set[tuple[str | None, str, str]] = set()
+def _collect_forced_fields(resources: Sequence[Resource]) -> set[tuple[str | None, str, str, str]]:
+    """Return the node, the field, the owner and the status of each conflict that is shown as forced."""
+    fields: set[tuple[str | None, str, str, str]] = set()
     for resource in resources:
         for conflict in resource.conflicts:
-            if conflict.status == "forced":
+            if conflict.is_forced:
                 node_id = conflict.peer.destination_id if conflict.peer else resource.destination_id
-                fields.add((node_id, conflict.field, conflict.owner))
+                fields.add((node_id, conflict.field, conflict.owner, conflict.status))
     return fields
 
 
@@ -73,8 +73,9 @@ def _list_forced_conflicts(change: ClaimChange) -> list[FieldConflict]:
     for name, owned in change.contested.items():  # The writer refuses to force a field that is not among these.
         if name in change.forced:
             value = (change.claim or Claim()).get(name)
+            status: ConflictStatus = "chosen" if name in change.chosen else "forced"
             conflicts.append(
-                FieldConflict(field=name, value=value, owner=owned.owner, owner_value=owned.value, status="forced")
+                FieldConflict(field=name, value=value, owner=owned.owner, owner_value=owned.value, status=status)
             )
     return conflicts
 

@@ -59,8 +59,9 @@ _CONFLICT_HEADINGS: Mapping[ConflictStatus, tuple[str, str]] = {
     "open": ("Conflicts ({:,}): a problem, because another source owns the field", "bold yellow"),
     "changed": ("Conflicts ({:,}): left alone, because they have changed since the run", "bold yellow"),
     "forced": ("Conflicts taken over with --force-conflicts ({:,})", "bold red"),
+    "chosen": ("Conflicts taken over by a person's choice ({:,})", "bold"),
     "prevails": ("Conflicts taken over by precedence ({:,})", "bold"),
-    "overruled": ("Conflicts overruled by precedence ({:,}): left alone", "bold"),
+    "overruled": ("Conflicts overruled by precedence or a choice ({:,}): left alone", "bold"),
 }
 
 _MAX_HOLD_TEXT_LENGTH = 1000
@@ -397,7 +398,7 @@ def print_conflicts(printer: Printer, resources: Sequence[Resource], *, detail: 
         lines = sorted(descriptions.get(status, ()))
         bullets = _format_bullets(lines, detail=detail)
         if lines and status == "open":
-            hint = "Make the sources agree, give one precedence in the settings, or plan with --force-conflicts."
+            hint = "Correct a source, or apply this plan and choose a value with `apply-ledger resolve`."
             bullets.append(Text(hint, style="dim"))
         printer.add_section(heading.format(len(lines)), style, bullets)
 

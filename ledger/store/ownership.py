@@ -13,8 +13,9 @@ from typing import Any, NamedTuple
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
 from ledger.database.log import BindingQueries
-from ledger.events.catalog import Precedence, SchemaRecorded
+from ledger.events.catalog import ConflictResolved, Precedence, SchemaRecorded
 from ledger.lifecycle.transfers import RecordedTransfer, TransferHistory
+from ledger.ownership.choices import ChoiceVerdict
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.row_history import FormerValue, RowName
 from ledger.ownership.rules import Conflict, ConflictStatus, ObjectOwnership, Ownership
@@ -33,7 +34,7 @@ _POLL_SECONDS = 0.1
 
 
 class ObjectConflict(NamedTuple):
-    """A conflict with its object, and what precedence makes of it."""
+    """A conflict with its object, and what precedence or a choice makes of it."""
 
     node_id: str
     owned: ObjectOwnership
@@ -46,6 +47,7 @@ class ValueCount(NamedTuple):
 
     Attributes:
         differs: Whether those values differ from the owner's, and so are conflicts.
+        choice: What people have decided about those conflicts.
     """
 
     kind: str
@@ -54,6 +56,7 @@ class ValueCount(NamedTuple):
     source: str
     differs: bool
     number: int
+    choice: ChoiceVerdict | None = None
 
 
 class ValueKey(NamedTuple):
@@ -197,8 +200,17 @@ class OwnershipQueries(Projector, BindingQueries):
                     conflicts.append(ObjectConflict(node_id, owned, conflict, status))
         return conflicts
 
+    async def record_choices(self, binding_id: int, body: ConflictResolved) -> int:
+        """Append ``conflict.resolved`` and return its position. This needs the writer's role.
+
+        Raises:
+            CommandRefusedError: The destination requires a proven name, and the actor is only claimed.
+        """
+        position: int = await self._session.fetch_value("record_choices", binding_id, body.canonical_bytes().decode())
+        return position
+
     async def count_open_conflicts(self) -> dict[DestinationBinding, int]:
-        """Return the number of conflicts that precedence does not decide, for each open binding with conflicts."""
+        """Return the number of conflicts that nothing has decided, for each open binding with conflicts."""
         await self.catch_up()
         counts = {}
         for binding_id, url, branch in await self._session.fetch_all("bindings_with_conflicts"):
@@ -239,10 +251,10 @@ class OwnershipQueries(Projector, BindingQueries):
         counts, start = _narrow_to_page(counts, start, limit)
         if not counts:
             return []
-        kinds, fields, owners, sources, differs, _ = zip(*counts, strict=True)
+        kinds, fields, owners, sources, differs, _, choices = zip(*counts, strict=True)
         wanted = kinds, fields, owners, sources, all(differs)
         base_id = base and base.binding_id
-        rows = await self._session.fetch_all("list_claimed_values", binding_id, base_id, *wanted, start, limit)
+        rows = await self._session.fetch_all("list_claimed_values", binding_id, base_id, *wanted, start, limit, choices)
         return [ValueKey(*row) for row in rows]
 
     async def find_taken_fields(self, binding_id: int, node_id: str, position: int) -> set[str]:

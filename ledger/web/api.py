@@ -14,6 +14,7 @@ from typing import Annotated, Any, Literal
 from fastapi import APIRouter, Depends, Header, Query, Request, Response
 from pydantic import BaseModel, Field
 
+from ledger.app.admin import resolve
 from ledger.app.admin.freezes import FreezeResult, freeze_destination, unfreeze_destination
 from ledger.app.backend.messages import Answer, PackedPlan, RunPage
 from ledger.app.destinations import Target
@@ -88,6 +89,7 @@ from ledger.web.parameters import (
     Pagination,
     PauseRequest,
     RejectionRequest,
+    ResolveRequest,
     ResumeRequest,
     RunId,
     SourceName,
@@ -350,7 +352,7 @@ class BlameQuery(ApiQuery):
 class ConflictQuery(Pagination):
     """Filters for the list of conflicts."""
 
-    resolved: bool = Field(default=False, description="Include the conflicts that precedence decides.")
+    resolved: bool = Field(default=False, description="Include the conflicts that are decided.")
     all: bool = Field(default=False, description="Return all conflicts as one page.")
 
 
@@ -684,6 +686,17 @@ async def reject_plan(
 async def plan_revert(call: producers.Call, binding_id: BindingId, run_id: RunId) -> Response:
     """Return the plan that undoes a run, like `apply-ledger revert`. Nothing is written until it is uploaded."""
     return await call.answer(await call.service.plan_revert(call.caller, binding_id, run_id, reporter=call))
+
+
+@_commands.post("/bindings/{binding_id}/conflicts/resolve", dependencies=[CAN_DECIDE])
+async def resolve_conflicts(
+    service: Service, caller: CurrentCaller, binding_id: BindingId, body: ResolveRequest
+) -> resolve.ResolvedConflicts:
+    """Choose values, and trigger the passes that act on them. If any has changed since `position`, return 409."""
+    caller.require_all_sources("resolve a conflict")
+    context = service.act_as(caller)
+    row = await service.get_binding_row(binding_id)
+    return await resolve.resolve_conflicts(context, row, body.use, shown_at=body.position, reason=body.reason)
 
 
 @_commands.post("/syncs/{name}/trigger", status_code=202, dependencies=[CAN_TRIGGER])

@@ -12,6 +12,7 @@ from typing import Annotated
 from fastapi import Path, Request
 from pydantic import BaseModel, ConfigDict, Field
 
+from ledger.app.admin.resolve import SelectedValue
 from ledger.app.backend.versions import VERSION, VERSION_HEADER, build_version_error, is_compatible
 from ledger.app.runs.decisions import MAX_DECISION_REASON
 from ledger.app.tokens import redact_tokens
@@ -27,7 +28,7 @@ MAX_IDENTITY_LENGTH = 16_384
 """Maximum length of an identity in a URL. An object with a longer one can be addressed by its key."""
 
 _NAME = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$"
-_LIST_PARAMETERS = ("among",)
+_LIST_PARAMETERS = ("among", "use")
 
 RUN_PATH = "/bindings/{binding_id}/runs/{run_id}"
 
@@ -140,7 +141,7 @@ async def reject_repeated_input(request: Request) -> None:
         reject_repeated_keys(await request.body())
     else:
         form = await request.form()  # It is empty for any other type of body.
-        _reject_repeated_names(form.multi_items())
+        _reject_repeated_names(item for item in form.multi_items() if item[0] not in _LIST_PARAMETERS)
 
 
 def reject_repeated_keys(document: bytes | str) -> None:
@@ -217,6 +218,14 @@ class ResumeRequest(_Request):
 
 class StopRequest(_Request):
     """Stop a run after the operation in flight."""
+
+
+class ResolveRequest(_Request):
+    """Choose one value in each of some conflicts."""
+
+    reason: str = Field(min_length=1, max_length=MAX_DECISION_REASON, examples=["read from the label"])
+    use: list[SelectedValue]
+    position: int = Field(ge=0, le=MAX_BIGINT, description="The `position` of the conflicts that were shown.")
 
 
 class DecisionRequest(_Request):

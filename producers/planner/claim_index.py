@@ -233,9 +233,15 @@ class ClaimIndex:
         return self.get(node_id) if node_id in self.shared else None
 
     def list_fields_owned_by_others(self, node_id: str) -> Collection[str]:
-        """Return the fields of a node that another source owns. Only they can be conflicts."""
+        """Return the fields of a node that another source owns."""
         self._index_on_demand(node_id)
         return self._other_fields[node_id].owned if node_id in self.shared else ()
+
+    def list_disputable_fields(self, node_id: str) -> Collection[str]:
+        """Return the fields of a node that can be conflicts: those that others own, and those with a choice."""
+        owned = self.list_fields_owned_by_others(node_id)
+        state = self.get(node_id) if node_id in self.unstated_by_others else None  # The chosen source may have let go.
+        return owned if state is None else [*owned, *state.choices]
 
     def list_other_claimants(self, node_id: str) -> list[str]:
         """Return the other sources that map a node."""

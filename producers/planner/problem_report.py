@@ -20,7 +20,7 @@ from producers.errors import PlanningError, PlanRefusedError
 from producers.planner.model import ComputedPlan
 from producers.planner.problems import RootCause, get_blocked_delete_cause
 
-_CONFLICT_ADVICE = "make the sources agree, give one precedence in the settings, or plan with --force-conflicts"
+_CONFLICT_ADVICE = "make the sources agree, or choose a value in the dashboard or with `apply-ledger resolve`"
 _KEY_CONFLICT_ADVICE = (
     f"if both mean the same object, {_CONFLICT_ADVICE}. If they mean two objects that once had the same key, "
     "delete this one in Infrahub, and each source creates its own"
@@ -74,7 +74,9 @@ def require_no_conflicts(source: str, coverage: Iterable[CoverageLine]) -> None:
     """Raise ``PlanRefusedError`` if a plan has open conflicts."""
     if problems := group_occurrences(_iter_open_conflicts(source, coverage)):
         message = f"The plan of {source} conflicts with other sources."
-        raise PlanRefusedError(message, findings=problems, next_action=_CONFLICT_ADVICE)
+        # Only the conflicts of an applied plan can be resolved.
+        advice = "make the sources agree, or sync with --on-conflict skip and then run `apply-ledger resolve`"
+        raise PlanRefusedError(message, findings=problems, next_action=advice)
 
 
 def _iter_row_faults(computed: ComputedPlan) -> Iterator[Occurrence]:

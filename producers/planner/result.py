@@ -47,7 +47,7 @@ class Plan(BaseModel):
         counts: The number of objects per action, such as ``create`` or ``none``.
         dispositions: How many of the action ``skip`` are ``held``, ``rejected``, a ``problem`` or ``left_alone``.
         deletes_count: The number of objects that executed deletes remove, cascades included.
-        conflicts: The number of conflicts per status: ``open``, ``overruled``, ``prevails`` or ``forced``.
+        conflicts: The number of conflicts per status, such as ``open`` or ``overruled``.
         claims_count: The number of objects whose claim changes.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.

@@ -159,6 +159,8 @@ class OwnershipHistory:
         owned = self.get(node)
         if owned.decide_write(self.source, name, value, self.now.precedence).may_write:
             return owned.find_protector(self.source, name) if is_blank(value) else None
+        if name not in owned.owners:
+            return owned.get_defender(name).owner
         if not is_blank(value) and self.find_owners_to_restore(node).get(name) == self.source:
             return None  # The run gave the field away, and the revert takes it back.
         others = [source for source, claim in owned.claims.items() if source != self.source and name in claim.fields]

@@ -18,7 +18,7 @@ left join ledger.binding base on (base.url, base.branch) = (b.url, opened.base);
 select node_id, is_empty, to_json(o) as document from ledger.ownership,
 lateral (
     select kind, claims, owners, created_by, orphan_of, dropped_rows, released, former_identities, former_ids,
-           baseline_overrides
+           baseline_overrides, choices
 ) o
 -- The subquery hides the value from PostgreSQL, which would otherwise expect the default branch to have many of the
 -- rows that ended branches leave behind, and read the whole table.
@@ -196,13 +196,13 @@ with present as not materialized (
 ),
 -- Most objects have one source, and their claims need not be taken apart.
 shared as materialized (
-    select node_id, kind, claims, owners::jsonb, has_conflict from present
+    select node_id, kind, claims, owners::jsonb, has_conflict, resolved from present
     where (select count(*) from json_object_keys(claims)) > 1
 ),
 unowned as materialized (
     select o.node_id, o.kind, v.key as field, o.owners ->> v.key as owner, c.key as source, v.value::text as value,
            case when o.has_conflict then (o.claims -> (o.owners ->> v.key) -> part.name -> v.key)::text end as owner_value,
-           part.name as part
+           part.name as part, o.resolved -> v.key ->> c.key as choice
     from shared o
     cross join json_each(o.claims) c
     cross join (values ('values'), ('links')) part (name)
@@ -210,13 +210,14 @@ unowned as materialized (
     where o.owners ->> v.key <> c.key and json_typeof(v.value) <> 'null'
       and ((c.value -> 'unstated')::jsonb ? v.key) is not true
 )
-select o.kind, f.key as field, f.value as owner, f.value as source, false as differs, sum(o.objects)::bigint as number
+select o.kind, f.key as field, f.value as owner, f.value as source, false as differs, sum(o.objects)::bigint as number,
+       null as choice
 -- The objects of a kind have few different sets of owners, so each set is taken apart only once.
 from (select kind, owners::text, count(*) as objects from present group by 1, 2) o
 cross join json_each_text(o.owners::json) f
 group by 1, 2, 3
 union all
-select kind, field, owner, source, coalesce(value <> owner_value, false) as differs, count(*)
+select kind, field, owner, source, coalesce(value <> owner_value, false) as differs, count(*), choice
 from unowned u
 where owner_value is null or value = owner_value or not exists (
     select from ledger.ownership base
@@ -224,16 +225,17 @@ where owner_value is null or value = owner_value or not exists (
       and base.owners ->> u.field = u.owner
       and (base.claims -> u.owner -> u.part -> u.field)::text = u.owner_value
       and (base.claims -> u.source -> u.part -> u.field)::text = u.value)
-group by 1, 2, 3, 4, 5;
+group by 1, 2, 3, 4, 5, choice;
 
 -- name: list_claimed_values
--- One page of the values that count_claimed_values has counted. $3 to $6 are the columns of the wanted rows of its
--- result, and $7 says whether those differ from the owner's.
+-- One page of the values that count_claimed_values has counted. $3 to $6 and $10 are the columns of the wanted rows of
+-- its result, and $7 says whether those differ from the owner's.
 select o.node_id, wanted.field, wanted.source
-from unnest($3::text[], $4::text[], $5::text[], $6::text[]) as wanted (kind, field, owner, source)
+from unnest($3::text[], $4::text[], $5::text[], $6::text[], $10::text[]) as wanted (kind, field, owner, source, choice)
 join ledger.ownership o on o.kind = wanted.kind and o.owners ->> wanted.field = wanted.owner
 left join ledger.node n on (n.binding_id, n.node_id) = (o.binding_id, o.node_id)
 where o.binding_id = $1 and o.to_position is null and (o.has_conflict or not $7::boolean)
+  and o.resolved -> wanted.field ->> wanted.source is not distinct from wanted.choice
   and (wanted.source = wanted.owner or exists (
       select from (values ('values'), ('links')) part (name)
       cross join lateral (
@@ -250,6 +252,10 @@ where o.binding_id = $1 and o.to_position is null and (o.has_conflict or not $7:
               and (base.claims -> wanted.source -> part.name -> wanted.field)::text = claimed.value))))
 order by o.kind collate "C", wanted.field collate "C", n.name, o.node_id, wanted.source
 offset $8 limit $9;
+
+-- name: record_choices
+-- action: resolve the conflicts
+select ledger.record_choices($1, $2);
 
 -- name: taken_fields
 -- The fields of node $2 whose owner at position $3 took them from a source that still claimed a value. The versions

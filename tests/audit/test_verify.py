@@ -32,6 +32,7 @@ from ledger.audit.verify import (
 )
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError
+from ledger.core.principal import Principal
 from ledger.events.catalog import (
     ApprovalPolicy,
     ApprovalRequested,
@@ -389,8 +390,17 @@ def test_each_run_is_judged_by_the_policy_of_its_time(log: Log, policy: Approval
         ("plan.approved", "grace", "0" * 64, False, "the approval is for another plan"),
         ("plan.approved", "ada", CREATED.checksum, False, "its committer approved it"),
         ("plan.approved", "Ada", CREATED.checksum, False, "its committer approved it"),
+        ("plan.approved", "cy", CREATED.checksum, False, "the person who chose one of its values approved it"),
     ],
-    ids=["approved", "after the start", "rejected", "another plan", "own commit", "own commit in another case"],
+    ids=[
+        "approved",
+        "after the start",
+        "rejected",
+        "another plan",
+        "own commit",
+        "own commit in another case",
+        "own choice",
+    ],
 )
 def test_start_needs_an_earlier_approval_by_a_second_person(
     log: Log, kind: str, actor: str, checksum: str, is_late: bool, problem: str | None
@@ -403,6 +413,7 @@ def test_start_needs_an_earlier_approval_by_a_second_person(
         fingerprint="f" * 64,
         policy=Policy(),
         created_at="",
+        choosers=[Principal(name="cy")],
     )
     decision = PlanDecided(plan_checksum=checksum, actor=actor, token_id="0" * 16, reason="seen")
     start = log.find("run-create", "run.started")

@@ -252,6 +252,10 @@ def share_device(cli: CommandLine) -> None:
     revert = cli.read(ExitCode.DONE, "revert", replacing, "--branch", "main")
     cli.expect(ExitCode.DONE, "apply", *reviewed(revert))
 
+    sync_sheet(description="disputed")
+    cli.expect(ExitCode.DONE, "resolve", "sw1", "--use", "assets", "--reason", "CHG-78", "--yes")
+    sync_sheet(description="disputed")
+
 
 def rename_kind(cli: CommandLine) -> None:
     """Rename the kind in Infrahub, and then drop a row of a source that has a grace period."""

@@ -227,6 +227,8 @@ class History:
         self._owners: dict[tuple[str, str], str] = {}
         self._edits: dict[tuple[str, str], Edit] = {}
         self._undone_edits: dict[tuple[str, str], Edit] = {}  # A revert can bring them back.
+        self._overruled: dict[tuple[str, str], tuple[str, Any]] = {}  # The source and value that a person has refused.
+        self._chosen: dict[tuple[str, str], Any] = {}
         self._edited_nodes: set[str] = set()
         self._approved_names: dict[str, str] = {}  # By node id, for the renames that could not be written at once.
 
@@ -256,6 +258,12 @@ class History:
             owner = self._owners.get((node_id, field))
             if owner == source or (owner is None and source in edit.sources):
                 self._edits[node_id, field] = edit._replace(is_given_up=True)
+
+    def note_choice(self, node: Node, field: str, chosen: Any, loser: str, overruled: Any) -> None:
+        """Note that a person has preferred a value to that of ``loser``. The field may change its owner."""
+        self._owners.pop((node.id, field), None)
+        self._chosen[node.id, field] = chosen
+        self._overruled[node.id, field] = loser, overruled
 
     def note_approved_name(self, node_id: str, name: str) -> None:
         """Note the approval of a rename that a later pass will write."""
@@ -549,6 +557,12 @@ class History:
         """Return the source that gave a field its first value, if it has not given up the field since."""
         return self._owners.get((node.id, field))
 
+    def is_overruled(self, source: str, node: Node, field: str, value: Any) -> bool:
+        return self._overruled.get((node.id, field)) == (source, value)
+
+    def has_chosen_value(self, node: Node, field: str) -> bool:
+        return (node.id, field) in self._chosen and self._chosen[node.id, field] == node.values[field]
+
     def is_edited(self, node: Node, field: str) -> bool:
         """Return whether a field has a value that somebody has set by hand."""
         edit = self._edits.get((node.id, field))
@@ -607,7 +621,7 @@ class History:
     def _is_left_alone(self, source: str, difference: Difference) -> bool:
         """Return whether a difference is an unpruned node, a kept edit, or a null against another source's value.
 
-        That source need not have a row any more.
+        That source need not have a row any more. A value that a person has overruled is left alone too.
         """
         item, node, field = difference.item, difference.node, difference.field
         if item is None:
@@ -615,6 +629,8 @@ class History:
         if node is None or field is None or field not in node.values:
             return False
         if self.may_keep_edit(source, node, field):
+            return True
+        if self.is_overruled(source, node, field, item.exported_values[field]):
             return True
         others = self._list_suppliers(node, field) - {source}
         is_null = item.exported_values[field] is None and field != "name"

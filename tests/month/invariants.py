@@ -144,6 +144,14 @@ def a_field_stays_with_its_owner(history: History, writes: Writes) -> Violations
             yield f"{writes.source} set the {field} of {node} to {value}, although {owner} owns it."
 
 
+def a_chosen_value_stays(history: History, writes: Writes) -> Violations:
+    """The value that a person has overruled does not replace the one that she has chosen."""
+    for node, field, value in writes.list_values():
+        old = writes.before.get(node.id)
+        if old and history.has_chosen_value(old, field) and history.is_overruled(writes.source, old, field, value):
+            yield f"{writes.source} set the {field} of {node} to {value}, which she has overruled."
+
+
 def a_blank_takes_back_only_its_own_value(history: History, writes: Writes) -> Violations:
     """A value, link or list member is erased only by a source that has said it, and only if no other states it now.
 
@@ -219,6 +227,7 @@ ON_WRITES = (
     what_people_make_stays,
     a_protected_edit_stays,
     a_field_stays_with_its_owner,
+    a_chosen_value_stays,
     a_blank_takes_back_only_its_own_value,
     the_sheet_only_updates,
     a_blank_of_the_sheet_clears_only_its_own_value,

@@ -8,8 +8,10 @@ from collections.abc import Collection, Iterable, Mapping
 from pydantic import SecretStr
 
 from ledger import Application
+from ledger.app.admin.resolve import SelectedValue
 from ledger.app.admin.transfer import transfer_ownership
 from ledger.app.context import Context
+from ledger.app.daily import get_daily_backend
 from ledger.app.sync.schedules import trigger_sync, unpause_sync
 from ledger.app.sync.status import get_sync
 from ledger.core.errors import ConflictError
@@ -108,6 +110,19 @@ class Person:
         except ConflictError as error:
             return str(error)
         return None
+
+    async def resolve(self, node: Node, field: str, source: str) -> bool:
+        """Choose the value of a source, and return whether there was such a conflict."""
+        name = self._model.sources[source].sync_name
+        for shown in await self._api.conflicts(branch="main", resolved=True):
+            if (shown.node_id, shown.field) == (node.id, field) and name in (shown.owner, shown.source):
+                self._log.append(f"  she chooses the {field} of {source} for {node}")
+                selection = [SelectedValue(node_id=node.id, field=field, source=name)]
+                await get_daily_backend(self._context).resolve_conflicts(
+                    selection, url=shown.url, branch=shown.branch, shown_at=shown.position, reason="I looked."
+                )
+                return True
+        return False
 
     async def review(self, source: str, nodes: Nodes, *, doubted: Collection[str] = ()) -> None:
         """Reject the waiting changes that are wrong or whose targets are ``doubted``, and approve the others."""

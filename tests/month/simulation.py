@@ -52,7 +52,7 @@ from tests.support.ledgers.clock import LedgerClock
 DAYS = 30
 MAX_CLOSING_ROUNDS = 6
 """One source can wait for another, which waits for a rejection to be lifted and then for an approval."""
-_STORY_DAYS = {*range(1, DAYS, 2), 10, 20}
+_STORY_DAYS = {*range(1, DAYS, 2), 10, 20, 30}
 _PATIENT_ROUNDS = 2
 _ATTEMPTS_AT_A_WRITE = 3
 _SOURCE_WEIGHTS = (3, 3, 3, 1, 3)

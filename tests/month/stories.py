@@ -129,6 +129,41 @@ async def edit_of_shared_field(month: Month) -> bool:
     return False
 
 
+async def resolved_conflict(month: Month) -> bool:
+    """She chooses the description of monitoring, which then misses that row. Afterwards she changes her mind."""
+    shared = await _prepare_shared(month)
+    agreed = [(device, node) for device, node in shared if node.values["description"] == device.description]
+    if not agreed:
+        return False
+    device, node = agreed[0]
+    await _deliver_corrected(month, MONITORING)
+    values = {device.source: device.description, MONITORING: month.model.invent("disputed")}
+    month.model.watches[device].deviations["description"] = values[MONITORING]
+    month.note(Event(f"monitoring describes {device} as {values[MONITORING]}"))
+    await month.deliver(MONITORING)
+
+    async def choose(winner: str, loser: str) -> bool:
+        if not await month.person.resolve(node, "description", winner):
+            return False
+        month.history.note_choice(node, "description", values[winner], loser, values[loser])
+        month.counts["choice"] += 1
+        await month.deliver(winner)
+        await month.review(winner)
+        return True
+
+    if not await choose(MONITORING, device.source):
+        return False
+    monitoring = month.model.sources[MONITORING]
+    monitoring.missing_row = device
+    month.note(Event(f"monitoring misses the row of {device} for one pass"))
+    await month.deliver(MONITORING)
+    await month.deliver(device.source)
+    monitoring.missing_row = None
+    await month.deliver(MONITORING)
+    await choose(device.source, MONITORING)
+    return True
+
+
 async def _prepare_shared(month: Month) -> list[tuple[Item, Node]]:
     """Return the result of ``_list_shared``. If gaps have left no such device, first give both sources a new one."""
     if shared := _list_shared(month):
@@ -399,6 +434,7 @@ STORIES: tuple[Story, ...] = (
     failed_replacement,
     empty_export_of_shared_devices,
     edit_of_shared_field,
+    resolved_conflict,
     reused_row_id,
     name_reused_by_other_source,
     transfer,

@@ -10,11 +10,12 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
+from ledger.core.principal import Principal
 from ledger.events.catalog import Precedence
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.rules import ObjectOwnership, find_link_protector
 from ledger.plan.claims import Claim
-from tests.ownership.field_model import BLANK, DROPPED, SILENT, Field, apply_pass, create_field
+from tests.ownership.field_model import BLANK, DROPPED, SILENT, Field, apply_pass, choose, create_field
 from tests.support.harness.lab import Inventory, Lab
 
 SOURCES = "abc"
@@ -55,6 +56,10 @@ def may_write(state: ObjectOwnership, part: str, source: str, statement: str, pr
     return not is_stated_by_others and find_link_protector(source, [(state, "f", peer)]) is None
 
 
+def copy_state(state: ObjectOwnership) -> ObjectOwnership:
+    return state.model_copy(update={name: copy(value) for name, value in state})
+
+
 def run_pass(state: ObjectOwnership, part: str, source: str, statement: str, precedence: Precedence) -> ObjectOwnership:
     """Ask and change the ownership as the planner and the fold do."""
     claim, retracted = None, None
@@ -65,10 +70,11 @@ def run_pass(state: ObjectOwnership, part: str, source: str, statement: str, pre
     elif statement != DROPPED:
         claim = ROW.model_copy(update=build_part(part, statement))
     replaced, vacated = state.list_replaced(source, claim), state.list_vacated(source, claim)
+    is_chosen = state.decide_write(source, "f", statement, precedence).conflict == "chosen"
 
-    after = state.model_copy(update={name: copy(value) for name, value in state})
-    after.set_claim(source, claim, precedence, replaced, retracted=retracted, vacated=vacated)
-    if may_write(state, part, source, statement, precedence):
+    after = copy_state(state)
+    after.set_claim(source, claim, precedence, ["f"] if is_chosen else replaced, retracted=retracted, vacated=vacated)
+    if is_chosen or may_write(state, part, source, statement, precedence):
         after.set_baseline(Baseline(**build_part(part, statement)))
     after.drop_outdated_owners()
     return after
@@ -102,6 +108,56 @@ def test_rules_follow_the_model(part: str, ranks: tuple[int, ...], length: int) 
 
             # Histories that end in the same state have the same future.
             key = field, frozenset(after.dropped_rows), frozenset(after.released)
+            if key not in seen:
+                seen.add(key)
+                reached.append((history, field, after))
+
+
+@pytest.mark.parametrize(
+    ("part", "ranks", "length"),
+    [
+        ("values", (0, 0, 0), 3),
+        pytest.param("links", (0, 0, 0), 4, marks=pytest.mark.slow),
+        pytest.param("values", (0, 0, 1), 4, marks=pytest.mark.slow),
+    ],
+)
+def test_choices_follow_the_model(part: str, ranks: tuple[int, ...], length: int) -> None:
+    """Every history starts with a conflict between the first two sources."""
+    precedence = build_precedence(ranks)
+    field, after = create_field(ranks), ObjectOwnership(kind="Host")
+    for source, statement in enumerate("xy"):
+        field, after = (
+            apply_pass(field, source, statement),
+            run_pass(after, part, SOURCES[source], statement, precedence),
+        )
+    reached = [("a:x b:y", field, after)]
+    seen = set()
+    for _ in range(length):
+        starts, reached = reached, []
+        for (past, before, state), source, step in product(
+            starts, range(3), ["chosen", *"xyz", BLANK, SILENT, DROPPED]
+        ):
+            history = f"{past} {SOURCES[source]}:{step or 'blank'}"
+            if step != "chosen":
+                field, after = (
+                    apply_pass(before, source, step),
+                    run_pass(state, part, SOURCES[source], step, precedence),
+                )
+            elif source in before.parties:
+                field, after = choose(before, source), copy_state(state)
+                after.choose("f", SOURCES[source], Principal(name="ada"))
+                assert not field.open_rivals, history
+            else:
+                continue
+
+            assert (read_value(after, part), after.owners.get("f")) == (field.value, get_owner(field)), history
+            still_open = [item for item in after.iter_conflicts() if item.get_status("Host", precedence) == "open"]
+            assert [SOURCES.index(item.source) for item in still_open] == field.open_rivals, history
+            assert bool(after.choices) == (field.chosen is not None), history
+            if step in (SILENT, DROPPED):
+                assert after.choices == state.choices, history
+
+            key = field, frozenset(after.released)
             if key not in seen:
                 seen.add(key)
                 reached.append((history, field, after))

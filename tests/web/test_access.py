@@ -33,6 +33,8 @@ def _get_expected_roles(method: str, path: str) -> set[Role]:
         return {Role.OPERATOR, Role.TRIGGER}
     if method == "POST" and path.endswith(("/approve", "/reject", "/review")):
         return {Role.OPERATOR, Role.APPROVER}
+    if path.endswith("/resolve"):
+        return {Role.OPERATOR, Role.APPROVER}
     if re.search(r"/events|/history|/objects/|/drift|/refused-messages|/verify", path):
         return AUDITORS
     if (method, path) == ("POST", "/status"):
@@ -73,7 +75,7 @@ async def test_each_endpoint_admits_exactly_its_roles(writable: WritableSite) ->
 @pytest.mark.slow
 async def test_each_page_admits_exactly_its_roles(writable: WritableSite) -> None:
     endpoints: list[tuple[str, str]] = []
-    for module in ("commands", "freezes", "history", "home", "objects", "reviews", "runs"):
+    for module in ("commands", "conflicts", "freezes", "history", "home", "objects", "reviews", "runs"):
         routes = [route for route in getattr(dashboard, module).router.routes if isinstance(route, APIRoute)]
         endpoints += [(min(route.methods or ()), route.path) for route in routes]
     fields = {"decision": "reject", "expected_checksum": "0" * 64}

@@ -88,7 +88,7 @@ async def test_what_sources_share_comes_first_and_the_rest_is_folded(shared: Ser
     assert table.index("color") < table.index("cost – 1 owned") < table.index("1 more field supplied only by netbox")
     assert "AnySite" not in table
     assert "AnySite netbox 1 owned" in rest
-    assert 'To prefer sheet fields."BuiltinTag.color" = ["sheet"]' in rest
+    assert 'To prefer sheet fields."BuiltinTag.color" = ["sheet"]' in table
     assert "size 60 owned" in _strip(await _get(shared, _find_link(page, "1 more field")))
 
 

@@ -86,8 +86,13 @@ async def test_visitor_decides_what_needs_attention(tmp_path: Path) -> None:
             await attend_to(window, "assets", EDITED_SWITCH)
             await decide(window, "Overwrite the edit")
             await attend_to(window, "discovery", DISPUTED_SWITCH)
+            await page.get_by_role("link", name="Use this value").nth(1).click()  # The first is the owner's.
+            await page.get_by_label("Reason").fill("Read from the label")
+            await page.get_by_role("button", name="Use this value").click()
+            await expect(page.locator("main")).to_contain_text("A pass of discovery starts now.")
 
             await window.open("/")
-            await expect(page.locator("#attention li")).to_have_text([re.compile("discovery: 1 conflict")])
+            await expect(page.locator("#attention li")).to_have_count(0)
+            await expect(page.locator("#latest")).to_contain_text("discovery: 1 updated")
             await expect(page.locator("#latest")).to_contain_text(re.compile(r"netbox: \d+ deleted"))
             await expect(page.locator("#latest")).to_contain_text("assets: 1 updated")

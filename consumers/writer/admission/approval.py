@@ -21,6 +21,7 @@ from enum import Enum, auto
 from consumers.writer.admission.checks import Admission
 from consumers.writer.admission.freshness.names import find_misnamed
 from consumers.writer.admission.freshness.observations import lacks_observed_values
+from ledger.core.principal import Principal
 from ledger.core.text import format_count, shorten_text
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
 from ledger.lifecycle.approval_rules import (
@@ -199,7 +200,28 @@ async def _build_request(admission: Admission, artifact: PlanArtifact, holds: li
         created_at=artifact.manifest.created_at,
         reverts=artifact.manifest.reverts,
         narrows=admission.approved.narrows if admission.approved else None,
+        choosers=await _list_choosers(admission, artifact),
     )
+
+
+async def _list_choosers(admission: Admission, artifact: PlanArtifact) -> list[Principal]:
+    """Return who has chosen the values that a plan forces. The ledger says so, whether or not the plan admits it."""
+    forcing = [change for change in artifact.claims or () if change.forced]
+    if not forcing:
+        return []
+    recorded = await admission.ledger.read_ownership(admission.binding_id, [change.node for change in forcing])
+    objects = recorded.follow_renames(admission.destination.schema).objects
+
+    def collect() -> list[Principal]:
+        choosers = []
+        for change in forcing:
+            state = objects.get(change.node)
+            if state is not None:
+                chosen = state.list_chosen(admission.commit.source, change.claim, change.forced)
+                choosers += [state.choices[name].chooser for name in chosen]
+        return list(dict.fromkeys(choosers))
+
+    return await asyncio.to_thread(collect)
 
 
 async def _find_duplicate(

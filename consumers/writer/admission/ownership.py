@@ -192,7 +192,8 @@ class _Rules:
         - The owner or its value is not the one that the plan recorded for its review, or it recorded none: refused.
         - The plan replaces the value as an unconfirmed one, and may not: refused.
         - The plan does not force the field: the claim stands beside the owner's, as an open conflict.
-        - Precedence favours the owner: refused.
+        - Precedence or a person's choice favours the owner: refused.
+        - The plan says that a person has chosen its value, and the ledger does not: refused.
         - Otherwise: granted. Every review shows the field as forced, because it reads the same claims.
         """
         refused: dict[NodeField, _Violation] = {}
@@ -212,11 +213,17 @@ class _Rules:
                     refused[claimed] = _build_violation(claimed, state, owner, value)
                 elif name not in change.forced:
                     continue  # A claim may disagree with the owner. Writing its value is another matter.
-                elif self._precedence.outranks(owner, self._source, state.kind, name):
+                elif not self._may_force(state, change, name, value):
                     refused[claimed] = _build_violation(claimed, state, owner, value)
                 else:
                     granted.add(claimed)
         return refused, granted
+
+    def _may_force(self, state: ObjectOwnership, change: ClaimChange, name: str, value: Any) -> bool:
+        if self._precedence.outranks(state.owners[name], self._source, state.kind, name):
+            return False
+        status = state.decide_write(self._source, name, value, self._precedence).conflict
+        return status == "chosen" if name in change.chosen else status != "overruled"
 
     def _may_replace(self, state: ObjectOwnership, name: str, value: Any) -> bool:
         """Return whether a source may replace the owner's value without force. It cannot replace it with the same."""
@@ -257,9 +264,10 @@ class _Rules:
             name = written.name
             if state.decide_write(self._source, name, value, self._precedence, force=written in granted).may_write:
                 continue
-            if value is not None and self._is_same_value(state.kind, name, value, state.get_value(name)):
+            defender = state.get_defender(name)
+            if value is not None and self._is_same_value(state.kind, name, value, defender.value):
                 continue
-            rival = state.owners[name]
+            rival = defender.owner
             if rival == self._source:  # Even the owner may not clear a value that another source also claims.
                 rival = state.list_other_holders(self._source, name)[0]
             yield _build_violation(written, state, rival, value)
@@ -328,7 +336,7 @@ class _Rules:
 def _build_violation(
     owned: NodeField, state: ObjectOwnership, rival: str, ours: Any, reviewed: OwnedValue | None = None
 ) -> _Violation:
-    claim = state.claims[rival]
+    claim = state.get_last_said(rival)
     return _Violation(owned, state.kind, owned.name in claim.links, rival, claim.get(owned.name), ours, reviewed)
 
 

@@ -10,6 +10,7 @@ from pydantic import SecretStr
 
 if TYPE_CHECKING:
     from ledger.app.admin.freezes import FreezeResult
+    from ledger.app.admin.resolve import ResolvedConflicts, SelectedValue
     from ledger.app.destinations import Target
     from ledger.app.reports.bindings import BindingView
     from ledger.app.reports.conflicts import ConflictView
@@ -124,7 +125,12 @@ class DailyBackend(Protocol):
         """Return the value, owner and last change of each field of an object."""
 
     async def find_conflicts(self, *, url: str | None, branch: str | None, resolved: bool) -> list[ConflictView]:
-        """Return the open conflicts and, with ``resolved``, those that precedence decides."""
+        """Return the open conflicts and, with ``resolved``, those that are decided."""
+
+    async def resolve_conflicts(
+        self, selection: Sequence[SelectedValue], *, url: str, branch: str, shown_at: int, reason: str
+    ) -> ResolvedConflicts:
+        """Choose values of the conflicts that a destination had at the position ``shown_at``."""
 
     async def check_drift(self, target: Target, kind: str | None) -> list[DriftView]:
         """Read one destination and return what differs from its baselines."""

@@ -16,6 +16,7 @@ from ledger.app.context import Context
 
 if TYPE_CHECKING:
     from ledger.app.admin.freezes import FreezeResult
+    from ledger.app.admin.resolve import ResolvedConflicts, SelectedValue
     from ledger.app.destinations import Target
     from ledger.app.reports.bindings import BindingView
     from ledger.app.reports.conflicts import ConflictView
@@ -179,6 +180,15 @@ class LocalDailyBackend:
         from ledger.app.reports.conflicts import find_conflicts
 
         return await find_conflicts(self.context, url=url, branch=branch, resolved=resolved)
+
+    async def resolve_conflicts(
+        self, selection: Sequence[SelectedValue], *, url: str, branch: str, shown_at: int, reason: str
+    ) -> ResolvedConflicts:
+        from ledger.app.admin.resolve import resolve_conflicts
+        from ledger.app.lookup import select_binding
+
+        row = await select_binding(await self.context.get_existing_ledger(), url, branch)
+        return await resolve_conflicts(self.context, row, selection, shown_at=shown_at, reason=reason)
 
     async def check_drift(self, target: Target, kind: str | None) -> list[DriftView]:
         from ledger.app.reports.drift import check_drift

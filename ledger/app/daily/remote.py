@@ -20,6 +20,7 @@ from uuid import UUID, uuid4
 from pydantic import SecretStr, TypeAdapter, ValidationError
 
 from ledger.app.admin.freezes import FreezeResult
+from ledger.app.admin.resolve import ResolvedConflicts, SelectedValue
 from ledger.app.backend.client import ApiClient
 from ledger.app.backend.messages import PackedPlan, RunPage
 from ledger.app.context import Context
@@ -222,6 +223,14 @@ class RemoteDailyBackend:
             page = await self._client.get(path, Page[ConflictView], resolved=resolved, all=True)
             conflicts += page.items
         return conflicts
+
+    async def resolve_conflicts(
+        self, selection: Sequence[SelectedValue], *, url: str, branch: str, shown_at: int, reason: str
+    ) -> ResolvedConflicts:
+        validate_decision_reason(self._context, reason)
+        [binding] = await _select_bindings(self._client, url, branch, one=True)
+        body = {"use": list(selection), "position": shown_at, "reason": reason}
+        return await self._client.post(f"bindings/{binding.id}/conflicts/resolve", ResolvedConflicts, body)
 
     async def check_drift(self, target: Target, kind: str | None) -> list[DriftView]:
         _refuse_config_file(target)

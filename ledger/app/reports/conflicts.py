@@ -6,7 +6,8 @@ needs only the claims in the ledger. :mod:`ledger.app.reports.drift` compares th
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from pydantic import Field
@@ -15,14 +16,19 @@ from ledger.app.context import Context
 from ledger.app.lookup import select_active_bindings
 from ledger.app.runs.branches import try_noticing_endings
 from ledger.audit.claims import describe_claims, read_claimed_nodes
-from ledger.core.models import View
+from ledger.core.errors import UsageError
+from ledger.core.models import Position, View
+from ledger.core.text import with_close_match
 from ledger.database.log import BindingRow
+from ledger.lifecycle.proposals import BRANCH_PREFIX
 from ledger.ownership.precedence import format_precedence_lines
 from ledger.ownership.rules import ConflictStatus
-from ledger.plan.describe import format_name
+from ledger.plan.describe import format_name, list_spellings
 from ledger.plan.model import NODE_ID
 from ledger.store.history import Node
 from ledger.store.ledger import Ledger
+
+_LIST = "list the conflicts with `apply-ledger conflicts`"
 
 
 class NodeView(View):
@@ -69,8 +75,10 @@ class ConflictView(NodeView):
     source: str
     value: Any
     status: ConflictStatus = Field(
-        description="Unless it is `open`, precedence decides: against `source`, or for it on its next run."
+        description="`overruled`: precedence or a person has decided against `source`. Its next run writes a value"
+        " that `prevails` by precedence, or that a person has `chosen`."
     )
+    position: Position = Field(description="The position of the log at which it had these values.")
     precedence_lines: dict[str, str] = Field(
         description="For both sources of an open conflict, the line of `[destination.precedence]` that prefers it."
     )
@@ -79,7 +87,7 @@ class ConflictView(NodeView):
 async def find_conflicts(
     context: Context, *, url: str | None = None, branch: str | None = None, resolved: bool = False
 ) -> list[ConflictView]:
-    """Return the open conflicts and, with ``resolved``, those that the recorded precedence decides."""
+    """Return the open conflicts and, with ``resolved``, those that precedence or a person has decided."""
     ledger = await context.get_existing_ledger()
     await try_noticing_endings(context, url)
     conflicts = []
@@ -89,7 +97,9 @@ async def find_conflicts(
 
 
 async def list_conflicts(ledger: Ledger, row: BindingRow, *, resolved: bool = False) -> list[ConflictView]:
-    """Return the open conflicts by kind, name and field. ``resolved`` adds those that precedence decides."""
+    """Return the open conflicts by kind, name and field. ``resolved`` adds those that are decided."""
+    await ledger.catch_up(row.id)
+    position = await ledger.get_projected_position(row.id)  # Read first, so that it is no newer than the values.
     conflicts = [item for item in await ledger.list_conflicts(row.id) if item.status == "open" or resolved]
     nodes = await read_claimed_nodes(ledger, row.id, {item.node_id: item.owned for item in conflicts})
     precedence = await ledger.read_precedence(row.id)
@@ -106,7 +116,62 @@ async def list_conflicts(ledger: Ledger, row: BindingRow, *, resolved: bool = Fa
             source=conflict.source,
             value=values[conflict.source],
             status=status,
+            position=position,
             precedence_lines=format_precedence_lines(precedence, owned.kind, conflict.field, parties),
         )
         views.append(view)
     return sorted(views, key=NodeView.get_sort_key)
+
+
+def select_conflicts(
+    found: Sequence[ConflictView], names: Sequence[str], fields: Collection[str], source: str
+) -> list[ConflictView]:
+    """Return all conflicts in the fields of some objects for which a person wants the value of ``source``.
+
+    Without ``fields``, that is the one field of each object in which the source has a conflict, preferably an open one.
+
+    Raises:
+        UsageError: A name matches no such conflict, or several objects, fields or destinations.
+    """
+    by_name: dict[str, list[ConflictView]] = defaultdict(list)
+    for item in found:
+        for spelling in {item.node_id, *list_spellings(item.kind, item.name)}:
+            by_name[spelling].append(item)
+
+    selected = []
+    for name in names:
+        if name not in by_name:
+            raise UsageError(f"No object named {with_close_match(name, by_name)} has a conflict.", next_action=_LIST)
+        # The branch of a proposal shows the same conflict as it will be after the merge.
+        matches = [item for item in by_name[name] if not item.branch.startswith(BRANCH_PREFIX)] or by_name[name]
+        node_ids = sorted({item.node_id for item in matches})
+        if len(node_ids) > 1:
+            raise UsageError(
+                f"Several objects named {name!r} have conflicts.",
+                next_action=f"add the kind to the name, or use one of these ids: {', '.join(node_ids)}",
+            )
+        wanted = _select_fields(name, matches, fields, source)
+        selected += [item for item in matches if item.field in wanted]
+    if len({(item.url, item.branch) for item in selected}) > 1:
+        raise UsageError("The conflicts are at several destinations.", next_action="choose one with --url and --branch")
+    return selected
+
+
+def _select_fields(name: str, conflicts: Sequence[ConflictView], fields: Collection[str], source: str) -> set[str]:
+    own = [item for item in conflicts if source in (item.owner, item.source)]
+    disputed = {item.field for item in own}
+    if not disputed:
+        raise UsageError(f"Source {source!r} has no conflict in {name!r}.", next_action=_LIST)
+    for field in fields:
+        if field not in disputed:
+            raise UsageError(f"Source {source!r} has no conflict in {field!r} of {name!r}.", next_action=_LIST)
+    if fields:
+        return set(fields)
+
+    candidates = {item.field for item in own if item.status == "open"} or disputed
+    if len(candidates) > 1:
+        raise UsageError(
+            f"{name!r} has conflicts in several fields: {', '.join(sorted(candidates))}.",
+            next_action="name those to resolve with --field",
+        )
+    return candidates

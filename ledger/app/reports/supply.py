@@ -28,7 +28,7 @@ from ledger.store.ledger import Ledger
 from ledger.store.ownership import ValueCount
 
 ValueStatus = Literal["owned", "agreed", "open", "resolved"]
-"""What became of a source's value. The last two are conflicts, and precedence decides a ``resolved`` one."""
+"""What became of a source's value. The last two are conflicts. Precedence or a person has ``resolved`` some."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,13 +93,20 @@ class Supply:
     precedence: Precedence
     counts: list[ValueCount]
 
+    @property
+    def is_proposal(self) -> bool:
+        """Whether the binding is the branch of a Proposed Change."""
+        return self.binding.branch.startswith(BRANCH_PREFIX)
+
     def get_status(self, count: ValueCount) -> ValueStatus:
         """Return what became of some values."""
         if count.source == count.owner:
             return "owned"
         if not count.differs:
             return "agreed"
-        status = decide_conflict(self.precedence, count.kind, count.field, owner=count.owner, source=count.source)
+        status = decide_conflict(
+            self.precedence, count.kind, count.field, owner=count.owner, source=count.source, choice=count.choice
+        )
         return "open" if status == "open" else "resolved"
 
     def select(self, status: ValueStatus, *, field: str | None = None, source: str | None = None) -> list[ValueCount]:
@@ -118,6 +125,13 @@ class Supply:
             fields = [self._add_up(kind, field, counts) for field, counts in by_field.items()]
             kinds.append(KindSupply(total, sorted(fields, key=Tally.get_sort_key)))
         return sorted(kinds, key=lambda item: item.total.get_sort_key())
+
+    def is_choosable(self, item: ClaimedValue) -> bool:
+        """Return whether a person can choose between the values of a conflict, or change an earlier choice."""
+        if self.is_proposal:
+            return False
+        claims = [item.owner, *item.others]
+        return len({self.precedence.rank(claim.source, item.node.kind, item.field) for claim in claims}) == 1
 
     def list_precedence_lines(self, kind: str, field: str) -> dict[str, str]:
         """Return the line of precedence that prefers each party to the open conflicts of a field, by source."""
@@ -161,7 +175,7 @@ async def list_supplies(ledger: Ledger) -> list[Supply]:
         if row.id not in in_use:
             continue
         supply = await read_supply(ledger, row)
-        if not row.branch.startswith(BRANCH_PREFIX) or any(count.differs for count in supply.counts):
+        if not supply.is_proposal or any(count.differs for count in supply.counts):
             supplies.append(supply)
     return sorted(supplies, key=lambda supply: not supply.select("open"))
 

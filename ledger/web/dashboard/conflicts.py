@@ -1,18 +1,26 @@
-"""The pages that show who supplies what: the conflicts, the fields of a kind, and the values behind a number."""
+"""The pages that show who supplies what: the conflicts, the fields of a kind, and the values behind a number.
+
+A conflict's button leads to a form that shows the values again and asks for a reason.
+"""
 
 from __future__ import annotations
 
 from typing import Annotated
 
-from fastapi import APIRouter, Query, Request
-from pydantic import Field
+from fastapi import APIRouter, Form, Query, Request
+from pydantic import BaseModel, Field, ValidationError
 from starlette.responses import Response
 
+from ledger.app.admin.resolve import SelectedValue, preview_choices, resolve_conflicts
 from ledger.app.reports.supply import ValueStatus, list_supplies, list_values, read_supply
-from ledger.web.auth import CAN_READ
+from ledger.core.errors import ApplyLedgerError
+from ledger.core.text import format_count
+from ledger.web.auth import CAN_DECIDE, CAN_READ, CSRF_CHECK, get_caller
+from ledger.web.dashboard.commands import render_form
 from ledger.web.dashboard.rendering import PageQuery, SearchText, render
-from ledger.web.parameters import BindingId, KindName, SourceName
-from ledger.web.service import Service
+from ledger.web.parameters import MAX_BIGINT, BindingId, KindName, SourceName
+from ledger.web.problems import build_validation_error
+from ledger.web.service import Service, WebService
 
 router = APIRouter(dependencies=[CAN_READ])
 
@@ -23,7 +31,7 @@ _TITLES: dict[ValueStatus, str] = {
     "owned": "Owned values",
     "agreed": "Values that agree with the owner",
     "open": "Open conflicts",
-    "resolved": "Conflicts resolved by precedence",
+    "resolved": "Resolved conflicts",
 }
 
 
@@ -40,6 +48,32 @@ class ValuesQuery(KindQuery):
     field: SearchText | None = None
     source: SourceName | None = None
     start: Annotated[int, Field(ge=0, le=2**31)] = 0
+
+
+class SelectionQuery(PageQuery):
+    """The values to use, each as ``SOURCE:NODE_ID:FIELD``."""
+
+    use: list[str] = Field(default_factory=list)
+
+
+class ResolveForm(BaseModel):
+    """The same values with a reason, and the position of the log at which the form has shown them."""
+
+    use: list[str] = Field(default_factory=list)
+    position: Annotated[int, Field(ge=0, le=MAX_BIGINT)] = 0
+    reason: str = ""
+
+    def parse_selection(self) -> list[SelectedValue]:
+        """Return the values to use, or raise ``UsageError``."""
+        selection = []
+        for key in dict.fromkeys(self.use):  # With three sources, the owner's value is in two rows.
+            source, _, rest = key.partition(":")
+            node_id, _, field = rest.partition(":")
+            try:
+                selection.append(SelectedValue(node_id=node_id, field=field, source=source))
+            except ValidationError as exc:
+                raise build_validation_error(exc.errors()) from None
+        return selection
 
 
 @router.get("/conflicts")
@@ -80,4 +114,50 @@ async def show_values(
         page=await list_values(service.ledger, supply, counts, start=query.start, limit=VALUES_PER_PAGE),
         query=query,
         end=query.start + VALUES_PER_PAGE,
+    )
+
+
+@router.get("/bindings/{binding_id}/resolve", dependencies=[CAN_DECIDE])
+async def show_resolve_form(
+    request: Request, service: Service, binding_id: BindingId, query: Annotated[SelectionQuery, Query()]
+) -> Response:
+    """Show the selected values beside those of all other sources, and ask for a reason."""
+    get_caller(request).require_all_sources("resolve a conflict")
+    service.require_writable()
+    return await _render_resolve_form(request, service, binding_id, ResolveForm(use=query.use))
+
+
+@router.post("/bindings/{binding_id}/resolve", dependencies=[CAN_DECIDE, CSRF_CHECK])
+async def resolve(
+    request: Request, service: Service, binding_id: BindingId, form: Annotated[ResolveForm, Form()]
+) -> Response:
+    """Record the choices and say what happens next. If a value has changed, show the form with the new one."""
+    caller = get_caller(request)
+    caller.require_all_sources("resolve a conflict")
+    context = service.act_as(caller)
+    row = await service.get_binding_row(binding_id)
+    selection = form.parse_selection()
+    try:
+        result = await resolve_conflicts(context, row, selection, shown_at=form.position, reason=form.reason)
+    except ApplyLedgerError as exc:
+        return await _render_resolve_form(request, service, binding_id, form, exc)
+    title = f"Resolved {format_count(result.count, 'conflict')}"
+    return render(request, "resolved.html", title=title, current="/conflicts", result=result)
+
+
+async def _render_resolve_form(
+    request: Request, service: WebService, binding_id: int, form: ResolveForm, error: ApplyLedgerError | None = None
+) -> Response:
+    row = await service.get_binding_row(binding_id)
+    ownership, previews = await preview_choices(service.ledger, row, form.parse_selection())
+    return render_form(
+        request,
+        "resolve.html",
+        title=f"Resolve {format_count(len(previews), 'conflict')}",
+        current="/conflicts",
+        error=error,
+        entered=form.model_dump(),
+        binding_id=binding_id,
+        position=ownership.position,
+        previews=previews,
     )

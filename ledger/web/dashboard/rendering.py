@@ -84,6 +84,12 @@ class Frame:
         return self.accepts_commands and self.caller is not None and self.caller.has(Permission.OPERATE)
 
     @property
+    def can_decide_for_all(self) -> bool:
+        """Whether the user may make a decision that binds every source."""
+        caller = self.caller
+        return self.accepts_commands and caller is not None and caller.has(Permission.DECIDE) and caller.sources is None
+
+    @property
     def can_read_events(self) -> bool:
         """Whether the user may read events and the history of objects."""
         return self.caller is not None and self.caller.can_read_events

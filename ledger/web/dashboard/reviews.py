@@ -131,7 +131,8 @@ def _list_offered_decisions(run: Run, caller: Caller) -> list[str]:
         return decisions
     if Role.APPROVER not in caller.roles:
         return []
-    if approval.request.needs_approver and run.committer.is_same_person(caller.principal):
+    committers = [run.committer, *approval.request.choosers]
+    if approval.request.needs_approver and any(caller.principal.is_same_person(person) for person in committers):
         # Those who committed a plan may reject it, but not approve it.
         return [decision for decision in decisions if decision == "reject"]
     return decisions

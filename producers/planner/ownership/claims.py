@@ -159,7 +159,8 @@ class _ChangeBuilder:
         # A field changes its owner only when a claim is recorded, so a takeover records even an unchanged claim.
         state, node = context.claims.get(object_id), context.destination.nodes.get(object_id)
         forced = [name for name in self._forced.get(object_id, ()) if name in asserted]
-        has_free_field = state is not None and any(name not in state.owners for name in asserted)
+        kept_out = state.list_kept_out(context.source, stated, context.claims.precedence) if state else []
+        has_free_field = state is not None and bool(set(asserted).difference(state.owners, kept_out))
         takes_over = bool(forced) or has_free_field or _outranks_an_owner(context, object_id, asserted)
         is_changed = takes_over or not _is_same(claim, previous)
 
@@ -189,6 +190,7 @@ class _ChangeBuilder:
             node=self._planned.get_target(object_id),
             claim=claim,
             forced=sorted(forced),
+            chosen=state.list_chosen(context.source, claim, forced) if state else [],
             replaced=replaced,
             vacated=vacated,
             agreed=agreed,

@@ -1,7 +1,7 @@
 """Conflicts: take the values that other sources own out of the desired objects.
 
 A *conflict* is a value of this source that differs from that of the field's owner. It is *lost* unless this source has
-precedence or forces it. A lost value is skipped, and the rest of its object is still written.
+precedence, was chosen or forces it. A lost value is skipped, and the rest of its object is still written.
 
 A link is owned on each of its single ends, and is lost if it loses on either. A site that lists device sw1 therefore
 conflicts with a source that gives sw1 another site. A link without a single end, like a tag, never conflicts.
@@ -32,7 +32,7 @@ class Settlement(NamedTuple):
 
     Attributes:
         objects: The objects with their conflicts, and without the values that have lost.
-        forced: The fields that ``--force-conflicts`` takes over, by node.
+        forced: The fields that ``--force-conflicts`` or a person's choice takes over, by node.
         lost_links: The ends on which each link has lost.
     """
 
@@ -69,7 +69,7 @@ def settle_conflicts(
     for item in objects.values():
         conflicts = _find_conflicts(context, matches, item)
         for conflict in conflicts:
-            if conflict.details.status == "forced":
+            if conflict.details.is_forced:
                 owned_id, owned_field = conflict.end
                 forced[owned_id].add(owned_field)
             if conflict.details.is_lost and conflict.peer is not None:
@@ -100,9 +100,9 @@ def list_writable(item: DesiredObject, names: Iterable[str]) -> list[str]:
 
 def _find_conflicts(context: PlanningContext, matches: Matches, item: DesiredObject) -> list[_Conflict]:
     conflicts = []
-    owned_by_others = context.claims.list_fields_owned_by_others(item.id)
+    disputable = context.claims.list_disputable_fields(item.id)
     for name in list_writable(item, item.values):
-        if name in owned_by_others:
+        if name in disputable:
             conflicts += _find_value_conflicts(context, (item.id, name), item.values[name])
     for name in list_writable(item, item.peers):  # Even if the object is not shared, a peer may be.
         for peer in item.peers[name]:
@@ -122,29 +122,36 @@ def _find_link_conflicts(
     """Return the conflicts on the ends of a link. If it loses on one end, what it wins on the other does not count."""
     object_id, name = row_end
     pointer = matches.get_pointer(peer)
-    if context.claims.shared.isdisjoint((object_id, pointer.id)):
+    node_ids = object_id, pointer.id
+    if context.claims.shared.isdisjoint(node_ids) and context.claims.unstated_by_others.isdisjoint(node_ids):
         return []
     conflicts = []
     for end, points_to in context.find_single_ends(kind, row_end, pointer).items():
         if details := _compare_with_owner(context, end, points_to):
             conflicts.append(_Conflict(name, peer, end, details))
     lost = [conflict for conflict in conflicts if conflict.details.is_lost]
-    return lost or conflicts
+    if not lost:
+        return conflicts
+    # A chosen end waits for the other one. It must stay in the claim, as a lost end does, or the choice would lapse.
+    for conflict in conflicts:
+        if conflict.details.status == "chosen":
+            lost.append(conflict._replace(details=conflict.details.model_copy(update={"status": "overruled"})))
+    return lost
 
 
 def _compare_with_owner(context: PlanningContext, end: End, value: Any) -> FieldConflict | None:
     object_id, name = end
-    if name not in context.claims.list_fields_owned_by_others(object_id):
+    if name not in context.claims.list_disputable_fields(object_id):
         return None
-    state = context.claims.get_shared(object_id)
+    state = context.claims.get(object_id)
     if state is None:
         return None
     force = context.options.force_conflicts
     status = state.decide_write(context.source, name, value, context.claims.precedence, force=force).conflict
     if status is None:
         return None
-    owner, owner_value = state.owners[name], state.get_value(name)
-    return FieldConflict(field=name, value=value, owner=owner, owner_value=owner_value, status=status)
+    defender = state.get_defender(name)
+    return FieldConflict(field=name, value=value, owner=defender.owner, owner_value=defender.value, status=status)
 
 
 # Reporting them
@@ -169,7 +176,7 @@ def _attach_conflicts(
             peer_row = matches.get_row(owned_id)
             if peer_row is not None and peer_row.peers.get(owned_field):
                 continue  # That row reports it.
-            forced_id = owned_id if conflict.details.status == "forced" else None  # A review finds the claim by it.
+            forced_id = owned_id if conflict.details.is_forced else None  # A review finds the claim by it.
             update["peer"] = ConflictPeer(**conflict.peer.to_json(), destination_id=forced_id)
             update["value"] = item.row.ref.to_json()
         reported.append(conflict.details.model_copy(update=update))

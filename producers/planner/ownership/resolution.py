@@ -30,7 +30,7 @@ class Resolution:
         claimed: The objects as the source wants them. A value that loses is still claimed, so that it can take over
             when its owner lets go.
         written: The objects as the plan writes them.
-        forced: The fields that ``--force-conflicts`` takes over, by node.
+        forced: The fields that ``--force-conflicts`` or a person's choice takes over, by node.
         lost_links: The ends on which each link lost a conflict. Such a link is claimed, but not written.
     """
 

@@ -154,7 +154,7 @@ class WantedPlan:
 
     def could_plan_claim(self, earlier: HeldClaim) -> bool:
         """Return whether nothing keeps this plan from having an earlier claim, if the source still asks for it."""
-        forced = {(earlier.target, name) for name in earlier.change.forced}
+        forced = {(earlier.target, name) for name in earlier.change.forced_by_option}
         return earlier.target not in self._skipped_nodes and forced.isdisjoint(self._conflicting_fields)
 
     def _could_plan_create(self, earlier: HeldChange) -> bool:

@@ -1,0 +1,187 @@
+"""Resolving conflicts: recording whose value a person has chosen, and starting the passes that act on it.
+
+Nothing here writes to the destination. :mod:`ledger.ownership.choices` describes what a choice means for later passes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Annotated, NamedTuple
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from ledger.app.context import Context
+from ledger.app.reports.conflicts import NodeView
+from ledger.app.runs.decisions import validate_decision_reason
+from ledger.app.sync.schedules import trigger_sync
+from ledger.audit.claims import FieldClaim, describe_claims, read_claimed_nodes
+from ledger.core.errors import ApplyLedgerError, ConflictError, UsageError
+from ledger.core.models import Position, View
+from ledger.database.log import BindingRow
+from ledger.events.catalog import ChosenValue, ConflictResolved, Precedence
+from ledger.events.commit import SourceName
+from ledger.lifecycle.proposals import BRANCH_PREFIX
+from ledger.ownership.rules import ObjectOwnership, Ownership
+from ledger.plan.describe import escape_name, format_object
+from ledger.store.ledger import Ledger
+from ledger.store.syncs import SyncTarget
+
+MAX_CHOICES = 500
+"""The number of conflicts that one decision can resolve. They must fit into one event."""
+
+_LOOK_AGAIN = "look at the conflicts again, and choose between the values that they have now"
+_Name = Annotated[str, Field(min_length=1, max_length=256, pattern=r"^[^\x00]*$")]
+
+
+class SelectedValue(BaseModel):
+    """The value that a source has for a field of an object."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    node_id: _Name
+    field: _Name
+    source: SourceName
+
+
+class NextPass(View):
+    """A pass that writes a chosen value, or that stops reporting an overruled one as a problem."""
+
+    source: str
+    is_triggered: bool = Field(description="Whether a worker is about to run it. Otherwise a person must act.")
+    message: str
+
+
+class ResolvedConflicts(View):
+    """A recorded decision about some conflicts."""
+
+    position: Position
+    count: int
+    passes: list[NextPass]
+
+
+class ChoicePreview(NamedTuple):
+    """A selected value with its object, and what every source says about the field."""
+
+    selected: SelectedValue
+    node: NodeView
+    claims: list[FieldClaim]
+
+    @property
+    def subject(self) -> str:
+        """The field and its object, as a message names them."""
+        return f"{escape_name(self.selected.field)} of {format_object(self.node.kind, self.node.identity)}"
+
+
+async def preview_choices(
+    ledger: Ledger, row: BindingRow, selection: Sequence[SelectedValue]
+) -> tuple[Ownership, list[ChoicePreview]]:
+    """Return the present ownership of the selected objects, and the values between which each choice decides.
+
+    Raises:
+        UsageError: The selection is empty or too large, or has two values for one field.
+        ConflictError: A value is in no conflict, precedence decides against it, or the branch is that of a proposal.
+    """
+    _validate_selection(selection)
+    if row.branch.startswith(BRANCH_PREFIX):  # A choice would be lost when the next pass replaces the proposal.
+        raise ConflictError(
+            "These conflicts exist only in a Proposed Change.",
+            next_action="merge it, and then resolve them on the default branch",
+        )
+    ownership = await ledger.read_ownership(row.id, {selected.node_id for selected in selection})
+    nodes = await read_claimed_nodes(ledger, row.id, ownership.objects)
+
+    previews = []
+    for selected in selection:
+        owned = ownership.get_without_blanks(selected.node_id)
+        if owned is None or selected.node_id in ownership.inherited:
+            raise ConflictError(f"A selected object has no conflict at {row.binding}.", next_action=_LOOK_AGAIN)
+        node = NodeView(**NodeView.describe_claimed(row, selected.node_id, owned.kind, nodes))
+        preview = ChoicePreview(selected, node, describe_claims(owned, selected.field, ownership.precedence, nodes))
+        _require_choosable(preview, owned, ownership.precedence)
+        previews.append(preview)
+    return ownership, previews
+
+
+def _validate_selection(selection: Sequence[SelectedValue]) -> None:
+    if not selection:
+        raise UsageError("No value is selected.", next_action="select the value to use in each conflict")
+    if len(selection) > MAX_CHOICES:
+        raise UsageError(
+            f"One decision can resolve at most {MAX_CHOICES} conflicts.",
+            next_action="select fewer, or give the source precedence in the settings",
+        )
+    fields = {(selected.node_id, selected.field) for selected in selection}
+    if len(fields) < len(selection):
+        raise UsageError("Two values of one field are selected.", next_action="select one value in each conflict")
+
+
+def _require_choosable(preview: ChoicePreview, owned: ObjectOwnership, precedence: Precedence) -> None:
+    source, field = preview.selected.source, preview.selected.field
+    parties = owned.collect_disputed_values(field)
+    if source not in parties:
+        raise ConflictError(f"Source '{source}' has no conflict in {preview.subject}.", next_action=_LOOK_AGAIN)
+    for rival in parties:
+        if precedence.outranks(rival, source, owned.kind, field):
+            raise ConflictError(
+                f"The settings give '{rival}' precedence over '{source}' for {preview.subject}.",
+                next_action=f"correct the value in {rival}, or change [destination.precedence]",
+            )
+
+
+async def resolve_conflicts(
+    context: Context, row: BindingRow, selection: Sequence[SelectedValue], *, shown_at: int, reason: str
+) -> ResolvedConflicts:
+    """Record the choice of all selected values or of none, and trigger the scheduled passes that it affects.
+
+    ``shown_at`` is the position of the log at which the person has seen the conflicts.
+
+    Raises:
+        UsageError: The reason is empty, or see :func:`preview_choices`.
+        ConflictError: A conflict has other values than it had at ``shown_at``, or see :func:`preview_choices`.
+    """
+    validate_decision_reason(context, reason)
+    ledger = await context.get_existing_ledger()
+    ownership, previews = await preview_choices(ledger, row, selection)
+    shown = await ledger.read_ownership_at(row.id, shown_at, list(ownership.objects))
+
+    choices = []
+    affected_sources: set[str] = set()
+    for preview in previews:
+        owned, field = ownership.objects[preview.selected.node_id], preview.selected.field
+        digest = owned.hash_disputed_values(field)
+        _require_shown(preview, digest, shown)
+        choices.append(ChosenValue(**dict(preview.selected), kind=owned.kind, values_digest=digest))
+        affected_sources.update(conflict.source for conflict in owned.iter_conflicts() if conflict.field == field)
+
+    body = ConflictResolved(choices=choices, reason=reason, **context.principal.to_fields())
+    position = await ledger.record_choices(row.id, body)
+    await ledger.catch_up(row.id)
+    passes = [await _start_pass(context, row, source) for source in sorted(affected_sources)]
+    return ResolvedConflicts(position=position, count=len(choices), passes=passes)
+
+
+def _require_shown(preview: ChoicePreview, digest: str, shown: Mapping[str, ObjectOwnership]) -> None:
+    earlier = shown.get(preview.selected.node_id)
+    if earlier is None or earlier.hash_disputed_values(preview.selected.field) != digest:
+        raise ConflictError(
+            f"The values for {preview.subject} have changed since they were shown.", next_action=_LOOK_AGAIN
+        )
+
+
+async def _start_pass(context: Context, row: BindingRow, source: str) -> NextPass:
+    ledger = await context.get_ledger()
+    names = await ledger.list_schedule_names(SyncTarget(source, row.url, row.branch))
+    if not names:
+        message = f"To finish, run `apply-ledger sync` with the file of {source}, which has no schedule."
+        return NextPass(source=source, is_triggered=False, message=message)
+    try:
+        status = await trigger_sync(context, names[0], retry=False)
+    except ApplyLedgerError as error:  # The choice stands, even if the sync is paused.
+        return NextPass(source=source, is_triggered=False, message=f"{error.message} To finish, {error.next_action}.")
+    if status.freeze:
+        message = f"{status.freeze.describe()} A pass of {source} starts when it is unfrozen."
+        return NextPass(source=source, is_triggered=False, message=message)
+    if status.is_unattended:
+        message = f"No worker runs the schedule of {source}. To finish, start one with `apply-ledger up`."
+        return NextPass(source=source, is_triggered=False, message=message)
+    return NextPass(source=source, is_triggered=True, message=f"A pass of {source} starts now.")
