@@ -313,7 +313,7 @@ create index event_of_rare_kind on ledger.event (kind, binding_id, position)
 -- The present address of a server.
 create index event_server_by_time on ledger.event (recorded_at) where kind = 'server.identified';
 
--- The full content of lists that were truncated in an event.
+-- What an event has only the digest of: the texts of a refusal or an error, and the whole of a truncated list.
 create table ledger.detail (
     sha256 bytea primary key,
     data bytea not null check (length(data) <= 64 * 1024 * 1024),
@@ -452,7 +452,7 @@ begin
 end
 $$;
 
--- Store the full content of a truncated list, and return its SHA-256.
+-- Store a detail, and return its SHA-256.
 create function ledger.store_detail(p_data bytea) returns bytea
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin

@@ -129,6 +129,7 @@ class RunHistory:
                 body=event.body,
                 prev_hash=b"",
                 hash=b"",
+                detail=event.detail,
             )
         )
 

@@ -7,7 +7,7 @@ therefore costs one transaction, and at most one operation is ever uncertain (G4
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from consumers.writer.history import RunHistory
 from consumers.writer.lease import LeaseKeeper, run_to_completion
@@ -30,6 +30,7 @@ from ledger.events.catalog import (
     new_event,
     new_outcome,
 )
+from ledger.events.details import detach_texts
 from ledger.store.inbox import CommandState
 
 Outcome = OperationApplied | OperationFailed | OperationUnknown
@@ -85,6 +86,7 @@ class RunLog:
 
     def _queue_for_attempt(self, attempt: AttemptKey, body: OutcomeBody | WriteObserved) -> None:
         lease = self.keeper.lease
+        body, detail = detach_texts(body)
         event = new_outcome(
             body,
             url=lease.url,
@@ -94,7 +96,7 @@ class RunLog:
             ordinal=attempt.ordinal,
             attempt=attempt.number,
         )
-        self._queue(event)
+        self._queue(replace(event, detail=detail))
 
     async def skip(self, operation_id: str, ordinal: int) -> None:
         """Queue the outcome of a recorded delete, which is never sent. Consecutive ones share an append."""
@@ -106,7 +108,9 @@ class RunLog:
         """Queue an event of the run itself. See :func:`new_event` for ``kind``."""
         lease, history = self.keeper.lease, self.history
         key = len(history.endings)  # A resumed run repeats kinds of events, and each needs an id of its own.
-        self._queue(new_event(body, kind=kind, url=lease.url, branch=lease.branch, run_id=history.run_id, key=key))
+        body, detail = detach_texts(body)
+        event = new_event(body, kind=kind, url=lease.url, branch=lease.branch, run_id=history.run_id, key=key)
+        self._queue(replace(event, detail=detail))
 
     def add_ending(self, kind: EventKind, failed_operation: str | None = None) -> None:
         """Queue a terminal event that accounts for every operation (G3)."""

@@ -24,7 +24,7 @@ from ledger.audit.history import ValueChange
 from ledger.audit.lookup import Identity, Notify, ObjectSelector, find_nodes, parse_selector, require_known_kind
 from ledger.audit.reasons import build_reason_pattern
 from ledger.core.errors import NotFoundError, TamperingError, UsageError
-from ledger.core.models import Position, View
+from ledger.core.models import Position
 from ledger.core.principal import Principal
 from ledger.core.text import escape_text, with_close_match
 from ledger.database.connections import Record
@@ -33,7 +33,8 @@ from ledger.events.commit import format_utc
 from ledger.lifecycle.run import Run
 from ledger.plan.canonical import object_key, same_bytes
 from ledger.plan.coverage import EditAuthor, SourceEdit, select_source_edits
-from ledger.plan.describe import format_value, has_peers
+from ledger.plan.describe import SENSITIVE, format_value, has_peers, mask_fields, mask_value
+from ledger.plan.masking import Maskable
 from ledger.plan.records import asserted_fields
 from ledger.store.changes import WHOLE_LOG, ChangeKey, LoggedRun, Selection
 from ledger.store.history import Action, Node, RecordedMerge
@@ -70,7 +71,7 @@ class ChangeFilter:
         return replace(self, selector=replace(selector, kind=selector.kind or self.kind))
 
 
-class FieldChange(View):
+class FieldChange(Maskable):
     """One field that a run has written, or may have written."""
 
     time: datetime = Field(description="When the write was recorded or, if it was made on a branch, its merge.")
@@ -120,10 +121,21 @@ class FieldChange(View):
         """Its place in the history."""
         return ChangeKey(self.position, self.branch_position, self.node_key, self.field or "")
 
+    def mask(self) -> Self:
+        """Return a copy with secrets masked."""
+        if self.field is None:
+            return self.model_copy(update={"new": mask_fields(self.new)})
+        old, new = mask_value(self.field, self.old), mask_value(self.field, self.new)
+        if old is self.old and new is self.new:  # As for most changes, of which a report can have millions.
+            return self
+        return self.model_copy(update={"old": old, "new": new})
+
 
 def label_equal_values(change: FieldChange | ValueChange) -> str | None:
     """Return the note to show instead of a checked old value that equals the new one, or else None."""
     if not change.is_old_checked or not same_bytes(change.old, change.new):
+        return None
+    if change.new == SENSITIVE:  # Any two masked values look equal.
         return None
     # The old value of a link has only the name of its peer, and the new peer may have taken over that name.
     return "same name" if has_peers(change.new) else "unchanged"

@@ -5,6 +5,7 @@
     manifest.json      the binding and its head; written last, so an incomplete export has none
     events.ndjson      every event, as ``replay`` prints it
     plans/RUN/         the stored files of each run's plan
+    details/SHA256     the texts of each refusal and error; an export is valid without them
     branches/NAME/     the events and plans of each merged branch, up to its last merge
     checkpoint.json    a signature of the head, or else the latest checkpoint, if there is one
     *.parquet          tables for analysts, which are derived from the files above
@@ -47,6 +48,7 @@ from ledger.core.text import shorten_text
 from ledger.database.log import BindingRow
 from ledger.events.catalog import BranchClosed, Checkpoint, EventKind, StoredEvent
 from ledger.events.commit import format_utc
+from ledger.events.details import find_detail_digest
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import translate_write_errors
 from ledger.store.ledger import Ledger
@@ -57,6 +59,7 @@ if TYPE_CHECKING:
 
 MANIFEST_FILE = "manifest.json"
 EVENTS_FILE = "events.ndjson"
+DETAILS_FOLDER = "details"
 CHECKPOINT_FILE = "checkpoint.json"
 _MAX_FILE_NAME_BYTES = 255
 _MAX_RECORD_BYTES = 8 * 1024**2
@@ -197,7 +200,7 @@ async def _open_log(export: Path, head: LogHead) -> tuple[AsyncIterator[StoredEv
 
     async def iter_events() -> AsyncIterator[StoredEvent]:
         for event in _read_events(folder):
-            yield event
+            yield _read_detail(folder, event)
 
     async def load_plan(run_id: str) -> PlanFiles | None:
         return _read_plan(folder / "plans" / run_id)
@@ -230,6 +233,7 @@ async def _write_log(ledger: Ledger, head: LogHead, folder: Path, progress: Prog
     with (folder / EVENTS_FILE).open("wb") as file:
         async for event in events:
             file.write(encode_event_line(event))
+            _write_detail(folder, event)
             # The run id in a valid commit is safe as a folder name. The column could hold anything.
             if commit := parse_commit(event):
                 if files := await load_plan(commit.run_id):
@@ -244,6 +248,23 @@ async def _write_log(ledger: Ledger, head: LogHead, folder: Path, progress: Prog
 def _parse_merge(event: StoredEvent) -> BranchClosed | None:
     body = parse_valid_body(event) if event.kind == EventKind.BRANCH_CLOSED else None
     return body if isinstance(body, BranchClosed) and body.merged else None
+
+
+def _write_detail(folder: Path, event: StoredEvent) -> None:
+    if event.detail is not None and (digest := find_detail_digest(event)):
+        (folder / DETAILS_FOLDER).mkdir(exist_ok=True)
+        (folder / DETAILS_FOLDER / digest).write_bytes(event.detail)
+
+
+def _read_detail(folder: Path, event: StoredEvent) -> StoredEvent:
+    digest = find_detail_digest(event)
+    if digest is None:
+        return event
+    try:
+        with (folder / DETAILS_FOLDER / digest).open("rb") as file:
+            return event._replace(detail=file.read(_MAX_RECORD_BYTES))
+    except OSError:
+        return event
 
 
 def _write_plan(folder: Path, run_id: str, files: PlanFiles) -> None:

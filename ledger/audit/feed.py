@@ -105,6 +105,9 @@ class OperationMessage(ObjectChange, FeedMessage):
     outcome: Outcome = Field(description="`unknown` is in doubt. `skipped` is a delete that was only recorded.")
     effect: Effect | None = Field(description="What a check has found, if Infrahub did not confirm the write.")
     error: str | None = Field(description="The code of the error, if Infrahub did not confirm the write.")
+    error_message: str | None = Field(
+        default=None, description="The text of that error with Infrahub's reason, in which secrets are masked."
+    )
     source_edits: list[SourceEdit] = Field(description="Who changed the row in the source, according to the source.")
     cascade: list[ObjectChange] = Field(default=[], description="The other objects that a delete removed or unlinked.")
     merge: RecordedMerge | None = Field(description="The merge that brought the write here from another branch.")
@@ -221,7 +224,7 @@ async def _load_changes(
             for change in page:
                 found_at = Order(change.position, change.branch_position)
                 if found_at in changes:
-                    changes[found_at].append(change)
+                    changes[found_at].append(change.mask())
             if len(page) < PAGE_SIZE:
                 return changes
             after = page[-1].key
@@ -261,6 +264,7 @@ def _build_operation(
         outcome=attempt.outcome,
         effect=attempt.effect,
         error=attempt.error,
+        error_message=attempt.message and attempt.message[:_MAX_REASON_LENGTH],
         source_edits=source_edits,
         cascade=[_describe_object(object_changes) for object_changes in cascade.values()],
         merge=merge,

@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from itertools import chain
-from typing import Any
+from typing import Any, Self
 
 from pydantic import Field
 
@@ -31,6 +31,8 @@ from ledger.events.catalog import Effect
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.claims import rename_keys
 from ledger.plan.coverage import EditAuthor, SourceEdit
+from ledger.plan.describe import mask_value
+from ledger.plan.masking import Maskable, mask_result
 from ledger.plan.model import NODE_ID
 from ledger.plan.records import asserted_fields, observed_values
 from ledger.store.history import (
@@ -77,7 +79,7 @@ class Cause(View):
     name: str
 
 
-class HistoryEntry(View):
+class HistoryEntry(Maskable):
     """One attempt to write an object."""
 
     position: Position = Field(description="The event of the outcome or, for a write on a branch, of its merge.")
@@ -114,6 +116,14 @@ class HistoryEntry(View):
     )
     changes: dict[str, ValueChange]
 
+    def mask(self) -> Self:
+        """Return a copy with secrets masked."""
+        changes = {}
+        for field, change in self.changes.items():
+            values = {"old": mask_value(field, change.old), "new": mask_value(field, change.new)}
+            changes[field] = change.model_copy(update=values)
+        return self.model_copy(update={"changes": changes})
+
 
 class History(View):
     """The attempts to write an object, newest first."""
@@ -129,7 +139,7 @@ class History(View):
     )
 
 
-class FieldBlame(View):
+class FieldBlame(Maskable):
     """The value of a field and its origin."""
 
     field: str
@@ -149,6 +159,11 @@ class FieldBlame(View):
     inherited_from: int | None = Field(
         default=None, description="On a branch: the default branch's binding, if `last_change` is from there."
     )
+
+    def mask(self) -> Self:
+        """Return a copy with secrets masked."""
+        entries = mask_result({"last_change": self.last_change, "in_doubt": self.in_doubt})
+        return self.model_copy(update={"value": mask_value(self.field, self.value), **entries})
 
 
 class Blame(View):

@@ -44,6 +44,7 @@ from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import describe_source_edits
 from ledger.plan.describe import format_value
 from ledger.plan.holds import Hold
+from ledger.plan.masking import mask_result
 from ledger.store.changes import LoggedRun, Selection
 from ledger.store.ledger import Ledger
 
@@ -244,8 +245,9 @@ async def _iter_writes(ledger: Ledger, selection: Selection) -> AsyncIterator[li
     """Yield pages of whole writes. The last write of a page of changes may continue on the next."""
     last: Write = []
     async for page in iter_pages(ledger, [selection]):
-        groups = groupby(last + page, lambda change: (change.position, change.branch_position, change.node_key))
-        *complete, last = [list(changes) for _, changes in groups]
+        changes = last + mask_result(page)
+        groups = groupby(changes, lambda change: (change.position, change.branch_position, change.node_key))
+        *complete, last = [list(write) for _, write in groups]
         if complete:
             yield complete
     if last:

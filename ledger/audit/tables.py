@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 from ledger.audit.records import get_text, parse_commit, try_parse_json
 from ledger.audit.verify import PlanFiles, describe_row
 from ledger.core.principal import Principal
-from ledger.events.catalog import StoredEvent
+from ledger.events.catalog import EVENT_COLUMNS, StoredEvent
 from ledger.events.commit import PlanCommit
 from ledger.lifecycle.approvals import APPROVAL_KINDS, Approval, fold_approval
 from ledger.plan.canonical import canonical_json_text
@@ -168,7 +168,8 @@ def _compare_rows(table: Table, found_rows: Iterator[dict[str, Any]]) -> Iterato
 
 
 def _build_event_row(event: StoredEvent) -> dict[str, Any]:
-    return event._asdict() | {"event_id": str(event.event_id), "body": event.body.decode()}
+    columns = {name: getattr(event, name) for name in EVENT_COLUMNS}
+    return columns | {"event_id": str(event.event_id), "body": event.body.decode()}
 
 
 def _iter_runs(events: Iterable[StoredEvent]) -> Iterator[tuple[StoredEvent, PlanCommit, Approval | None]]:

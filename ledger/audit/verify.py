@@ -52,6 +52,7 @@ from ledger.events.catalog import (
 )
 from ledger.events.chain import ChainVerifier
 from ledger.events.commit import PlanCommit
+from ledger.events.details import attach_texts
 from ledger.lifecycle.approval_rules import match_approval_rules
 from ledger.lifecycle.approvals import APPROVAL_KINDS, Approval, fold_approval
 from ledger.lifecycle.proposals import get_branch_name, must_be_proposed
@@ -469,6 +470,8 @@ class _LogVerifier:
         if body is None:
             message = f"It is not a valid {event.kind} event of a known version."
             self.report.add_problem(Check.EVENTS, event.position, message)
+        elif event.detail is not None:
+            self._check_detail(event, body)
         elif isinstance(body, PolicyChanged):
             self._policy = body
         elif isinstance(body, Checkpoint):
@@ -519,6 +522,12 @@ class _LogVerifier:
 
     def _get_hash(self, position: int) -> bytes:
         return bytes(self._hashes[(position - 1) * _HASH_BYTES : position * _HASH_BYTES]) if position > 0 else b""
+
+    def _check_detail(self, event: StoredEvent, body: Body) -> None:
+        try:
+            attach_texts(body, event.detail)
+        except ValueError:
+            self.report.add_problem(Check.EVENTS, event.position, "The texts that are kept beside it were changed.")
 
     def _check_recorded_checkpoint(self, event: StoredEvent, checkpoint: Checkpoint) -> None:
         """Check a checkpoint in the log. It can reveal a rewrite, but not rule one out: a forger would omit it."""

@@ -42,6 +42,8 @@ class Remedy(StrEnum):
 class Finding(BaseModel):
     """One problem, as it is displayed and as ``plan.refused`` stores it. ``code`` is the name of its error class."""
 
+    # Only ``message``, ``expected`` and ``found`` may quote a value that is no identifier. The log has the others.
+
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
 
     code: str

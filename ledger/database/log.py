@@ -11,6 +11,7 @@ from typing import Any
 from ledger.core.binding import DestinationBinding
 from ledger.database.connections import PAGE_SIZE, Record, Session, build_record
 from ledger.events.catalog import NewEvent, StoredEvent
+from ledger.events.details import find_detail_digest
 
 UNREGISTERED_ID = 0
 """An id that no binding has. Queries treat it as an empty log."""
@@ -190,14 +191,14 @@ class BindingQueries:
             rows = await self._session.fetch_all("events_of_run", *window, run_id)
         else:
             rows = await self._session.fetch_all("events_of_operation", *window, run_id, operation_id)
-        return [parse_event(row) for row in rows]
+        return await load_details(self._session, [parse_event(row) for row in rows])
 
     async def list_events_of_kinds(
         self, binding_id: int, after: int, until: int, kinds: Collection[str], limit: int | None = PAGE_SIZE
     ) -> list[StoredEvent]:
         """Return the events of these kinds in ``(after, until]``."""
         rows = await self._session.fetch_all("events_of_kinds", binding_id, after, until, sorted(kinds), limit)
-        return [parse_event(row) for row in rows]
+        return await load_details(self._session, [parse_event(row) for row in rows])
 
     async def get_recorded_at(self, binding_id: int, position: int) -> datetime | None:
         """Return the UTC timestamp of the event at ``position``, or None."""
@@ -256,7 +257,22 @@ def parse_in_flight(row: Record) -> InFlight | None:
 def parse_event(row: Iterable[Any]) -> StoredEvent:
     """Convert a row whose columns are in ``StoredEvent`` field order."""
     *columns, body, prev_hash, event_hash = row
-    return StoredEvent._make((*columns, body.encode(), prev_hash, event_hash))
+    return StoredEvent._make((*columns, body.encode(), prev_hash, event_hash, None))
+
+
+async def load_details(session: Session, events: Sequence[StoredEvent]) -> list[StoredEvent]:
+    """Return events with their details. Most pages have none, and need no query."""
+    digests = {}
+    for index, event in enumerate(events):
+        if digest := find_detail_digest(event):
+            digests[index] = bytes.fromhex(digest)
+    rows = await session.fetch_all("details", list(digests.values())) if digests else []
+    details = {row["sha256"]: row["data"] for row in rows}
+
+    loaded = list(events)
+    for index, sha256 in digests.items():
+        loaded[index] = events[index]._replace(detail=details.get(sha256))
+    return loaded
 
 
 def encode_events(events: Sequence[NewEvent]) -> str:

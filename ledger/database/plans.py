@@ -198,7 +198,7 @@ class PlanQueries:
         return await asyncio.to_thread(parse_artifact, RawPlanArtifact(Path(run_id), files))
 
     async def store_detail(self, data: bytes) -> str:
-        """Store a list that is too large for an event body and return its SHA-256 in hex."""
+        """Store what an event has only the digest of, and return its SHA-256 in hex."""
         digest: bytes = await self._session.fetch_value("store_detail", data)
         return digest.hex()
 

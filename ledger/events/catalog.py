@@ -43,6 +43,12 @@ class Body(BaseModel):
         return canonical_json_bytes(self.model_dump(mode="json"))
 
 
+class Detailed(Body):
+    """A body whose texts may quote values. Since 0.7.0 they are in ``ledger.detail``, under the SHA-256 ``detail``."""
+
+    detail: str | None = Field(default=None, pattern=r"^[0-9a-f]{64}$", exclude_if=lambda value: value is None)
+
+
 class Truncation(BaseModel):
     """The full length of a truncated list and its SHA-256 in ``ledger.detail``."""
 
@@ -76,7 +82,7 @@ class PlanCommitted(Body):
     commit: PlanCommit
 
 
-class PlanRefused(Body, ProofFields):
+class PlanRefused(Detailed, ProofFields):
     """A run, or the rest of it, was refused. ``actor`` and ``reason`` are set if a resume command was refused."""
 
     findings: list[Finding]
@@ -157,7 +163,7 @@ class OperationSkipped(Body):
     reason: str
 
 
-class OperationFailed(CheckedWrite):
+class OperationFailed(CheckedWrite, Detailed):
     """The operation failed and is known to have written nothing."""
 
     error: str
@@ -176,7 +182,7 @@ def strip_doubt(message: str) -> str:
     return message.replace(f" {MAY_HAVE_WRITTEN}", "")
 
 
-class OperationUnknown(CheckedWrite):
+class OperationUnknown(CheckedWrite, Detailed):
     """The operation may have written.
 
     ``sent`` is False if the request is known not to have been sent. ``rejected`` is True if the destination answered
@@ -634,7 +640,7 @@ class DeliveryStarted(Body, ProofFields):
     freshness: Freshness | None = None
 
 
-class DeliveryFailed(Body):
+class DeliveryFailed(Detailed):
     """An operation ended the run on its branch. The log of that branch has the outcome that these fields repeat."""
 
     error: str
@@ -826,7 +832,7 @@ CRASH_ERRORS = frozenset({WRITER_DIED, WRITER_CANCELLED})
 
 @dataclass(frozen=True, slots=True)
 class NewEvent:
-    """An event to append. ``body`` holds the canonical bytes."""
+    """An event to append. ``body`` holds the canonical bytes, and ``detail`` the texts to store beside it."""
 
     event_id: uuid.UUID
     kind: str
@@ -836,6 +842,7 @@ class NewEvent:
     ordinal: int | None = None
     attempt: int | None = None
     schema_version: int = SCHEMA_VERSION
+    detail: bytes | None = None
 
 
 class StoredEvent(NamedTuple):
@@ -843,6 +850,7 @@ class StoredEvent(NamedTuple):
 
     This is a tuple because a replay creates very many. The field order matches the columns of the event queries.
     ``kind`` is plain text, because a newer version may have recorded a kind that this one does not know.
+    ``detail`` is no column, and is never published with the event. See :mod:`ledger.events.details`.
     """
 
     url: str
@@ -860,6 +868,11 @@ class StoredEvent(NamedTuple):
     body: bytes
     prev_hash: bytes
     hash: bytes
+    detail: bytes | None = None
+
+
+EVENT_COLUMNS = StoredEvent._fields[:-1]
+"""The columns of the event queries."""
 
 
 def parse_kind(name: str) -> EventKind | None:

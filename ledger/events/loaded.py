@@ -9,7 +9,21 @@ from pydantic import Field
 
 from ledger.core.errors import TamperingError
 from ledger.core.models import View
-from ledger.events.catalog import EVENT_KINDS, SCHEMA_VERSION, Body, EventKind, StoredEvent, parse_kind
+from ledger.events.catalog import (
+    EVENT_KINDS,
+    SCHEMA_VERSION,
+    Body,
+    Detailed,
+    EventKind,
+    OperationFailed,
+    OperationUnknown,
+    PlanRefused,
+    StoredEvent,
+    parse_kind,
+)
+from ledger.events.details import attach_texts
+from ledger.plan.masking import mask_early_finding, mask_quotes
+from ledger.plan.records import asserted_fields
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,19 +100,36 @@ def count_objects(operation: dict[str, Any]) -> int:
     return 1
 
 
-def parse_body(event: StoredEvent) -> Body | None:
-    """Return the body of an event, or None if this version cannot read it. Raise ``TamperingError`` if edited."""
+def parse_body(event: StoredEvent, operation: dict[str, Any] | None = None) -> Body | None:
+    """Return the body of an event with its texts, or None if this version cannot read it.
+
+    Until 0.6.0, texts were recorded with their secrets. To mask an outcome's, pass the decoded line of its operation.
+
+    Raises:
+        TamperingError: The event or its detail was edited.
+    """
     kind = parse_kind(event.kind)
     if kind is None or event.schema_version > SCHEMA_VERSION:
         return None
     try:
-        return EVENT_KINDS[kind].body.model_validate_json(event.body)
+        body = attach_texts(EVENT_KINDS[kind].body.model_validate_json(event.body), event.detail)
     except ValueError as exc:
         if (
             event.kind == EventKind.PLAN_COMMITTED
         ):  # The writer refuses an invalid commit, which must block nobody (G10).
             return None
         raise build_malformed_error(event, "body") from exc
+    if isinstance(body, Detailed) and body.detail is None:
+        return _mask_early_texts(body, operation or {})
+    return body
+
+
+def _mask_early_texts(body: Body, operation: dict[str, Any]) -> Body:
+    if isinstance(body, PlanRefused):
+        return body.model_copy(update={"findings": [mask_early_finding(finding) for finding in body.findings]})
+    if isinstance(body, OperationFailed | OperationUnknown):
+        return body.model_copy(update={"message": mask_quotes(body.message, asserted_fields(operation).items())})
+    return body
 
 
 def build_malformed_error(event: StoredEvent, part: str) -> TamperingError:

@@ -238,7 +238,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         self, operation: PlannedOperation, exchange: Exchange, cause: ResponseCause
     ) -> StaleDestinationIdError:
         problem = f"Could not {operation.action} {self._format(operation)} because it no longer exists"
-        message = format_sentence(f"{problem}: {self._gateway.describe(exchange)}")
+        message = format_sentence(f"{problem}: {self._describe_response(operation, exchange)}")
         return StaleDestinationIdError(message, next_action=suggest_next_action(cause))
 
     def _build_unknown_error(
@@ -246,7 +246,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
     ) -> OutcomeUnknownError:
         """Build the error for an unconfirmed write. ``reason`` must be redacted, and defaults to the response."""
         problem = "Infrahub did not confirm" if exchange.sent else "Could not send"
-        reason = reason or self._gateway.describe(exchange)
+        reason = reason or self._describe_response(operation, exchange)
         code = exchange.server_code
         return OutcomeUnknownError(
             format_sentence(f"{problem} the request to {operation.action} {self._format(operation)}: {reason}"),
@@ -258,6 +258,15 @@ class InfrahubWriteSurface(PlannedWriteDestination):
             http_status=exchange.status,
             server_code=code and self._gateway.redact(code),
         )
+
+    def _describe_response(self, operation: PlannedOperation, exchange: Exchange) -> str:
+        """Return Infrahub's reason, without the secrets that the operation writes, replaces or deletes."""
+        fields = [*operation.identity.items(), *(operation.payload or {}).items()]
+        if isinstance(operation, PartialUpdate):
+            fields += operation.observed.items()
+        for removed in operation.cascade or ():
+            fields += removed.values.items()
+        return self._gateway.describe(exchange, fields)
 
     def _format(self, item: PlannedOperation | RemovedObject) -> str:
         return format_object(item.kind, item.identity, secrets=SecretFields(self._schema))

@@ -11,7 +11,7 @@ import asyncio
 import json
 import math
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
@@ -26,6 +26,7 @@ from ledger.core.text import shorten_text
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.responses import Exchange, FailedExchange, RequestEnd, ResponseBody, Shape, classify, parse_body
 from ledger.infrahub.settings import InfrahubSettings
+from ledger.plan.masking import mask_quotes
 
 if TYPE_CHECKING:
     from ledger.infrahub.sdk import SdkClient
@@ -364,16 +365,17 @@ class InfrahubGateway:
                 delay = max(delay, float(retry_after))
         return min(delay, max_delay)
 
-    def redact(self, text: str) -> str:
+    def redact(self, text: str, fields: Iterable[tuple[str, Any]] = ()) -> str:
         """Return a short excerpt of server text that is safe to store (G12).
 
-        The token is masked first, because truncation could leave a part of it that no longer matches.
+        ``fields`` are the values that it may quote, each with the name of its field. Their secrets and the token are
+        masked first, because truncation could leave a part that no longer matches.
         """
         for secret in self.settings.secrets:
             text = text.replace(secret, MASK)
-        return shorten_text(text, _MAX_EXCERPT)
+        return shorten_text(mask_quotes(text, fields), _MAX_EXCERPT)
 
-    def describe(self, exchange: Exchange) -> str:
+    def describe(self, exchange: Exchange, fields: Iterable[tuple[str, Any]] = ()) -> str:
         """Return the reason for a failed request, redacted and safe to store (G12)."""
         body = exchange.body
         if exchange.diagnosis is not None:
@@ -388,7 +390,7 @@ class InfrahubGateway:
             reason = f"{body.shape}: {body.content.decode(errors='backslashreplace')}"
         if exchange.status not in (None, 200):
             reason = f"HTTP {exchange.status}: {reason}"
-        return self.redact(reason)
+        return self.redact(reason, fields)
 
     def build_read_error(self, exchange: Exchange, subject: str) -> DestinationReadError:
         """Build the error for a failed read of ``subject``, for example "the schema"."""

@@ -10,10 +10,16 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
 from typing import Any, TypeGuard
 
 from ledger.core.schema import DestinationSchema
+from ledger.core.secret_names import (
+    is_community,
+    is_enable_password,
+    is_plain_key,
+    is_secret_name,
+    lists_bgp_communities,
+)
 from ledger.core.text import escape_text, shorten_text
 
 SENSITIVE = "(sensitive)"
@@ -34,44 +40,26 @@ _HIDDEN_SPACE = re.compile(r"^ | $|(?<= ) ")
 """A space that a reader would miss: at either end of a name, or after another one."""
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,299}")
-_SECRET_NAME = re.compile(
-    r"passw(?:or)?d|passphrase|passcode|(?:auth|crypto|priv)pass|secret|credential"  # These match anywhere in a name.
-    r"|(?:^|[_-])(?:pass|pwd|pin|otp|psk|tokens?|bearer|communit(?:y|ies)|cookie)(?:$|[_\-\d])"
-    r"|(?:^|[_-])(?:api|private|pre_?shared|shared|auth|authentication|encryption|privacy|signing|session|access"
-    r"|radius|tacacs|wpa|wep|md5|bgp|ospf|hmac|license|licence)[_-]?keys?(?:$|[_\-\d])",
-    re.IGNORECASE,
-)
-"""Field names that suggest a secret. The pattern is broad on purpose, because masking too much is harmless."""
-
-_COMMUNITY = re.compile(r"communit(?:y|ies)")
-_SNMP_NAME = re.compile(r"snmp|(?<![a-z])(?:r[ow]|read|write|trap|string)(?![a-z])")
-_BGP_NAME = re.compile(r"bgp|(?<![a-z])(?:send|large|extended)(?![a-z])")
-_BGP_COMMUNITY = re.compile(
-    r"(?:(?:target|origin|rt|soo|large):)?[\d.*]+L?(?::[\d.*]+){1,2}"
-    r"|no[_-]?(?:export(?:[_-]subconfed)?|advertise|peer)|local[_-]as|blackhole|graceful[_-]shutdown|additive",
-    re.IGNORECASE,
-)
-"""A standard, extended or large community, such as ``65000:100``, or the name of a well-known one."""
-
-_CAMEL_CASE_BOUNDARY = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
 
 
 @dataclass(frozen=True, slots=True)
 class SecretFields:
-    """The rule that decides which fields are masked.
-
-    If the schema has the attribute, its kind decides. Otherwise :func:`looks_secret` does.
-    """
+    """The rule that decides which fields are masked: those that look secret, and the passwords of the schema."""
 
     schema: DestinationSchema | None = None
 
     def is_secret(self, kind: str, field: str, value: Any) -> bool:
         """Return whether the value of ``kind.field`` must be masked."""
+        return self._is_password(kind, field) or looks_secret(field, value)
+
+    def is_secret_identifier(self, kind: str, field: str, value: Any) -> bool:
+        """Return the same for a part of an identity. An object that is identified by its ``key`` keeps its name."""
+        return self._is_password(kind, field) or (looks_secret(field, value) and not is_plain_key(field))
+
+    def _is_password(self, kind: str, field: str) -> bool:
         definition = self.schema.kinds.get(kind) if self.schema is not None else None
         attribute = definition.attributes.get(field) if definition is not None else None
-        if attribute is not None:
-            return attribute.is_secret
-        return looks_secret(field, value)
+        return attribute is not None and attribute.is_secret
 
 
 def looks_secret(field: str, value: Any) -> bool:
@@ -80,30 +68,19 @@ def looks_secret(field: str, value: Any) -> bool:
     An SNMP community is a password, whereas a reviewer must see a BGP community. If the name does not say which of the
     two a field holds, as with ``community``, the form of its value decides.
     """
-    if not is_secret_name(field):
-        return False
-    name = _CAMEL_CASE_BOUNDARY.sub("_", field).lower()
-    is_other_secret = is_secret_name(_COMMUNITY.sub("", name))
-    if is_other_secret or _SNMP_NAME.search(name):
+    if is_secret_name(field) or is_enable_password(field, value):
         return True
-    return not (_BGP_NAME.search(name) or _has_only_bgp_communities(value))
+    return is_community(field) and not _has_only_bgp_communities(value)
 
 
 def _has_only_bgp_communities(value: Any) -> bool:
     if isinstance(value, list):
         return all(map(_has_only_bgp_communities, value))
     if isinstance(value, str):
-        return all(map(_BGP_COMMUNITY.fullmatch, value.replace(",", " ").split()))
+        return lists_bgp_communities(value)
     if is_reference(value):
         return "bgp" in value["peer_kind"].lower() or _has_only_bgp_communities(list(value["identity"].values()))
     return value is None
-
-
-@lru_cache(maxsize=4096)
-def is_secret_name(field: str) -> bool:
-    """Return whether the name of a field suggests a secret."""
-    snake_case = _CAMEL_CASE_BOUNDARY.sub("_", field)
-    return _SECRET_NAME.search(snake_case) is not None
 
 
 def is_reference(value: Any) -> TypeGuard[Mapping[str, Any]]:
@@ -133,7 +110,7 @@ def format_name(identity: Mapping[str, Any], *, kind: str = "", secrets: SecretF
 
     The names of peers come first, then ``name``, then the other values. The default IP namespace is left out, and an
     object without a key is named by the end of its id. The result is escaped and truncated, and secrets are masked.
-    Pass ``kind`` and ``secrets`` to let the schema decide what is secret, instead of the field's name.
+    Pass ``kind`` and ``secrets`` to mask the schema's passwords too, whatever their names.
     """
     parts = _list_name_parts(kind, identity, secrets or SecretFields())
     return escape_name(" / ".join(parts)) or "(unnamed)"
@@ -158,14 +135,14 @@ def _list_name_parts(kind: str, identity: Mapping[str, Any], secrets: SecretFiel
         value = identity[field]
         if value in (None, "", _DEFAULT_NAMESPACE):
             continue
-        if secrets.is_secret(kind, field, value):
+        if secrets.is_secret_identifier(kind, field, value):
             values.append(SENSITIVE)
         elif is_reference(value):
             peer_names.extend(_list_name_parts(value["peer_kind"], value["identity"], secrets))
         elif isinstance(value, str):
             values.append(_HIDDEN_SPACE.sub(r"\\u0020", value))
         else:
-            values.append(format_field(kind, field, value, secrets=secrets))
+            values.append(format_value(_mask_peers(value, secrets)))
     return peer_names + values
 
 
@@ -257,16 +234,31 @@ def mask_value(field: str, value: Any, *, kind: str = "", secrets: SecretFields 
     secrets = secrets or SecretFields()
     if secrets.is_secret(kind, field, value):
         return SENSITIVE
+    return _mask_peers(value, secrets)
+
+
+def mask_identity(
+    identity: Mapping[str, Any], *, kind: str = "", secrets: SecretFields | None = None
+) -> dict[str, Any]:
+    """Return an identity with the parts masked that its name does not show."""
+    secrets = secrets or SecretFields()
+    masked = {}
+    for field, value in identity.items():
+        masked[field] = SENSITIVE if secrets.is_secret_identifier(kind, field, value) else _mask_peers(value, secrets)
+    return masked
+
+
+def _mask_peers(value: Any, secrets: SecretFields) -> Any:
     if is_reference(value):
-        identity = mask_fields(value["identity"], kind=value["peer_kind"], secrets=secrets)
+        identity = mask_identity(value["identity"], kind=value["peer_kind"], secrets=secrets)
         return {"identity": identity, "peer_kind": value["peer_kind"]}
     if isinstance(value, list):
-        return [mask_value(field, item, kind=kind, secrets=secrets) for item in value]
+        return [_mask_peers(item, secrets) for item in value]
     return value
 
 
 def mask_fields(values: Mapping[str, Any], *, kind: str = "", secrets: SecretFields | None = None) -> dict[str, Any]:
-    """Return an identity or other values by field name, with secrets masked."""
+    """Return values by field name, with secrets masked."""
     return {name: mask_value(name, value, kind=kind, secrets=secrets) for name, value in values.items()}
 
 

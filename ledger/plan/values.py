@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, assert_never
 from ledger.core.attribute_kinds import ValueType
 from ledger.core.schema import Attribute, DestinationSchema
 from ledger.plan.canonical import Identity, canonical_identity, canonical_json_bytes, canonical_value, same_bytes
-from ledger.plan.describe import format_value, is_reference
+from ledger.plan.describe import SENSITIVE, format_value, is_reference, looks_secret
 
 # Normalisation
 #
@@ -167,7 +167,7 @@ class ValueProblem(NamedTuple):
 def check_value(attribute: Attribute, value: Any) -> list[ValueProblem]:
     """Return all problems with a canonical value.
 
-    Problems quote the value, so never pass the value of a password attribute (G12).
+    Problems quote the value, unless it is a secret (G12).
     """
     if value is None:
         return [] if attribute.optional else [ValueProblem("a value, because the attribute is mandatory", "null")]
@@ -177,8 +177,14 @@ def check_value(attribute: Attribute, value: Any) -> list[ValueProblem]:
         value = normalise_float(value)  # Plans of other tools are not normalised.
     type_problem = check_type(attribute, value)
     if type_problem is not None:
-        return [type_problem]
-    return [*_check_text(attribute, value), *_check_number(attribute, value), *_check_constraints(attribute, value)]
+        problems = [type_problem]
+    else:
+        problems = (
+            _check_text(attribute, value) + _check_number(attribute, value) + _check_constraints(attribute, value)
+        )
+    if problems and (attribute.is_secret or looks_secret(attribute.name, value)):
+        return [ValueProblem(problem.expected, SENSITIVE) for problem in problems]
+    return problems
 
 
 def is_pool_request(value: Any) -> bool:

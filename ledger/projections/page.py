@@ -12,9 +12,9 @@ from typing import Any, NamedTuple, TypeVar
 
 from ledger.core.errors import TamperingError
 from ledger.database.connections import Connection, PinnedSession, Record, Session
-from ledger.database.log import BindingQueries, parse_event
+from ledger.database.log import BindingQueries, load_details, parse_event
 from ledger.database.plans import PlanQueries
-from ledger.events.catalog import ApprovalRequested, EventKind, StoredEvent
+from ledger.events.catalog import EVENT_COLUMNS, ApprovalRequested, EventKind, StoredEvent
 from ledger.events.chain import GENESIS
 from ledger.events.loaded import (
     LoadedEvent,
@@ -76,8 +76,9 @@ class Transaction(BindingQueries, PlanQueries):
 async def read_page(session: Session, binding_id: int, after: int, limit: int) -> Page:
     """Return up to ``limit`` events after a position. Raise ``TamperingError`` if one is malformed."""
     rows = await session.fetch_all("projection_page", binding_id, after, limit)
+    events = await load_details(session, [parse_event(row[: len(EVENT_COLUMNS)]) for row in rows])
     # Parse in a thread, so that a writer can renew its lease meanwhile.
-    page = await asyncio.to_thread(lambda: [_load_event(row) for row in rows])
+    page = await asyncio.to_thread(lambda: list(map(_load_event, events, rows)))
     for index, row in enumerate(rows):
         if row["kind"] == EventKind.APPROVAL_REQUESTED and row["plan_checksum"] is not None:
             changes = await _count_planned_changes(session, page[index], row["plan_checksum"])
@@ -119,8 +120,7 @@ def parse_lines(lines: Iterable[bytes], parse: Callable[[bytes], T]) -> list[T]:
     return records
 
 
-def _load_event(row: Record) -> LoadedEvent:
-    event = parse_event(row[: len(StoredEvent._fields)])
+def _load_event(event: StoredEvent, row: Record) -> LoadedEvent:
     lines = None
     if row["line"] is not None:
         lines = PlanLines(
@@ -131,7 +131,7 @@ def _load_event(row: Record) -> LoadedEvent:
             coverage=_decode(event, row["coverage"]) if row["coverage"] else None,
         )
     manifest = _decode(event, row["manifest"]) if row["manifest"] else None
-    return LoadedEvent(event, parse_body(event), lines, manifest)
+    return LoadedEvent(event, parse_body(event, lines.operation if lines else None), lines, manifest)
 
 
 def _decode(event: StoredEvent, text: str | bytes) -> dict[str, Any]:

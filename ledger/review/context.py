@@ -10,7 +10,7 @@ from typing import Any
 from ledger.core.errors import Finding
 from ledger.core.text import sanitize_message
 from ledger.lifecycle.approvals import Approval
-from ledger.plan.describe import SENSITIVE, escape_name, is_secret_name
+from ledger.plan.describe import SENSITIVE, escape_name, looks_secret
 from ledger.plan.report import EndpointRows, Problem, SelectedObject
 
 
@@ -123,6 +123,6 @@ class PlanOrigin:
     def mask_overrides(self) -> dict[str, str]:
         """Return the overrides with secrets masked, because ``run.json`` is untrusted (G12)."""
         return {
-            escape_name(name): SENSITIVE if is_secret_name(name) else sanitize_message(value)
+            escape_name(name): SENSITIVE if looks_secret(name, value) else sanitize_message(value)
             for name, value in self.overrides.items()
         }

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageLine
-from ledger.plan.describe import mask_fields, mask_value
+from ledger.plan.describe import mask_fields, mask_identity, mask_value
 from ledger.plan.manifest import APPLICABLE_FORMATS
 from ledger.plan.model import RemovedObject
 from ledger.plan.saved import Resource, SavedPlan
@@ -90,7 +90,7 @@ def _build_resource(resource: Resource) -> dict[str, Any]:
         "sign": SIGNS[resource.action],
         "kind": resource.kind,
         "tier": resource.tier,
-        "identity": mask_fields(resource.identity),
+        "identity": mask_identity(resource.identity),
         "operation_id": None if operation is None else operation.operation_id,
         "destination_id": resource.destination_id,
         "executed": resource.action in ("create", "update") or bool(resource.cascade),
@@ -155,7 +155,7 @@ def _build_conflicts(resource: Resource) -> list[dict[str, Any]]:
         records.append(
             {
                 "kind": kind,
-                "identity": mask_fields(identity),
+                "identity": mask_identity(identity),
                 "field": conflict.field,
                 "value": mask_value(conflict.field, conflict.value),
                 "owner": conflict.owner,
@@ -170,7 +170,7 @@ def _build_removed_object(item: RemovedObject) -> dict[str, Any]:
     return {
         "id": item.id,
         "kind": item.kind,
-        "identity": mask_fields(item.identity),
+        "identity": mask_identity(item.identity),
         "values": mask_fields(item.values),
         "links": item.links,
         "not_restorable": item.secrets,

@@ -12,7 +12,7 @@ from pydantic import BaseModel, Field
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine, EditAuthor, SourceEdit
-from ledger.plan.describe import format_name, format_value, mask_fields, mask_value
+from ledger.plan.describe import format_name, format_value, mask_fields, mask_identity, mask_value
 from ledger.plan.dispositions import Disposition, label_disposition
 from ledger.plan.holds import HoldCause
 from ledger.plan.model import PlannedOperation
@@ -147,7 +147,7 @@ class ChangeList:
             action=_get_action(resource),
             kind=resource.kind,
             name=format_name(resource.identity),
-            identity=mask_fields(resource.identity),
+            identity=mask_identity(resource.identity),
             node_id=resource.destination_id,
             ordinals=[self._ordinals[operation.operation_id] for operation in operations],
             target=resource.target,
@@ -196,7 +196,7 @@ def _list_spellings(word: str) -> set[str]:
 
 def _contains_words(resource: Resource, words: Sequence[set[str]]) -> bool:
     """Search the names, fields and values. Secrets are masked first, so that a search cannot guess them (G12)."""
-    parts: list[Any] = [resource.kind, mask_fields(resource.identity), resource.reason or ""]
+    parts: list[Any] = [resource.kind, mask_identity(resource.identity), resource.reason or ""]
     for change in get_field_changes(resource):
         parts += [change.field, change.mask_values()]
     parts += [[item.kind, mask_fields(item.values | item.identity)] for item in resource.cascade]

@@ -23,7 +23,6 @@ from ledger.plan.describe import (
     format_fields,
     format_name,
     format_object,
-    format_value,
 )
 from ledger.plan.dispositions import DISPOSITIONS, Disposition, label_disposition
 from ledger.plan.holds import Hold, needs_approver, select_holds
@@ -268,7 +267,7 @@ def _format_filter(item: Mapping[str, Any]) -> str:
     condition = f"{escape_name(str(item.get('field')))} {escape_name(str(item.get('operation')))}"
     if "value" not in item or item.get("operation") in ("is_empty", "is_not_empty"):
         return condition
-    return f"{condition} {format_value(item['value'])}"
+    return f"{condition} {format_field('', str(item.get('field')), item['value'])}"
 
 
 def print_recorded_deletes(printer: Printer, saved: SavedPlan, resources: Iterable[Resource], *, detail: bool) -> None:

@@ -35,6 +35,7 @@ class DecidingAttempt:
     outcome: Outcome
     effect: Effect | None
     error: str | None
+    message: str | None
     coverage: str | None
 
 

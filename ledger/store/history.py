@@ -6,7 +6,7 @@ import json
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, Self
 
 from pydantic import Field, computed_field
 
@@ -16,6 +16,8 @@ from ledger.database.connections import Record, Session, build_record
 from ledger.events.catalog import Effect
 from ledger.plan.canonical import object_key
 from ledger.plan.coverage import EditAuthor, SourceEdit
+from ledger.plan.describe import mask_identity
+from ledger.plan.masking import Maskable
 from ledger.store.servers import ServerQueries
 
 END_OF_LOG = 2**62
@@ -30,7 +32,7 @@ _OPERATIONS_PER_RECENT_NODE = 5
 """A guess, because steps and retries write one node several times. If it is too low, the list is merely shorter."""
 
 
-class Node(View):
+class Node(Maskable):
     """An object at a destination, under its latest name."""
 
     binding_id: int
@@ -53,6 +55,10 @@ class Node(View):
     def is_deleted(self) -> bool:
         """Whether a run has deleted the object."""
         return self.deleted_position is not None
+
+    def mask(self) -> Self:
+        """Return a copy with secrets masked."""
+        return self.model_copy(update={"identity": mask_identity(self.identity)})
 
 
 class NameMatch(View):

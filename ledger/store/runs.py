@@ -11,7 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import astuple, dataclass, field
 from datetime import datetime, timedelta
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Self
 
 from pydantic import Field
 
@@ -31,9 +31,11 @@ from ledger.lifecycle.run import (
     Run,
     RunStatus,
 )
-from ledger.plan.describe import format_name
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.describe import format_name, mask_fields
+from ledger.plan.masking import Maskable, mask_operation_line
 from ledger.plan.model import RemovedObject
-from ledger.plan.records import observed_values, parse_cascade
+from ledger.plan.records import asserted_fields, get_removed_fields, observed_values, parse_cascade
 from ledger.projections.page import PAGE_SIZE, read_page
 from ledger.projections.projector import Projector
 from ledger.projections.run_tables import advance_runs, decode_run, encode_runs
@@ -86,7 +88,7 @@ class OperationFilter:
     ordinals: Sequence[int] | None = None
 
 
-class Operation(OperationAttempts):
+class Operation(OperationAttempts, Maskable):
     """An operation of a stored plan, and its attempts in one run."""
 
     action: str
@@ -100,7 +102,26 @@ class Operation(OperationAttempts):
     payload: dict[str, Any] | None = None
     cascade: list[RemovedObject] = Field(description="What an executed delete removes, the object itself first.")
     observed: dict[str, Any] = Field(default={}, description="The previous values, if known. Empty in a list.")
-    line: str = Field(description="The plan line exactly as stored, including its newline.")
+    line: str = Field(description="The plan line as stored, including its newline. A reader gets secrets masked.")
+
+    @property
+    def sent_fields(self) -> dict[str, Any]:
+        """The values and peers that it writes."""
+        return asserted_fields(json.loads(self.line))
+
+    @property
+    def removed_fields(self) -> list[tuple[RemovedObject, dict[str, Any]]]:
+        """Each object that it removes, with its last values and peers."""
+        return [(item, get_removed_fields(item)) for item in self.cascade]
+
+    def mask(self) -> Self:
+        """Return a copy with secrets masked."""
+        record = mask_operation_line(self.line)
+        masked = {"identity": record["identity"], "payload": record.get("payload"), "cascade": parse_cascade(record)}
+        masked["observed"] = mask_fields(self.observed)
+        if record != json.loads(self.line):
+            masked["line"] = f"{canonical_json_text(record)}\n"
+        return self.model_copy(update=masked)
 
 
 class OperationCount(NamedTuple):

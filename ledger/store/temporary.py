@@ -8,12 +8,12 @@ from typing import BinaryIO, NamedTuple
 
 from ledger.database.connections import Connection, Record, Timeouts, get_query, transaction
 from ledger.database.temporary import create_temporary_database
-from ledger.events.catalog import StoredEvent
+from ledger.events.catalog import EVENT_COLUMNS, StoredEvent
 from ledger.projections.page import PAGE_SIZE
 from ledger.store.ledger import Ledger
 from ledger.store.snapshots import COPY_TIMEOUT, Relation, build_rows_query
 
-_EVENT_COLUMNS = ("binding_id", *StoredEvent._fields[2:])
+_EVENT_COLUMNS = ("binding_id", *EVENT_COLUMNS[2:])
 """The table has the binding's ID instead of its URL and branch."""
 
 
@@ -46,7 +46,9 @@ class TemporaryLedger(Ledger):
         """Add events to the log of a binding."""
         rows = []
         for event in events:
-            _url, _branch, *columns, body, prev_hash, event_hash = event
+            _url, _branch, *columns, body, prev_hash, event_hash, detail = event
+            if detail is not None:
+                await self.store_detail(detail)
             rows.append((binding_id, *columns, body.decode(), prev_hash, event_hash))
 
         async def copy(connection: Connection) -> None:

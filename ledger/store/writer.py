@@ -141,6 +141,9 @@ class WriterStore:
             DestinationFrozenError: An operation, a run or a withdrawal would start during a freeze.
             IntegrityError: An event, the marker or a command's state contradicts the ledger.
         """
+        for event in events:
+            if event.detail is not None:  # It comes first, so that no reader finds the event without it.
+                await self._fetch_row("store_detail", event.detail)
         row = await self._fetch_row(
             "append",
             lease.binding_id,

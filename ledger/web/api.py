@@ -5,13 +5,16 @@ The docstrings of routes and models are published in the OpenAPI document.
 
 from __future__ import annotations
 
+import inspect
 import json
 import re
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from datetime import UTC, datetime
+from functools import wraps
 from typing import Annotated, Any, Literal
 
 from fastapi import APIRouter, Depends, Header, Query, Request, Response
+from fastapi.routing import APIRoute
 from pydantic import BaseModel, Field
 
 from ledger.app.admin import resolve
@@ -37,7 +40,7 @@ from ledger.app.runs.branches import try_noticing_endings
 from ledger.app.runs.execution import add_review_url
 from ledger.app.runs.submit import Receipt, match_run_binding
 from ledger.app.sync import schedules
-from ledger.app.tokens import Permission
+from ledger.app.tokens import Caller, Permission
 from ledger.audit import history, lookup
 from ledger.audit.bounds import parse_bound, resolve_upper_bound
 from ledger.audit.changes import PAGE_SIZE, ChangeFilter, FieldChange
@@ -47,11 +50,13 @@ from ledger.core.errors import ApplyLedgerError, NotFoundError, UsageError
 from ledger.core.models import Page, Position, Sha256, View
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import format_utc
+from ledger.events.details import EventDetail
 from ledger.events.run_state import RunState
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.freezes import Freeze
 from ledger.lifecycle.run import OutcomeName, Run, RunStatus, RunSummary
 from ledger.plan.canonical import parse_json
+from ledger.plan.masking import mask_result
 from ledger.store.history import END_OF_LOG, Node
 from ledger.store.inbox import RefusedMessage, RunCommand
 from ledger.store.runs import Operation, OperationFilter, RunFilter
@@ -103,10 +108,34 @@ from ledger.web.parameters import (
 from ledger.web.problems import MEDIA_TYPE, ProblemDetails
 from ledger.web.service import Notices, Service, WebService, get_service
 
+
+class _ReaderRoute(APIRoute):
+    """A route that the role ``reader`` may call. Its result is masked unless the caller may also read the history."""
+
+    def __init__(self, path: str, endpoint: Callable[..., Awaitable[Any]], **options: Any) -> None:
+        super().__init__(path, _mask_for_readers(endpoint), **options)
+
+
+def _mask_for_readers(endpoint: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+    signature = inspect.signature(endpoint, eval_str=True)
+    if "viewer" in signature.parameters:  # Including a router can build its routes again.
+        return endpoint
+
+    @wraps(endpoint)
+    async def call(viewer: Caller, **arguments: Any) -> Any:
+        result = await endpoint(**arguments)
+        return result if viewer.can_read_events else mask_result(result)
+
+    # FastAPI supplies the parameters that it finds in the signature.
+    viewer = inspect.Parameter("viewer", inspect.Parameter.KEYWORD_ONLY, annotation=CurrentCaller)
+    vars(call)["__signature__"] = signature.replace(parameters=[*signature.parameters.values(), viewer])
+    return call
+
+
 # Bindings, runs, operations, plans, the inbox and syncs
 
 
-_runs = APIRouter(tags=["runs"], dependencies=[CAN_READ])
+_runs = APIRouter(tags=["runs"], dependencies=[CAN_READ], route_class=_ReaderRoute)
 
 
 class BindingsQuery(ApiQuery):
@@ -292,7 +321,7 @@ async def list_syncs(service: Service, caller: CurrentCaller, name: Text | None 
 # Object search, history, blame, conflicts and drift
 
 
-_objects = APIRouter(tags=["objects"], dependencies=[CAN_READ])
+_objects = APIRouter(tags=["objects"], dependencies=[CAN_READ], route_class=_ReaderRoute)
 
 
 MAX_ITEMS = 1000
@@ -538,6 +567,15 @@ async def get_event_body(service: Service, binding_id: BindingId, position: Even
     """Return the exact bytes of the body, which the event's hash covers."""
     event = await service.get_event(binding_id, position)
     return Response(event.body, media_type="application/json")
+
+
+@_audit.get("/bindings/{binding_id}/events/{position}/detail", response_model=EventDetail)
+async def get_event_detail(service: Service, binding_id: BindingId, position: EventPosition) -> Response:
+    """Return the texts of a refusal or an error. The body of the event has their SHA-256 as `detail`."""
+    event = await service.get_event(binding_id, position)
+    if event.detail is None:
+        raise NotFoundError(f"Event {position} has no texts beside it.", next_action="read the event itself")
+    return Response(event.detail, media_type="application/json")
 
 
 @_audit.get("/refused-messages")

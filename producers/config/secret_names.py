@@ -1,4 +1,4 @@
-"""The names that suggest a secret. ``init`` maps no column with such a name, and ``refuse_secrets`` no such key."""
+"""The columns and keys of a source that hold secrets, by the names of :mod:`ledger.core.secret_names`."""
 
 from __future__ import annotations
 
@@ -9,41 +9,27 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any
 
+from ledger.core.secret_names import is_community, is_enable, is_enable_password, is_secret_name
 from ledger.plan.describe import looks_secret
 from ledger.plan.values import is_blank
 from producers.config.paths import KEY_COLUMN
 
-_SECRET = re.compile(
-    r"pass(word|wd|phrase|code)|secret|token|credential|(pass|pwd|psk)(?![a-z])|(?<![a-z])pin(?![a-z])"
-    r"|(auth|priv|crypto|enable|admin|root|user|login).?pw(?![a-z])"
-    r"|snmp.*communit|(?<![a-z])(r[ow]|read|write|trap|v[12]c?).?communit|community.?(string|r[ow]$|read|write)"
-    r"|snmp.?r[ow]$|snmp.*(auth|priv)$|(bgp|ospf|isis|auth).?md5"
-    r"|(auth|api|access|priv|private|privacy|crypto|shared|encryption|licen[cs]e|md5|tacacs|radius).?key"
-    r"|(?<![a-z])keys?$|plaintext|ciphertext"
-)
-_ORDINARY_WORD = re.compile(r"(by.?|com|over|under|sur|tres|low|high|band|multi)pass(?![a-z])")
-_WORD_START = re.compile(r"(?<=[a-z])(?=[A-Z])")
-
-_COMMUNITY = re.compile(r"(.*[^a-z])?communit(y|ies)(.?(name|\d))?")
-_BGP_WORD = re.compile(r"bgp|route|send|standard|large|extended")
 _SNMP_COLUMN = re.compile(
     r"snmp|^(auth|crypto|priv).?(pass|algo|level|protocol)|^security.?(name|level)|^sys.?(name|descr|object.?id)$"
     r"|^(bulk|max_repetitions|chassis_id)$"  # All that Zabbix and NAPALM have beside a community.
 )
-_FLAGS = frozenset({"true", "false", "yes", "no", "y", "n", "on", "off", "0", "1", "enabled", "disabled"})
 
 
 def is_secret(name: str) -> bool:
     """Return whether a column, a key or an endpoint is named like a password, a token or a key."""
     if name.rpartition(".")[2] == KEY_COLUMN:  # The name of a row.
         return False
-    spellings = (name, _WORD_START.sub("_", name))  # The capital can start a word, as in adminPass, or not: PassWord.
-    return any(_SECRET.search(_ORDINARY_WORD.sub("", spelling.lower())) for spelling in spellings)
+    return is_secret_name(name)
 
 
 def may_be_secret(name: str) -> bool:
     """Return whether :func:`is_secret_column` can be true for a name."""
-    return is_secret(name) or _is_community(name) or _is_enable(name)
+    return is_secret(name) or is_community(name) or is_enable(name)
 
 
 def is_secret_column(name: str, values: Collection[Any], neighbours: Iterable[str]) -> bool:
@@ -60,20 +46,11 @@ def is_secret_column(name: str, values: Collection[Any], neighbours: Iterable[st
     if is_secret(name):
         return True
     filled = [value for value in values if not is_blank(value)]
-    if _is_enable(name):
-        return any(isinstance(value, str) and value.strip().lower() not in _FLAGS for value in filled)
-    if _is_community(name) and any(_SNMP_COLUMN.search(other.lower()) for other in neighbours):
+    if is_enable_password(name, filled):
+        return True
+    if is_community(name) and any(_SNMP_COLUMN.search(other.lower()) for other in neighbours):
         return not filled or looks_secret("community", filled)
     return False
-
-
-def _is_community(name: str) -> bool:
-    lower_case = _WORD_START.sub("_", name).lower()
-    return _COMMUNITY.fullmatch(lower_case) is not None and _BGP_WORD.search(lower_case) is None
-
-
-def _is_enable(name: str) -> bool:
-    return name.lower().rpartition(".")[2] == "enable"
 
 
 def find_secret_key(value: Any, name: str = "") -> str | None:

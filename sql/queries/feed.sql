@@ -7,7 +7,7 @@
 -- For each outcome or check at positions ($2, $3] of binding $1, the attempt that then stands for its operation. The
 -- outcome is the checked one, even if the check comes later. An attempt that wrote nothing comes with its coverage line.
 select e.position as event_position, o.position, o.revision, o.recorded_at, o.run_id, o.operation_id, o.attempt,
-       o.action, o.kind, o.name, o.node_id, o.outcome, o.effect, o.error, c.line as coverage
+       o.action, o.kind, o.name, o.node_id, o.outcome, o.effect, o.error, o.message, c.line as coverage
 from ledger.event e
 cross join lateral (
     select *, max(greatest(position, observed_position)) over () as revision

@@ -39,5 +39,9 @@ from ledger.artifact where binding_id = $1 and run_id = $2;
 
 -- name: store_detail
 -- action: store the event details
--- Store a list that is too long for an event body.
+-- Store the texts of an event, or a list that is too long for its body.
 select ledger.store_detail($1);
+
+-- name: details
+-- The details with the digests $1.
+select sha256, data from ledger.detail where sha256 = any($1::bytea[]);

@@ -34,6 +34,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError
 from ledger.core.principal import Principal
 from ledger.events.catalog import (
+    EVENT_COLUMNS,
     ApprovalPolicy,
     ApprovalRequested,
     ApprovalRules,
@@ -166,7 +167,7 @@ FIELD_VALUES: dict[str, st.SearchStrategy[Any]] = {
 
 
 @pytest.mark.rules("G8")
-@pytest.mark.parametrize("name", StoredEvent._fields)
+@pytest.mark.parametrize("name", EVENT_COLUMNS)
 @settings(max_examples=10)
 @given(data=st.data())
 def test_any_edited_field_breaks_the_chain(original: Log, name: str, data: st.DataObject) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
-from typing import Any
+from typing import Any, Self
 
 from pydantic import Field
 
@@ -23,7 +23,8 @@ from ledger.database.log import BindingRow
 from ledger.lifecycle.proposals import BRANCH_PREFIX
 from ledger.ownership.precedence import format_precedence_lines
 from ledger.ownership.rules import ConflictStatus
-from ledger.plan.describe import format_name, list_spellings
+from ledger.plan.describe import format_name, list_spellings, mask_identity
+from ledger.plan.masking import Maskable
 from ledger.plan.model import NODE_ID
 from ledger.store.history import Node
 from ledger.store.ledger import Ledger
@@ -31,7 +32,7 @@ from ledger.store.ledger import Ledger
 _LIST = "list the conflicts with `apply-ledger conflicts`"
 
 
-class NodeView(View):
+class NodeView(Maskable):
     """An object at a destination."""
 
     url: str
@@ -64,6 +65,10 @@ class NodeView(View):
     def get_sort_key(self) -> tuple[str, str, str]:
         """Return the key by which lists are ordered: the kind, then the name."""
         return self.kind, self.name, self.node_id
+
+    def mask(self) -> Self:
+        """Return a copy with secrets masked."""
+        return self.model_copy(update={"identity": mask_identity(self.identity)})
 
 
 class ConflictView(NodeView):

@@ -11,6 +11,7 @@ from ledger.app.lookup import select_bindings_in_use
 from ledger.audit.changes import iter_pages, resolve_filter, stream_csv
 from ledger.audit.report import stream_report
 from ledger.core.errors import NotFoundError, UsageError
+from ledger.plan.masking import mask_result
 from ledger.web.auth import CAN_AUDIT
 from ledger.web.dashboard.rendering import PageQuery, render
 from ledger.web.pagination import paginate_changes, stream_download
@@ -79,7 +80,7 @@ async def download_history(
     ledger, where = service.ledger, query.to_filter()
     [selection] = await resolve_filter(ledger, [await service.get_binding_row(binding_id)], where)
     if query.output == "csv":
-        chunks = stream_csv(iter_pages(ledger, [selection]))
+        chunks = stream_csv(mask_result(page) async for page in iter_pages(ledger, [selection]))
     else:
         chunks = stream_report(ledger, where, selection)
     return await stream_download(chunks, query.output, prefix=_BYTE_ORDER_MARK)

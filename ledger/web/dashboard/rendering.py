@@ -29,6 +29,7 @@ from ledger.plan.canonical import object_key
 from ledger.plan.coverage import describe_source_edits
 from ledger.plan.describe import format_name, is_reference
 from ledger.plan.holds import label_cause
+from ledger.plan.masking import mask_result
 from ledger.plan.model import get_node_id
 from ledger.web.problems import ProblemDetails
 
@@ -105,7 +106,7 @@ def render(
     status: int = 200,
     **values: Any,
 ) -> HTMLResponse:
-    """Render a page.
+    """Render a page, with secrets masked for every role.
 
     Args:
         request: The current request.
@@ -128,7 +129,7 @@ def render(
         now=datetime.now(UTC),
         freezes=getattr(request.state, "freezes", ()),
     )
-    html = ENVIRONMENT.get_template(template).render(frame=frame, **values)
+    html = ENVIRONMENT.get_template(template).render(frame=frame, **mask_result(values))
     if template == fragment and status == 200:  # A page that refreshes itself must also notice a freeze.
         html += ENVIRONMENT.get_template("_freezes.html").render(frame=frame)
     # A token that was pasted into a filter or a form must not be echoed (G12).

@@ -12,9 +12,8 @@ from starlette.responses import Response
 
 from ledger.app.planning.review_pages import ReviewFilter
 from ledger.app.reports.bindings import describe_binding
-from ledger.audit.records import try_parse_object
+from ledger.events.loaded import parse_body
 from ledger.lifecycle.run import STORED_STATUSES, OutcomeName, RunStatus, format_policy
-from ledger.plan.records import asserted_fields, get_removed_fields
 from ledger.store.runs import OperationFilter, RunFilter
 from ledger.web.auth import CAN_READ, CurrentCaller
 from ledger.web.dashboard.rendering import PageQuery, SearchText, render
@@ -167,7 +166,5 @@ async def show_operation(
         current="/runs",
         run=run,
         operation=operation,
-        sent=asserted_fields(json.loads(operation.line)),
-        removed=[(item, get_removed_fields(item)) for item in operation.cascade],
-        event_bodies={event.position: try_parse_object(event.body) or {} for event in events},
+        event_bodies={event.position: dict(parse_body(event, json.loads(operation.line)) or {}) for event in events},
     )

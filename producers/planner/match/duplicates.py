@@ -17,7 +17,7 @@ from itertools import islice
 
 from ledger.core.text import format_count
 from ledger.plan.canonical import canonical_json_text
-from ledger.plan.describe import format_object, format_value
+from ledger.plan.describe import format_field, format_object
 from ledger.plan.errors import DestinationIdentityCollisionError
 from ledger.plan.values import is_blank
 from producers.errors import InvalidRowError
@@ -104,7 +104,7 @@ def _find_lost_fields(merged: Row, other: Row) -> dict[str, str]:
     for name, value in other.record.values.items():
         is_set = not is_blank(value) and value != [] and name not in other.record.defaulted
         if is_set and canonical_json_text(value) != canonical_json_text(merged.record.values.get(name)):
-            lost[name] = format_value(value)
+            lost[name] = format_field(other.kind, name, value)
     for name, refs in other.peers.items():
         if missing := [ref for ref in refs if ref not in merged.peers.get(name, ())]:
             lost[name] = " and ".join(format_object(ref.kind, ref.identity) for ref in missing)

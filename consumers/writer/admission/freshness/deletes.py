@@ -22,7 +22,7 @@ from ledger.infrahub.nodes import NodeLookup, NodeReader, PeerPointer
 from ledger.lifecycle.scopes import is_administrative
 from ledger.plan.canonical import same_bytes
 from ledger.plan.derived import find_derived, omit_derived
-from ledger.plan.describe import SecretFields, format_object, format_value
+from ledger.plan.describe import SecretFields, format_field, format_object
 from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed
 from ledger.plan.read import PlanArtifact
 from ledger.plan.values import same_value
@@ -190,8 +190,8 @@ class DeleteCheck:
             if name in attributes and same_value(attributes[name], before.get(name), now.get(name)):
                 continue
             if not same_bytes(before.get(name), now.get(name)):
-                expected = f"{format_value(before.get(name))} (observed)"
-                found = f"{format_value(now.get(name))} (current)"
+                expected = f"{format_field(current.kind, name, before.get(name))} (observed)"
+                found = f"{format_field(current.kind, name, now.get(name))} (current)"
                 yield self._report_changed(reviewed, name, expected=expected, found=found)
 
     def _compare_links(self, reviewed: RemovedObject, current: RemovedObject) -> Iterator[Finding]:

@@ -1,0 +1,85 @@
+"""The texts of refusals and errors, which are kept beside the log (ADR 0094).
+
+Such a text can quote a value, and a value can be a pasted password. A stale plan is therefore recorded in two parts::
+
+    event    {"detail": "9f2c...", "findings": [{"code": "StalePlanError", "checked": "note of LabHost 'sw1'", ...}]}
+    detail   {"findings": [{"message": "The note of ...", "expected": "...", "found": "..."}], "salt": "..."}
+
+The event has the SHA-256 of its detail, so the texts cannot be changed unnoticed. Only the event is hashed into the
+chain and published. It says everything that a fold decides by, and stays valid without its detail.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import secrets
+from typing import TypeVar
+
+from pydantic import BaseModel
+
+from ledger.core.errors import SafeText
+from ledger.events.catalog import EVENT_KINDS, Body, Detailed, PlanRefused, StoredEvent
+from ledger.plan.canonical import canonical_json_bytes
+
+PLACEHOLDER = "The text is kept beside the log."
+"""What an event has instead of a message."""
+
+_DETAILED_KINDS = frozenset(kind for kind, definition in EVENT_KINDS.items() if issubclass(definition.body, Detailed))
+_DIGEST = re.compile(rb'"detail":"([0-9a-f]{64})"')
+
+BodyT = TypeVar("BodyT", bound=Body)
+
+
+class FindingTexts(BaseModel):
+    """The parts of a finding that may quote values."""
+
+    message: SafeText
+    expected: SafeText
+    found: SafeText
+
+
+class EventDetail(BaseModel):
+    """The `findings` of a refusal, or the `message` of an error. `salt` keeps the digest from confirming a guess."""
+
+    salt: str
+    message: str | None = None
+    findings: list[FindingTexts] = []
+
+
+def detach_texts(body: BodyT) -> tuple[BodyT, bytes | None]:
+    """Return a body as it is recorded, and the bytes of its detail. Most kinds of bodies have none."""
+    if not isinstance(body, Detailed):
+        return body, None
+    fields = body.model_dump(include={"message", "findings"})
+    detail = EventDetail(salt=secrets.token_hex(16), **fields)
+    data = canonical_json_bytes(detail.model_dump(exclude_defaults=True))
+
+    blank_finding = FindingTexts(message=PLACEHOLDER, expected="", found="")
+    blank = EventDetail(salt="", message=PLACEHOLDER, findings=[blank_finding] * len(detail.findings))
+    recorded = _replace_texts(body, blank).model_copy(update={"detail": hashlib.sha256(data).hexdigest()})
+    return recorded, data
+
+
+def attach_texts(body: BodyT, data: bytes | None) -> BodyT:
+    """Return a recorded body with the texts of its detail. Raise ``ValueError`` if that is not the one it names."""
+    if data is None:
+        return body
+    if not isinstance(body, Detailed) or hashlib.sha256(data).hexdigest() != body.detail:
+        raise ValueError("the detail does not have the recorded digest")
+    return _replace_texts(body, EventDetail.model_validate_json(data))
+
+
+def find_detail_digest(event: StoredEvent) -> str | None:
+    """Return the SHA-256 of an event's detail in hex, if it has one. The body need not be valid."""
+    match = _DIGEST.search(event.body) if event.kind in _DETAILED_KINDS else None
+    return match[1].decode() if match else None
+
+
+def _replace_texts(body: BodyT, detail: EventDetail) -> BodyT:
+    if not isinstance(body, PlanRefused):
+        return body.model_copy(update={"message": detail.message or ""})
+    findings = []
+    for finding, texts in zip(body.findings, detail.findings, strict=True):
+        findings.append(finding.model_copy(update=dict(texts)))
+    return body.model_copy(update={"findings": findings})
