@@ -24,6 +24,7 @@ _SECRET = re.compile(
 _ANY_KEY = re.compile(r"(?<![a-z])keys?$")
 _ORDINARY_WORD = re.compile(
     r"(by.?|com|over|under|sur|tres|low|high|band|multi)pass(?![a-z])|tokeni[sz]er|public.?keys?"
+    r"|\b_key$"  # The name of a row in a JSON object.
 )
 _WORD_START = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
 

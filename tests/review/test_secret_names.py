@@ -1,10 +1,12 @@
-"""Without a schema, secret fields are recognised by name."""
+"""Secret fields are recognised by name, and masked in values and in texts that quote them."""
 
 from __future__ import annotations
 
 import pytest
 
-from ledger.plan.describe import SENSITIVE, SecretFields, format_field, format_fields, mask_value
+from ledger.plan.describe import SENSITIVE, SecretFields, format_field, format_fields, format_name, mask_value
+from ledger.plan.masking import mask_quotes
+from producers.config.secret_names import is_secret_column
 from tests.support.plans.lab_schema import lab_schema
 
 HIDDEN = [
@@ -46,12 +48,17 @@ HIDDEN = [
     "encryption_key",
     "snmp_privacy_key",
     "license_key",
+    "key",
+    "snmp_ro",
+    "enable_pw",
+    "snmpv3_priv_key",
+    "bgp_md5",
+    "enable",
 ]
 
 SHOWN = [
     "name",
     "description",
-    "key",
     "keyboard",
     "primary_key_label",
     "pinned",
@@ -74,11 +81,13 @@ SHOWN = [
 def test_secret_field_name_is_masked(name: str) -> None:
     assert mask_value(name, "hunter2") == SENSITIVE
     assert "hunter2" not in format_fields("AnyKind", {name: "hunter2"})
+    assert is_secret_column(name, ["hunter2"], [])
 
 
 @pytest.mark.parametrize("name", SHOWN)
 def test_ordinary_name_is_shown(name: str) -> None:
     assert mask_value(name, "value") == "value"
+    assert not is_secret_column(name, ["value"], [])
 
 
 @pytest.mark.rules("G12")
@@ -109,3 +118,32 @@ def test_schema_decides_when_available() -> None:
 def test_bgp_community_is_shown_and_an_snmp_one_is_not(name: str, value: object, is_shown: bool) -> None:
     assert mask_value(name, value) == (value if is_shown else SENSITIVE)
     assert (SENSITIVE not in format_fields("AnyKind", {name: value})) == is_shown
+
+
+def test_object_that_is_identified_by_its_key_keeps_its_name() -> None:
+    assert format_name({"key": "tier"}) == "tier"
+    assert format_name({"auth_key": "hunter2"}) == SENSITIVE
+
+
+ODD = "Tu\"l'ip\\é\n-4471"
+
+
+@pytest.mark.rules("G12")
+@pytest.mark.parametrize(
+    ("value", "reason", "masked"),
+    [  # The forms are those of Infrahub 1.11.
+        (ODD, f"{ODD} must conform with the regex: '^x'", "* must conform with the regex: '^x'"),
+        (
+            ODD,
+            f"got invalid value {{'name': 'switch-01', 'psk': {ODD!r}}}",
+            "got invalid value {'name': 'switch-01', 'psk': '*'}",
+        ),
+        ([ODD * 30], f"value [{repr(ODD * 30)[:118]}...{repr(ODD * 30)[-119:]}]", "value ['*...*']"),
+        ("val", "val is not a valid IPHost", "* is not a valid IPHost"),
+        (4471, "4471 is higher than the maximum", "* is higher than the maximum"),
+        ("", "A value must be provided", "A value must be provided"),
+    ],
+    ids=["plain", "whole input", "shortened", "short", "number", "empty"],
+)
+def test_reason_of_a_refused_write_keeps_all_but_the_secret(value: object, reason: str, masked: str) -> None:
+    assert mask_quotes(reason, [("name", "switch-01"), ("psk", value)]) == masked.replace("*", SENSITIVE)

@@ -8,7 +8,8 @@ To add a page:
 1. Write a route that names its permission, such as ``CAN_READ``, and returns ``render(request, "name.html", ...)``.
    Keep filters in query parameters so that links can be shared.
 2. Extend ``base.html``. Display untrusted text with the ``name`` or ``prose`` macro, and never mark it safe.
-3. Protect each form with ``CSRF_CHECK``.
+3. Pass values of fields in a ``Maskable`` model, so that ``render`` masks their secrets.
+4. Protect each form with ``CSRF_CHECK``.
 
 Any ``ApplyLedgerError`` that a route raises is rendered as an error page.
 """

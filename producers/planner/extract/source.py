@@ -15,6 +15,7 @@ from ledger.core.text import escape_text, format_count
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.plan.canonical import canonical_value, same_bytes
 from ledger.plan.errors import UnserializablePayloadValueError
+from ledger.plan.masking import mask_quotes
 from ledger.plan.report import EndpointRows
 from ledger.plan.values import is_blank, matches_only_at_start, normal_form
 from producers.config.paths import (
@@ -386,7 +387,7 @@ class _RecordBuilder:
             transforms = _select_key_transforms(entry) if row.has_only_key else entry.transforms
             transformed = apply_transforms(transforms, columns) if transforms else columns
         except ApplyLedgerError as exc:
-            record.errors += (_add_row_context(exc, record),)
+            record.errors += (_add_row_context(exc, record, columns),)
             record.invalid_fields |= {mapped.name for mapped in entry.fields}
             return record
         side.extracted_entries.add(entry.index)
@@ -403,7 +404,8 @@ class _RecordBuilder:
                 if self._extract_field(mapped, row, transformed, record) or _has_input(mapped, columns):
                     side.seen_fields.add((entry.index, mapped.name))
             except ApplyLedgerError as exc:
-                record.errors += (_add_row_context(exc, record).about(mapped.name),)
+                values = {**columns, mapped.name: find_value(transformed, mapped.path)}
+                record.errors += (_add_row_context(exc, record, values).about(mapped.name),)
                 record.invalid_fields |= {mapped.name}
         return record
 
@@ -551,7 +553,7 @@ def _set_row_id(row: SourceRow, record: SourceRecord) -> None:
                 next_action="correct the entry's id_column, which is read before transforms, or filter the row out",
             )
     except (UnserializablePayloadValueError, InvalidRowError) as exc:
-        record.errors += (_add_row_context(exc, record),)
+        record.errors += (_add_row_context(exc, record, {}),)
 
 
 def _require_no_secret(attribute: Attribute, value: Any) -> None:
@@ -615,15 +617,17 @@ def _add_peer_type(reference: RowId, columns: Mapping[str, Any], path: ColumnPat
     return replace(reference, url_type=url_type, content_type=content_type)
 
 
-def _add_row_context(error: ApplyLedgerError, record: SourceRecord) -> ApplyLedgerError:
-    """Return a copy of an error that names the row."""
-    message = f"{record.label}: {error.message}"
+def _add_row_context(error: ApplyLedgerError, record: SourceRecord, values: Mapping[str, Any]) -> ApplyLedgerError:
+    """Return a copy of an error that names the row, and quotes none of the secrets among its values."""
+    fields = [(str(name), value) for name, value in values.items()]
+    message = f"{record.label}: {mask_quotes(error.message, fields)}"
+    next_action = mask_quotes(error.next_action, fields)
     if isinstance(error, RefusalError):
         return type(error)(
             message,
             checked=f"{record.label}: {error.checked}",
             expected=error.expected,
-            found=error.found,
-            next_action=error.next_action,
+            found=mask_quotes(error.found, fields),
+            next_action=next_action,
         )
-    return type(error)(message, next_action=error.next_action)
+    return type(error)(message, next_action=next_action)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import uuid
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
@@ -39,6 +38,7 @@ from producers.planner.sync import make_plan
 from scripts.servers.sandbox import JournalEntry
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
 from tests.support.harness.real_writer import build_writer_settings
+from tests.support.ledgers.run_documents import read_body
 from tests.support.plans.committed import commit_of, in_order, save
 from tests.support.plans.planning import build_request, write_config
 from tests.support.servers.postgres import get_open_ledger, get_shared_dsns
@@ -285,7 +285,7 @@ class Pipeline:
 
     def events(self, kind: str) -> list[dict[str, Any]]:
         """Return the bodies of all events of a kind, oldest first."""
-        return [json.loads(event.body) for event in self.log if event.kind == kind]
+        return [read_body(event) for event in self.log if event.kind == kind]
 
     def body(self, kind: str) -> dict[str, Any]:
         """Return the body of the last event of a kind."""

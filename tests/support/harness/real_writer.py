@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -23,6 +22,7 @@ from ledger.plan.model import PlannedOperation
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from scripts.servers.sandbox import JournalEntry
+from tests.support.ledgers.run_documents import read_body
 from tests.support.plans.committed import CREATED_AT, SOURCE, commit_of, in_order, save
 from tests.support.servers.sandbox import SCHEMA_CACHE, RunningSandbox, build_settings_lookup, dump_store
 
@@ -161,8 +161,7 @@ class WriterOnLedger:
 
     async def body(self, run_id: str, kind: str) -> dict[str, Any]:
         """Return the body of the last event of a kind."""
-        result: dict[str, Any] = json.loads([e.body for e in await self.events(run_id) if e.kind == kind][-1])
-        return result
+        return read_body([e for e in await self.events(run_id) if e.kind == kind][-1])
 
 
 @dataclass(kw_only=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable
 from typing import Any
 
@@ -38,3 +39,9 @@ def fold_run(events: Iterable[StoredEvent], run_id: str) -> Run:
         if event.run_id == run_id:
             run = apply_event(run, LoadedEvent(event, parse_body(event)))
     return run
+
+
+def read_body(event: StoredEvent) -> dict[str, Any]:
+    """Return the body of an event as JSON, with the texts that are kept beside it."""
+    body = parse_body(event) if event.detail else None
+    return dict(json.loads(body.canonical_bytes() if body else event.body))
