@@ -128,7 +128,8 @@ class FieldChange(Maskable):
         old, new = mask_value(self.field, self.old), mask_value(self.field, self.new)
         if old is self.old and new is self.new:  # As for most changes, of which a report can have millions.
             return self
-        return self.model_copy(update={"old": old, "new": new})
+        peer_ids = None if new == SENSITIVE else self.peer_ids
+        return self.model_copy(update={"old": old, "new": new, "peer_ids": peer_ids})
 
 
 def label_equal_values(change: FieldChange | ValueChange) -> str | None:

@@ -122,8 +122,7 @@ async def _cause_trouble(lab: Lab) -> dict[str, str]:
     await sync("deleted")
 
     hosts["sw2"] = _build_row("third")
-    nodes = pipeline.sandbox.store.branches[pipeline.branch].nodes
-    faults.add(FaultRule(), before=lambda: nodes.__delitem__(lab.find("sw2").id))
+    faults.add(FaultRule(), before=lambda: pipeline.sandbox.store.delete(lab.find("sw2").id, branch=pipeline.branch))
     await sync("failed write")
 
     named = pipeline.hand_made(create("LabReader", {"psk": SECRET}, {"psk": SECRET}))

@@ -44,4 +44,4 @@ def fold_run(events: Iterable[StoredEvent], run_id: str) -> Run:
 def read_body(event: StoredEvent) -> dict[str, Any]:
     """Return the body of an event as JSON, with the texts that are kept beside it."""
     body = parse_body(event) if event.detail else None
-    return dict(json.loads(body.canonical_bytes() if body else event.body))
+    return body.model_dump(mode="json", exclude={"detail"}) if body else dict(json.loads(event.body))
