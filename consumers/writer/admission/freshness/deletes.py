@@ -22,7 +22,7 @@ from ledger.infrahub.nodes import NodeLookup, NodeReader, PeerPointer
 from ledger.lifecycle.scopes import is_administrative
 from ledger.plan.canonical import same_bytes
 from ledger.plan.derived import find_derived, omit_derived
-from ledger.plan.describe import SecretFields, format_field, format_object
+from ledger.plan.describe import SecretFields, format_field, format_object, format_value
 from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed
 from ledger.plan.read import PlanArtifact
 from ledger.plan.values import same_value
@@ -190,8 +190,8 @@ class DeleteCheck:
             if name in attributes and same_value(attributes[name], before.get(name), now.get(name)):
                 continue
             if not same_bytes(before.get(name), now.get(name)):
-                expected = f"{format_field(current.kind, name, before.get(name))} (observed)"
-                found = f"{format_field(current.kind, name, now.get(name))} (current)"
+                expected = f"{_format_attribute(reviewed, name)} (observed)"
+                found = f"{_format_attribute(current, name)} (current)"
                 yield self._report_changed(reviewed, name, expected=expected, found=found)
 
     def _compare_links(self, reviewed: RemovedObject, current: RemovedObject) -> Iterator[Finding]:
@@ -219,3 +219,9 @@ class DeleteCheck:
 
     def _format(self, item: PlannedOperation | RemovedObject) -> str:
         return format_object(item.kind, item.identity, secrets=self._secrets)
+
+
+def _format_attribute(item: RemovedObject, name: str) -> str:
+    if name in item.secrets:
+        return format_value("a password")
+    return format_field(item.kind, name, item.values[name]) if name in item.values else format_value(None)
