@@ -112,7 +112,7 @@ def _mask_peer(field: str, kind: str, identity: Mapping[str, Any]) -> Any:
 
 def mask_quotes(text: str, fields: Iterable[tuple[str, Any]]) -> str:
     """Return a text without the secrets among some values, each of which comes with the name of its field."""
-    spellings = set()
+    spellings: set[str] = set()
     for field, value in fields:
         if looks_secret(field, value) and not has_peers(value):  # A peer is sent by its id.
             spellings.update(_iter_spellings(value))

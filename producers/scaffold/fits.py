@@ -30,9 +30,10 @@ from typing import Any
 from ledger.core.attribute_kinds import ValueType
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.core.schema import Attribute, Relationship
+from ledger.core.secret_names import is_community
 from ledger.core.text import escape_text, format_count, with_close_match
 from ledger.infrahub.nodes import FieldSelection, ObservedObject
-from ledger.plan.describe import is_secret_name, looks_secret
+from ledger.plan.describe import looks_secret
 from ledger.plan.values import check_value, normal_form
 from producers.config.paths import KEY_COLUMN, PARENT_COLUMN, is_nested_name
 from producers.config.secret_names import is_secret
@@ -569,7 +570,7 @@ def _format_example(column: Column, values: Sequence[Any]) -> str:
     if "\n" in text:  # Such as a device's configuration.
         return "(several lines)"
     start = text[: _MAX_EXAMPLE_LENGTH * 10]
-    if looks_secret(column.name, value) or is_secret(start) or is_secret_name(start) or _URL_WITH_SECRET.search(start):
+    if looks_secret(column.name, value) or is_secret(start) or is_community(start) or _URL_WITH_SECRET.search(start):
         return "(hidden)"
     if len(text) > _MAX_EXAMPLE_LENGTH:
         value = f"{text[:_MAX_EXAMPLE_LENGTH]}..."

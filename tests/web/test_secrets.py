@@ -23,9 +23,9 @@ import pytest
 import pytest_asyncio
 
 from ledger.app.context import Context
-from ledger.app.settings import Settings
+from ledger.app.settings import Settings, Subject
 from ledger.app.tokens import Role
-from ledger.app.worker.notifications import Outbox, Subject
+from ledger.app.worker.notifications import Outbox
 from ledger.audit.export import export_binding, open_export, verify_export
 from ledger.audit.feed import OperationMessage, iter_feed
 from ledger.events.commit import Policy
@@ -66,11 +66,11 @@ class Trouble:
 
     def list_urls(self, paths: Iterable[str]) -> Iterator[str]:
         """Yield each path with every combination of parameters, and with the queries that show more."""
-        choices: dict[str, Iterable[object]] = {
-            "binding_id": [1],
+        choices: dict[str, Iterable[str]] = {
+            "binding_id": ["1"],
             "run_id": self.runs.values(),
-            "ordinal": [0],
-            "position": [1],
+            "ordinal": ["0"],
+            "position": ["1"],
             "source": ["netbox", "cmdb"],
             "name": ["netbox", "cmdb"],
             "object_key": {body["node_id"] for body in self.lab.pipeline.events("operation.applied")},
@@ -167,6 +167,8 @@ async def trouble(postgres: PostgresServer, tmp_path_factory: pytest.TempPathFac
         await Ledger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger,
         served(dsns, settings=settings, commands=Context(settings, ledger=ledger)) as server,
     ):
+        async with server.client() as client:
+            (await client.post(f"{BASE}/freeze", json={"reason": "INC-2041"})).raise_for_status()
         yield Trouble(lab, server, runs)
     postgres.drop_database(database)
 
@@ -209,7 +211,9 @@ async def test_no_page_or_report_has_the_secret(trouble: Trouble) -> None:
     async with visitor(trouble.server, Role.OPERATOR) as user:
         _check_responses([await user.get(url) for url in trouble.list_urls(sorted(set(paths)))])
         history = await user.get("/history")
-    assert "(unchanged)" not in history.text
+        report = await user.get("/bindings/1/history/download?output=html")
+    assert "(unchanged)" not in history.text + report.text
+    assert "must conform with the regex" in report.text
 
 
 def _check_responses(answers: list[httpx.Response]) -> None:
