@@ -53,7 +53,10 @@ SECRET = "Tulip-4471"
 PASTED = "Aster-9902"
 BGP_COMMUNITY = "65000:100"
 FIELDS = [NAME, attribute("note"), attribute("snmp_ro"), attribute("community"), attribute("pin", "Number")]
-KINDS = [kind("Host", FIELDS, hfid=BY_NAME), kind("Reader", [attribute("psk", optional=False)], hfid=["psk__value"])]
+KINDS = [
+    kind("Host", FIELDS, hfid=BY_NAME),
+    kind("Reader", [attribute("name"), attribute("psk", optional=False)], hfid=["psk__value"]),
+]
 
 
 @dataclass
@@ -78,7 +81,9 @@ class Trouble:
         queries = {
             f"{BASE}/objects": ["?name=sw", "?name=sensitive"],
             "/search": ["?q=sw"],
-            "/bindings/{binding_id}/values": ["?status=open", "?status=owned"],
+            "/bindings/{binding_id}/values": ["?status=open", "?status=owned", "?status=resolved"],
+            "/bindings/{binding_id}/resolve": [f"?use=cmdb:{self.lab.find('sw4').id}:snmp_ro"],
+            BASE + "/bindings/{binding_id}/conflicts": ["?resolved=true"],
             "/bindings/{binding_id}/fields": ["?kind=LabHost"],
             "/bindings/{binding_id}/history/download": ["?output=csv", "?output=html"],
         }
@@ -94,7 +99,8 @@ def _build_row(version: str) -> dict[str, Any]:
 
 async def _cause_trouble(lab: Lab) -> dict[str, str]:
     pipeline, faults = lab.pipeline, lab.pipeline.sandbox.faults
-    hosts = {name: _build_row("first") for name in ("sw1", "sw2", "sw3")}
+    hosts = {name: _build_row("first") for name in ("sw1", "sw2", "sw3", "sw4")}
+    rivals = {name: _build_row("rival") for name in ("sw1", "sw4")}
     runs = {}
 
     async def sync(situation: str, *, edited: str = "", **options: Any) -> None:
@@ -104,11 +110,11 @@ async def _cause_trouble(lab: Lab) -> dict[str, str]:
         await pipeline.apply(plan, policy=Policy(allow_deletes=True), ledger_position=len(pipeline.log))
         runs[situation] = plan.run_id
 
-    overtaken = await lab.plan("cmdb", {"Host": {"sw1": _build_row("rival")}})
+    overtaken = await lab.plan("cmdb", {"Host": rivals})
     await sync("created")
     await pipeline.apply(overtaken)
     runs["overtaken"] = overtaken.run_id
-    runs["conflict"] = (await lab.sync("cmdb", {"Host": {"sw1": _build_row("rival")}})).run_id
+    runs["conflict"] = (await lab.sync("cmdb", {"Host": rivals})).run_id
 
     hosts["sw2"] = _build_row("second")
     await sync("stale", edited="sw2")
@@ -152,6 +158,16 @@ def _refusing_writes(quote: str) -> AbstractContextManager[object]:
     )
 
 
+async def _resolve_and_freeze(lab: Lab, server: Served) -> None:
+    """Resolve the conflicts of sw1, and leave those of sw4 open."""
+    use = [{"source": "cmdb", "node_id": lab.find("sw1").id, "field": field} for field in ("note", "snmp_ro")]
+    decision = {"use": use, "position": len(lab.pipeline.log), "reason": "CHG-1"}
+    async with server.client() as client:
+        (await client.post(f"{BASE}/bindings/1/conflicts/resolve", json=decision)).raise_for_status()
+        (await client.post(f"{BASE}/freeze", json={"reason": "INC-1"})).raise_for_status()
+    await server.service.projector.catch_up()
+
+
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def trouble(postgres: PostgresServer, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Trouble]:
     database = postgres.create_ledger()
@@ -167,8 +183,9 @@ async def trouble(postgres: PostgresServer, tmp_path_factory: pytest.TempPathFac
         await Ledger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger,
         served(dsns, settings=settings, commands=Context(settings, ledger=ledger)) as server,
     ):
-        async with server.client() as client:
-            (await client.post(f"{BASE}/freeze", json={"reason": "INC-2041"})).raise_for_status()
+        await _resolve_and_freeze(lab, server)
+        log = lab.pipeline.log
+        log += [event async for event in ledger.iter_events(1, after=len(log))]
         yield Trouble(lab, server, runs)
     postgres.drop_database(database)
 
@@ -176,6 +193,7 @@ async def trouble(postgres: PostgresServer, tmp_path_factory: pytest.TempPathFac
 async def test_no_event_quotes_a_value(trouble: Trouble) -> None:
     log = trouble.lab.pipeline.log
     kinds = {"plan.refused", "approval.requested", "operation.failed", "operation.unknown", "write.observed"}
+    kinds |= {"conflict.resolved", "destination.frozen"}
     assert kinds <= {event.kind for event in log}
     for event in log:
         assert SECRET.encode() not in event.body + (event.detail or b""), event

@@ -17,7 +17,7 @@ from ledger.app.lookup import select_active_bindings
 from ledger.app.runs.branches import try_noticing_endings
 from ledger.audit.claims import describe_claims, read_claimed_nodes
 from ledger.core.errors import UsageError
-from ledger.core.models import Position, View
+from ledger.core.models import Position
 from ledger.core.text import with_close_match
 from ledger.database.log import BindingRow
 from ledger.lifecycle.proposals import BRANCH_PREFIX
