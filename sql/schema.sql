@@ -2222,9 +2222,12 @@ create table ledger.field_write (
     found_name text,
     -- Who changed the row in the source, and with which message. Null if that is not known.
     source_edits jsonb,
+    -- The node IDs of the peers in `old`, in any order. Null if the plan has none.
+    old_peer_ids text[],
     primary key (binding_id, node_id, field, position, branch_position)
 );
 create index field_write_by_peer on ledger.field_write using gin (peer_ids) where peer_ids is not null;
+create index field_write_by_old_peer_id on ledger.field_write using gin (old_peer_ids) where old_peer_ids is not null;
 create index field_write_merged on ledger.field_write (binding_id, run_id) where branch_position > 0;
 create index field_write_repeated on ledger.field_write (binding_id, source, position) where repeats > 1;
 -- `history` reads the writes of a period in the order of the log.

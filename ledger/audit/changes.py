@@ -21,6 +21,7 @@ from pydantic import Field
 from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
 from ledger.audit.components import find_components
 from ledger.audit.history import ValueChange
+from ledger.audit.links import list_link_changes
 from ledger.audit.lookup import Identity, Notify, ObjectSelector, find_nodes, parse_selector, require_known_kind
 from ledger.audit.reasons import build_reason_pattern
 from ledger.core.errors import NotFoundError, TamperingError, UsageError
@@ -36,7 +37,7 @@ from ledger.plan.coverage import EditAuthor, SourceEdit, select_source_edits
 from ledger.plan.describe import SENSITIVE, format_value, has_peers, mask_fields, mask_value
 from ledger.plan.masking import Maskable
 from ledger.plan.records import asserted_fields
-from ledger.store.changes import WHOLE_LOG, ChangeKey, LoggedRun, Selection
+from ledger.store.changes import WHOLE_LOG, ChangeKey, LoggedRun, Period, Selection
 from ledger.store.history import Action, Node, RecordedMerge
 from ledger.store.ledger import Ledger
 from ledger.store.runs import RunFilter
@@ -197,14 +198,23 @@ def _require_known(relation: str, name: str, known: Collection[str]) -> None:
 
 
 async def select_nodes(ledger: Ledger, selection: Selection, nodes: Sequence[Node]) -> Selection:
-    """Return a selection that is limited to some objects and their components."""
+    """Return a selection that is limited to some objects, their components and the writes that change their links."""
     keys = [node.key for node in nodes]
     components = await find_components(ledger, selection.binding.id, keys)
     keys += [component.node.key for component in components]
     names = await ledger.list_node_names(selection.binding.id, keys)
     keys += [name.object_key.hex() for name in names]
     keys += [object_key(node.kind, node.identity).hex() for node in nodes]  # They may be from another binding.
-    periods = {item.node.key: item.periods for item in components if WHOLE_LOG not in item.periods}
+    periods = {item.node.key: list(item.periods) for item in components if WHOLE_LOG not in item.periods}
+
+    parts = {component.node.key: component for component in components}
+    unlimited_keys = set(keys) - periods.keys()
+    for change in await list_link_changes(ledger, selection.binding.id, [*nodes, *(item.node for item in components)]):
+        position = change.write.position
+        is_selected = change.node_id not in parts or parts[change.node_id].includes(position)
+        if is_selected and change.peer.key not in unlimited_keys:
+            keys.append(change.peer.key)
+            periods.setdefault(change.peer.key, []).append(Period(position, position))
     return replace(selection, node_keys=keys, node_periods=periods)
 
 

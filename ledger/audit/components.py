@@ -37,7 +37,7 @@ class Component:
 
     def includes(self, position: int) -> bool:
         """Return whether it belonged to the object at a position."""
-        return any(period.first <= position <= period.last for period in self.periods)
+        return any(period.includes(position) for period in self.periods)
 
 
 async def find_components(ledger: Ledger, binding_id: int, node_ids: Collection[str]) -> list[Component]:

@@ -22,11 +22,13 @@ import uuid
 from collections import defaultdict
 from collections.abc import AsyncIterator, Collection, Sequence
 from datetime import datetime
-from typing import Any, NamedTuple, cast
+from itertools import chain
+from typing import Annotated, Any, NamedTuple, cast
 
-from pydantic import Field
+from pydantic import Field, WithJsonSchema
 
 from ledger.audit.changes import PAGE_SIZE, FieldChange, build_missing_row_error, list_changes
+from ledger.audit.links import list_peer_kinds, read_link_ends
 from ledger.core.models import Position, View
 from ledger.core.principal import Principal
 from ledger.database.log import BindingRow
@@ -34,6 +36,7 @@ from ledger.events.catalog import EVENT_KINDS, RUN_END_KINDS, Effect, EventKind,
 from ledger.events.commit import NAMESPACE
 from ledger.events.run_state import RunState
 from ledger.lifecycle.run import Run, derive_status
+from ledger.ownership.link_ends import LinkEnds
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.coverage import SourceEdit
 from ledger.plan.describe import escape_name
@@ -47,25 +50,50 @@ _MERGE_PAGE_SIZE = 500
 _MAX_REASON_LENGTH = 2000
 """Every operation repeats the reasons of its run, each of which can have 64 KiB."""
 
+_PEER_SCHEMA = {
+    "title": "Peer",
+    "description": "The peer of a single link, under the name that it had when the write was planned.",
+    "type": "object",
+    "properties": {
+        "peer_kind": {"type": "string"},
+        "identity": {"type": "object", "description": "The fields of its key, which can be peers too, or only `id`."},
+    },
+    "required": ["identity", "peer_kind"],
+    "additionalProperties": False,
+}
+_VALUE_SCHEMAS = [
+    _PEER_SCHEMA,
+    {"title": "Peers", "description": "A relationship of cardinality many.", "type": "array", "items": _PEER_SCHEMA},
+    {"title": "Empty", "description": "An attribute without a value, or a single link without a peer.", "type": "null"},
+    {"title": "Attribute", "description": "Any other JSON value."},
+]
+_FieldValue = Annotated[Any, WithJsonSchema({"anyOf": _VALUE_SCHEMAS})]
+
 
 class ObjectChange(View):
-    """What an operation did to one object. A relationship has the names of its peers, as in `history`."""
+    """What an operation did to one object. Names can change, so follow its links by `peer_ids`."""
 
     kind: str
     name: str = Field(examples=["Juniper / MX80"])
     node_id: str | None = Field(description="Null for a create that is not applied, unless the ledger knows the node.")
     action: Action = Field(description="`unlink` means that a peer of the object was deleted.")
-    before: dict[str, Any] | None = Field(
+    before: dict[str, _FieldValue] | None = Field(
         default=None, description="The known old values of the written fields. Null for a create."
     )
-    after: dict[str, Any] | None = Field(
+    after: dict[str, _FieldValue] | None = Field(
         default=None, description="The written fields. The object may have others. Null for a delete."
     )
     unchecked_fields: list[str] = Field(
         default=[], description="The fields whose value in `before` is only the committer's statement."
     )
     peer_ids: dict[str, list[str | None]] = Field(
-        default={}, description="For each relationship in `after`, the node ID of each peer, where known."
+        default={},
+        description="For each relationship in `after`, the node ID of each peer in the same order. It is a list"
+        " for a single link too, and has null for a peer that the ledger does not know.",
+    )
+    reverse_fields: dict[str, dict[str, str]] = Field(
+        default={},
+        description="For each relationship in `after`, the field at its other end, by the kind of the peer.",
     )
 
 
@@ -203,10 +231,15 @@ async def _describe_operations(
         runs[run_id] = await _load_run(ledger, LoggedRun(log_id, run_id))
     places = [Order(merge.position, attempt.position) if merge else Order(attempt.position) for attempt in attempts]
     changes = await _load_changes(ledger, binding, places)
+    kinds = {}
+    for change in chain.from_iterable(changes.values()):
+        kinds[change.node_key] = change.kind
+        kinds |= list_peer_kinds(change.new, change.peer_ids)
+    ends = await read_link_ends(ledger, binding.id, kinds)
 
     messages = []
     for attempt, place in zip(attempts, places, strict=True):
-        messages.append(_build_operation(binding, runs[attempt.run_id], attempt, changes[place], merge))
+        messages.append(_build_operation(binding, runs[attempt.run_id], attempt, changes[place], merge, ends=ends))
     return messages
 
 
@@ -232,7 +265,13 @@ async def _load_changes(
 
 
 def _build_operation(
-    binding: BindingRow, run: Run, attempt: DecidingAttempt, changes: Sequence[FieldChange], merge: RecordedMerge | None
+    binding: BindingRow,
+    run: Run,
+    attempt: DecidingAttempt,
+    changes: Sequence[FieldChange],
+    merge: RecordedMerge | None,
+    *,
+    ends: LinkEnds,
 ) -> OperationMessage:
     own_changes = []
     cascade: dict[str, list[FieldChange]] = defaultdict(list)
@@ -243,7 +282,7 @@ def _build_operation(
             own_changes.append(change)
 
     if own_changes:
-        target = _describe_object(own_changes)
+        target = _describe_object(own_changes, ends)
     else:
         kind = escape_name(attempt.kind)  # Nothing limits the kind of a delete that was only recorded.
         target = ObjectChange(kind=kind, name=attempt.name, node_id=attempt.node_id, action=attempt.action)
@@ -266,14 +305,14 @@ def _build_operation(
         error=attempt.error,
         error_message=attempt.message and attempt.message[:_MAX_REASON_LENGTH],
         source_edits=source_edits,
-        cascade=[_describe_object(object_changes) for object_changes in cascade.values()],
+        cascade=[_describe_object(object_changes, ends) for object_changes in cascade.values()],
         merge=merge,
     )
 
 
-def _describe_object(changes: Sequence[FieldChange]) -> ObjectChange:
+def _describe_object(changes: Sequence[FieldChange], ends: LinkEnds) -> ObjectChange:
     """Join the changes that one operation made to the fields of one object."""
-    before, after, peer_ids = {}, {}, {}
+    before, after, peer_ids, reverse_fields = {}, {}, {}, {}
     unchecked_fields = []
     for change in changes:
         if change.field is None:  # An unconfirmed create has all of its fields in one change.
@@ -282,8 +321,10 @@ def _describe_object(changes: Sequence[FieldChange]) -> ObjectChange:
         after[change.field] = change.new
         if change.peer_ids is not None:
             peer_ids[change.field] = change.peer_ids
+            if reverse := ends.get_reverse_fields(change.kind, change.field):
+                reverse_fields[change.field] = dict(reverse)
         if change.is_old_known:
-            before[change.field] = change.old
+            before[change.field] = _get_old_value(change, ends)
             if not change.is_old_checked:
                 unchecked_fields.append(change.field)
 
@@ -297,7 +338,16 @@ def _describe_object(changes: Sequence[FieldChange]) -> ObjectChange:
         after=None if first.action == "delete" else after,
         unchecked_fields=unchecked_fields,
         peer_ids=peer_ids,
+        reverse_fields=reverse_fields,
     )
+
+
+def _get_old_value(change: FieldChange, ends: LinkEnds) -> Any:
+    """Return the old value in the shape of a new one. The plan of a delete has a list even for a single link."""
+    has_one_peer = isinstance(change.old, list) and len(change.old) == 1
+    if change.action == "delete" and has_one_peer and ends.is_single(change.kind, str(change.field)):
+        return change.old[0]
+    return change.old
 
 
 def split_message(message: OperationMessage, max_bytes: int) -> list[OperationMessage]:

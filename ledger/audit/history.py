@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from itertools import chain
-from typing import Any, Self
+from typing import Any, Literal, Self
 
 from pydantic import Field
 
@@ -24,7 +24,8 @@ from ledger.audit.claims import (
     read_claimed_nodes,
 )
 from ledger.audit.field_names import read_field_names
-from ledger.audit.state import ObjectState, find_outcomes_by_name, get_state
+from ledger.audit.links import ReverseWrite, list_link_changes
+from ledger.audit.state import ObjectState, find_outcomes_by_name, get_state, read_node_names
 from ledger.core.models import Position, View
 from ledger.core.principal import Principal, read_principal
 from ledger.events.catalog import Effect
@@ -60,6 +61,10 @@ class ValueChange(View):
     is_old_checked: bool = Field(description="False if `old` is not known, or is only the committer's statement.")
     edit_author: EditAuthor | None = Field(default=None, description="Who set `old` by hand, according to the plan.")
     peer_ids: list[str | None] | None = Field(default=None, description="The node ID of each peer in `new`.")
+    link: Literal["added", "removed"] | None = Field(
+        default=None,
+        description="Set if the link was written from its other end. `new` or `old` is then that peer alone.",
+    )
 
 
 class Signoff(View):
@@ -72,7 +77,7 @@ class Signoff(View):
 
 
 class Cause(View):
-    """The object whose delete reached another one."""
+    """The object whose write or delete reached another one."""
 
     node_id: str | None
     kind: str
@@ -106,7 +111,7 @@ class HistoryEntry(Maskable):
     approval: Signoff | None = Field(description="The decision of a second person under an approval rule.")
     release: Signoff | None = Field(description="The decision on a plan that only a guard held.")
     resumption: Signoff | None = Field(description="The last resume command before this attempt.")
-    cause: Cause | None = Field(description="The deleted object, if the operation is the delete of another one.")
+    cause: Cause | None = Field(description="The object of the operation, if that is another one.")
     found_name: str | None = Field(description="The name that the writer read in Infrahub, if the plan has another.")
     source_edits: list[SourceEdit] = Field(
         default_factory=list, description="Who changed the row in the source, according to the source. Oldest first."
@@ -188,9 +193,10 @@ async def get_history(ledger: Ledger, node: Node, *, before: int | None = None, 
     The writes of one merge count as one.
     """
     lookahead = None if limit is None else limit + 1  # One more position shows whether there are earlier entries.
-    positions = await _list_positions(ledger, node, before, lookahead)
+    link_changes = await list_link_changes(ledger, node.binding_id, [node])
+    positions = await _list_positions(ledger, node, link_changes, before, lookahead)
     names = await ledger.list_node_names(node.binding_id, [node.key])
-    entries = await _load_entries(ledger, node, positions[:limit])
+    entries = await _load_entries(ledger, node, positions[:limit], link_changes)
     return History(
         node=node,
         former_names=_list_former_names(node, names),
@@ -211,10 +217,13 @@ async def list_histories(ledger: Ledger, binding_id: int, nodes: Sequence[Node])
         keys = [node.key for node in batch]
         for key, position in await ledger.list_positions_of_nodes(binding_id, keys):
             positions[key].add(position)
+        link_changes = await list_link_changes(ledger, binding_id, batch)
+        for change in link_changes:
+            positions[change.node_id].add(change.write.position)
         names = defaultdict(list)
         for name in await ledger.list_node_names(binding_id, keys):
             names[name.node_id].append(name)
-        entries = await _load_entries_by_node(ledger, binding_id, batch, positions)
+        entries = await _load_entries_by_node(ledger, binding_id, batch, positions, link_changes)
         for node in batch:
             former_names = _list_former_names(node, names[node.key])
             own_entries = list(entries[node.key].values())
@@ -228,23 +237,26 @@ def _list_former_names(node: Node, names: Sequence[NodeName]) -> list[str]:
     return list(dict.fromkeys(former_names))
 
 
-async def _list_positions(ledger: Ledger, node: Node, before: int | None, limit: int | None) -> list[int]:
+async def _list_positions(
+    ledger: Ledger, node: Node, link_changes: Sequence[ReverseWrite], before: int | None, limit: int | None
+) -> list[int]:
     before = END_OF_LOG if before is None else before
     positions = set(await ledger.list_node_positions(node.binding_id, node.key, before, limit))
     attempts = await find_outcomes_by_name(ledger, node)
     positions.update(attempt.position for attempt in attempts if attempt.position < before)
+    positions.update(change.write.position for change in link_changes if change.write.position < before)
     return sorted(positions, reverse=True)[:limit]
 
 
 async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Blame:
     """Return the value, the owner, the claims and the last change of each field of an object, now or at a position."""
     at = END_OF_LOG if at is None else at
-    state = await get_state(ledger, node, at)
+    state = await get_state(ledger, node, at, with_single_links=True)
     objects = await ledger.read_ownership_at(node.binding_id, at, [node.key])
     owned = objects.get(node.key) or ObjectOwnership(kind=node.kind)
     field_names = await read_field_names(ledger, node.binding_id, at)
     inherited = await _find_inherited_fields(ledger, node, at)
-    entries = await _load_entries(ledger, node, _list_state_positions(state))
+    entries = await _load_entries(ledger, node, _list_state_positions(state), state.reverse_writes)
 
     fields = []
     for name in sorted({*state.writes, *state.in_doubt, *inherited, *owned.owners, *_list_shared_lists(owned)}):
@@ -267,7 +279,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
                 is_removed=field_names.is_removed(node.kind, name),
             )
         )
-    nodes = await read_claimed_nodes(ledger, node.binding_id, {node.key: owned})
+    nodes = await _read_claimed_nodes_at(ledger, node, owned, at)
     unconfirmed = await describe_unconfirmed(ledger, node.binding_id, {node.key: owned}, nodes, at)
     return Blame(
         node=node,
@@ -278,6 +290,15 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
         deletion=entries.get(state.deletion.order) if state.deletion else None,
         recorded_delete=entries.get(Order(state.recorded_delete)) if state.recorded_delete else None,
     )
+
+
+async def _read_claimed_nodes_at(ledger: Ledger, node: Node, owned: ObjectOwnership, at: int) -> dict[str, Node]:
+    """Return an object and the peers in its claims, with the identities that they had at a position."""
+    nodes = await read_claimed_nodes(ledger, node.binding_id, {node.key: owned})
+    names = await read_node_names(ledger, node.binding_id, nodes, at)
+    for node_id, claimed in nodes.items():
+        nodes[node_id] = claimed.model_copy(update={"identity": names.find_identity(node_id) or claimed.identity})
+    return nodes
 
 
 def _list_enriching_sources(owned: ObjectOwnership) -> list[str]:
@@ -331,17 +352,29 @@ async def _find_inherited_fields(ledger: Ledger, node: Node, at: int) -> dict[st
         return {}
     blame = await get_blame(ledger, originals[0], at=base.position)
     written = [item for item in blame.fields if item.last_change is not None]
-    return {item.field: item.model_copy(update={"inherited_from": base.binding_id}) for item in written}
+    peer_ids = chain.from_iterable(item.peer_ids or () for item in written)
+    names = await read_node_names(ledger, node.binding_id, set(filter(None, peer_ids)), at)
+    inherited = {}
+    for item in written:
+        value = names.rename_peers(item.value, item.peer_ids)  # The branch may have renamed a peer.
+        inherited[item.field] = item.model_copy(update={"value": value, "inherited_from": base.binding_id})
+    return inherited
 
 
-async def _load_entries(ledger: Ledger, node: Node, positions: Collection[int]) -> dict[Order, HistoryEntry]:
+async def _load_entries(
+    ledger: Ledger, node: Node, positions: Collection[int], reverse_writes: Sequence[ReverseWrite]
+) -> dict[Order, HistoryEntry]:
     """Return the entries at some positions, newest first."""
-    entries = await _load_entries_by_node(ledger, node.binding_id, [node], {node.key: positions})
+    entries = await _load_entries_by_node(ledger, node.binding_id, [node], {node.key: positions}, reverse_writes)
     return entries[node.key]
 
 
 async def _load_entries_by_node(
-    ledger: Ledger, binding_id: int, nodes: Sequence[Node], positions: Mapping[str, Collection[int]]
+    ledger: Ledger,
+    binding_id: int,
+    nodes: Sequence[Node],
+    positions: Mapping[str, Collection[int]],
+    reverse_writes: Sequence[ReverseWrite],
 ) -> dict[str, dict[Order, HistoryEntry]]:
     """Return the entries of each node at its ``positions``, newest first. Both are by ``Node.key``."""
     all_positions = set(chain.from_iterable(positions[node.key] for node in nodes))
@@ -350,6 +383,15 @@ async def _load_entries_by_node(
     for write in await ledger.list_writes_at(binding_id, [node.key for node in nodes], all_positions):
         writes[write.node_id][write.order].append(write)
         merged_positions[write.position].add(write.branch_position)
+    for reverse in reverse_writes:
+        write = reverse.to_write()
+        if write.position not in positions[reverse.node_id]:
+            continue
+        known = writes[write.node_id][write.order]
+        # The delete of a peer has its own row for a link that the ledger wrote, or if it deleted this object too.
+        if not any(other.field == write.field or other.action == "delete" for other in known):
+            known.append(write)
+            merged_positions[write.position].add(write.branch_position)
 
     rows = {Order(row.position): row for row in await ledger.list_outcomes(binding_id, all_positions)}
     merges = {merge.position: merge for merge in await ledger.list_merges(binding_id, all_positions)}
@@ -385,7 +427,7 @@ def _build_entry(
     if grant and resumption and (grant.actor, grant.reason) == (resumption.actor, resumption.reason):
         resumption = None  # An approval queues its run with a resume command of its own.
 
-    is_other_delete = row.action == "delete" and row.node_id not in (None, node.node_id)
+    is_about_other = row.node_id not in (None, node.node_id)
     return HistoryEntry(
         position=merge.position if merge else row.position,
         recorded_at=row.recorded_at,
@@ -409,7 +451,7 @@ def _build_entry(
         approval=grant if is_approved else None,
         release=None if is_approved else grant,
         resumption=resumption,
-        cause=Cause.model_validate(row) if is_other_delete else None,
+        cause=Cause.model_validate(row) if is_about_other else None,
         found_name=writes[0].found_name if writes else None,
         source_edits=writes[0].source_edits if writes else (row.coverage or {}).get("source_edits", []),
         is_mapping_changed=row.plan_checksum in remapped_plans,

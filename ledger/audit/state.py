@@ -2,21 +2,33 @@
 
 A state has only what was written through this ledger. It is not a copy of the destination. A field that was
 renamed in the schema appears under the name that it has at that position, or at the later one of the two.
+
+A link leads to a node. It has the name that this node has at the position, and follows the writes to both of its ends.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass, field
-from itertools import islice
+from collections.abc import AsyncIterator, Collection, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import chain, islice
 from typing import Any, Literal, Self
 
 from ledger.audit.field_names import FieldNames, read_field_names
+from ledger.audit.links import (
+    PeerFinder,
+    ReverseWrite,
+    identify_peers,
+    list_peer_kinds,
+    list_peers,
+    list_reverse_writes,
+    read_link_ends,
+)
+from ledger.audit.node_names import NameParts, NodeNames, collect_name_parts
 from ledger.events.commit import format_utc
 from ledger.plan.canonical import object_key, same_bytes
 from ledger.plan.records import asserted_fields
-from ledger.store.history import Deletion, FieldWrite, Milestones, Node, OutcomeByName
+from ledger.store.history import Deletion, FieldWrite, Milestones, Node, Order, OutcomeByName
 from ledger.store.ledger import Ledger
 
 _NODES_PER_QUERY = 2000
@@ -28,11 +40,13 @@ class ObjectState:
     """What the ledger had written to one object, up to a position.
 
     Attributes:
-        identity: The identity under which the object was last written.
+        identity: What the object was called at the position.
         writes: The last confirmed write of each field, by its present name. A deleted object keeps them.
         in_doubt: The writes with an unknown outcome that have not been overwritten since, likewise, oldest first.
         deletion: The delete that removed the object or may have, unless a later write shows that it did not.
         recorded_delete: The position of a delete that was recorded but not executed, unless a write followed.
+        sent_at: The place of the last confirmed create or update that had each field.
+        reverse_writes: The writes to other objects that have changed its links.
     """
 
     node: Node
@@ -41,6 +55,8 @@ class ObjectState:
     in_doubt: dict[str, list[FieldWrite]] = field(default_factory=dict)
     deletion: Deletion | None = None
     recorded_delete: int | None = None
+    sent_at: dict[str, Order] = field(default_factory=dict)
+    reverse_writes: list[ReverseWrite] = field(default_factory=list)
 
     @property
     def is_deleted(self) -> bool:
@@ -58,6 +74,11 @@ class ObjectState:
         return {} if self.is_deleted else {name: self.writes[name].new for name in sorted(self.writes)}
 
     @property
+    def peer_ids(self) -> dict[str, list[str | None]]:
+        """The node id of each peer in each written relationship, or None for a peer that the ledger does not know."""
+        return {name: peer_ids for name in self.fields if (peer_ids := self.writes[name].peer_ids) is not None}
+
+    @property
     def object_key(self) -> bytes:
         """The SHA-256 of the kind and the identity."""
         return object_key(self.node.kind, self.identity)
@@ -72,6 +93,7 @@ class ObjectState:
             "kind": self.node.kind,
             "identity": self.identity,
             "fields": self.fields,
+            "peer_ids": self.peer_ids,
             "position": last and last.position,
             "recorded_at": last and format_utc(last.recorded_at),
             "run_id": last and last.run_id,
@@ -119,7 +141,7 @@ class StateChange:
                 fields[name] = {"after": new[name]}
             elif name not in new:
                 fields[name] = {"before": old[name]}
-            elif not same_bytes(old[name], new[name]):
+            elif not _have_same_value(self.before.writes[name], self.after.writes[name]):
                 fields[name] = {"before": old[name], "after": new[name]}
         return fields
 
@@ -135,11 +157,20 @@ class StateChange:
         }
 
 
-async def get_state(ledger: Ledger, node: Node, at: int) -> ObjectState:
-    """Return the state of one object at a position."""
+async def get_state(ledger: Ledger, node: Node, at: int, *, with_single_links: bool = False) -> ObjectState:
+    """Return the state of one object at a position.
+
+    ``with_single_links`` adds those that were written only from their other end, such as the cable of a port.
+    """
     reader = await _StateReader.open(ledger, node.binding_id, names_at=at, only=node)
-    [state] = await reader.read_states([node], at)
+    [state] = await reader.read_states([node], at, with_single_links=with_single_links)
     return state
+
+
+async def read_node_names(ledger: Ledger, binding_id: int, node_ids: Collection[str], at: int) -> NodeNames:
+    """Return what some nodes were called at a position."""
+    reader = _StateReader(ledger, binding_id, [], await read_field_names(ledger, binding_id, at))
+    return await reader.read_names(node_ids, at)
 
 
 async def list_states(ledger: Ledger, binding_id: int, at: int, *, kind: str | None = None) -> list[ObjectState]:
@@ -176,7 +207,14 @@ def _are_different(first: ObjectState, second: ObjectState) -> bool:
         return first.exists or second.exists or predates_ledger
     if first.recorded_delete != second.recorded_delete or first.list_doubts() != second.list_doubts():
         return True
-    return not same_bytes(first.fields, second.fields)
+    return bool(StateChange(first, second).list_fields())
+
+
+def _have_same_value(first: FieldWrite, second: FieldWrite) -> bool:
+    """Compare links by their nodes, so that the rename of a peer is no change and its replacement is one."""
+    if first.peer_ids and second.peer_ids and None not in first.peer_ids + second.peer_ids:
+        return set(first.peer_ids) == set(second.peer_ids)
+    return same_bytes(first.new, second.new)
 
 
 async def find_outcomes_by_name(ledger: Ledger, node: Node) -> list[OutcomeByName]:
@@ -191,21 +229,28 @@ async def find_outcomes_by_name(ledger: Ledger, node: Node) -> list[OutcomeByNam
 
 @dataclass(frozen=True, slots=True)
 class _StateReader:
-    """Reads the states of a binding's objects, in batches. It holds what all batches need."""
+    """Reads the states of a binding's objects, in batches. It holds what all batches need.
+
+    Attributes:
+        written_relationships: The names of all that any run has written. A reader for one object does without them.
+        names: The names that it has read, by position.
+    """
 
     ledger: Ledger
     binding_id: int
     outcomes: Sequence[OutcomeByName]
     field_names: FieldNames
+    written_relationships: set[str] | None = None
+    names: dict[int, NodeNames] = field(default_factory=lambda: defaultdict(NodeNames))
 
     @classmethod
     async def open(cls, ledger: Ledger, binding_id: int, *, names_at: int, only: Node | None = None) -> Self:
         """Return a reader for all objects or for ``only`` one. Fields get the names that they have at ``names_at``."""
-        if only is None:
-            outcomes = await ledger.list_outcomes_by_name(binding_id)
-        else:
-            outcomes = await find_outcomes_by_name(ledger, only)
-        return cls(ledger, binding_id, outcomes, await read_field_names(ledger, binding_id, names_at))
+        field_names = await read_field_names(ledger, binding_id, names_at)
+        if only is not None:
+            return cls(ledger, binding_id, await find_outcomes_by_name(ledger, only), field_names)
+        outcomes = await ledger.list_outcomes_by_name(binding_id)
+        return cls(ledger, binding_id, outcomes, field_names, await ledger.list_written_relationships(binding_id))
 
     async def iter_touched_nodes(self, after: int, until: int, kind: str | None) -> AsyncIterator[list[Node]]:
         """Yield the objects that had an outcome after one position and up to another."""
@@ -225,15 +270,103 @@ class _StateReader:
             unidentified += [match.node for match in matches if match.node.node_id is None]
         yield unidentified
 
-    async def read_states(self, nodes: Sequence[Node], at: int) -> list[ObjectState]:
+    async def read_states(
+        self, nodes: Sequence[Node], at: int, *, with_single_links: bool = False
+    ) -> list[ObjectState]:
         """Return the state of each node at a position."""
+        states = await self._read_own_writes(nodes, at)
+        await self._add_reverse_writes(states, at, with_single_links=with_single_links)
+
+        peer_ids = await self._add_names(states, at)
+        for state in states:
+            for write in chain(state.writes.values(), *state.in_doubt.values()):
+                peer_ids.update(filter(None, write.peer_ids or ()))
+        names = await self.read_names(peer_ids, at)
+        for state in states:
+            state.identity = names.find_identity(state.node.node_id) or state.identity
+            state.writes = {name: _rename_peers(write, names) for name, write in state.writes.items()}
+            for name, doubts in state.in_doubt.items():
+                state.in_doubt[name] = [_rename_peers(write, names) for write in doubts]
+        return states
+
+    async def read_names(self, node_ids: Iterable[str], at: int) -> NodeNames:
+        """Return the names at a position, after adding those of some nodes and of the peers in their names."""
+        names = self.names[at]
+        pending = set(node_ids)
+        while pending := {node_id for node_id in pending if node_id not in names}:
+            batch = sorted(pending)[:_NODES_PER_QUERY]
+            nodes = await self.ledger.list_nodes([self.binding_id], batch)
+            for unknown_id in set(batch).difference(node.key for node in nodes):
+                names.add(unknown_id, None)
+            pending |= await self._add_names(await self._read_own_writes(nodes, at), at)
+        return names
+
+    async def _add_names(self, states: Sequence[ObjectState], at: int) -> set[str]:
+        """Add the names of some objects, and return the ids of the peers in them."""
+        names = self.names[at]
+        unnamed = {state.node.key: state for state in states if state.node.key not in names}
+        claimed = await self.ledger.read_claimed_names(self.binding_id, unnamed, at)
+        known: dict[str, NameParts] = {}
+        for node_id, state in unnamed.items():
+            written_as = state.identity if state.sent_at else None
+            parts = collect_name_parts(state.node.kind, written_as, state.writes, claimed.get(node_id))
+            names.add(node_id, parts)
+            if parts is not None:
+                known[node_id] = parts
+        await self._identify_parents(known, at)
+        return {peer_id for parts in known.values() for peer_id in parts.peer_ids.values() if peer_id}
+
+    async def _identify_parents(self, known: dict[str, NameParts], at: int) -> None:
+        """Find the peers in names that no run has written and no source claims, as in an enriched object."""
+        references = {}
+        for node_id, parts in known.items():
+            for name, peer_id in parts.peer_ids.items():
+                if peer_id is None:
+                    references[node_id, name] = parts.identity[name]
+        if not references:
+            return
+        node_ids = {node_id for node_id, _ in references}
+        finder = await PeerFinder.load(self.ledger, self.binding_id, references.values(), node_ids)
+        for (node_id, name), reference in references.items():
+            parts = known[node_id]
+            parts.peer_ids[name] = finder.find_peer(node_id, reference, written_at=parts.position, claimed_at=at)
+
+    async def _add_reverse_writes(self, states: Sequence[ObjectState], at: int, *, with_single_links: bool) -> None:
+        by_node_id = {state.node.key: state for state in states}
+        kinds = {}
+        for state in states:
+            kinds[state.node.key] = state.node.kind
+            for write in state.writes.values():
+                kinds |= list_peer_kinds(write.new, write.peer_ids)
+        ends = await read_link_ends(self.ledger, self.binding_id, kinds)
+
+        fields: dict[str, dict[str, str]] = {}  # The name of each link in the state, by node id and present name.
+        for node_id, state in by_node_id.items():
+            kind = state.node.kind
+            names = sorted(ends.list_single_links(kind)) if with_single_links else []
+            for name, write in state.writes.items():
+                if write.peer_ids is not None and self._may_be_written(ends.list_reverse_names(kind, name)):
+                    names.append(name)
+            fields[node_id] = {ends.get_present_name(kind, name): name for name in names}
+
+        nodes = [state.node for state in states]
+        for reverse in await list_reverse_writes(self.ledger, self.binding_id, ends, nodes, fields, until=at):
+            state, name = by_node_id[reverse.node_id], fields[reverse.node_id][reverse.field]
+            _add_reverse_write(state, name, reverse)
+
+    def _may_be_written(self, relationships: set[str]) -> bool:
+        """Spare a large state the search for other ends, because most links are only ever written from one."""
+        return self.written_relationships is None or not relationships.isdisjoint(self.written_relationships)
+
+    async def _read_own_writes(self, nodes: Sequence[Node], at: int) -> list[ObjectState]:
         node_ids = [node.node_id for node in nodes if node.node_id]
         renamed_at = self.field_names.list_rename_positions()
 
         # All three are by ``Node.key``, which is the node id if there is one.
         milestones = await self.ledger.read_milestones(self.binding_id, node_ids, at)
         writes: dict[str | None, list[FieldWrite]] = defaultdict(list)
-        for write in await self.ledger.list_latest_writes(self.binding_id, node_ids, at, renamed_at):
+        latest = await self.ledger.list_latest_writes(self.binding_id, node_ids, at, renamed_at)
+        for write in await identify_peers(self.ledger, self.binding_id, latest, at):
             writes[write.node_id].append(write)
         outcomes: dict[str, list[OutcomeByName]] = defaultdict(list)
         for outcome in self.outcomes:
@@ -254,7 +387,9 @@ class _StateReader:
             _add_write(state, write, self.field_names)
 
         deletion = milestones.deletion
-        if deletion and (deletion.confirmed or not _was_written_since(deletion.position, writes)):
+        # Even a confirmed delete is undone if Infrahub is restored from a backup.
+        is_final = deletion is not None and deletion.confirmed and node.is_deleted
+        if deletion and (is_final or not _was_written_since(deletion.position, writes)):
             state.deletion = deletion
 
         recorded_deletes = [outcome.position for outcome in outcomes if outcome.result == "skipped"]
@@ -279,9 +414,45 @@ def _add_write(state: ObjectState, write: FieldWrite, field_names: FieldNames) -
         return
     if write.confirmed:
         state.writes[name] = write
+        if write.action != "unlink":
+            state.sent_at[name] = write.order
         state.in_doubt.pop(name, None)
     else:
         state.in_doubt.setdefault(name, []).append(write)
+
+
+def _add_reverse_write(state: ObjectState, name: str, reverse: ReverseWrite) -> None:
+    """Apply a write to the other end of the link ``name``, unless the object was deleted or it was set later."""
+    order = reverse.write.order
+    is_deleted = state.deletion is not None and state.is_deleted and state.deletion.order <= order
+    if is_deleted or order < state.sent_at.get(name, Order(0)):
+        return
+    last = state.writes.get(name)
+    peers = list_peers(last.new, last.peer_ids) if last else []
+    others = [(reference, peer_id) for reference, peer_id in peers if peer_id != reverse.peer.node_id]
+    has_link = len(others) < len(peers) if last else reverse.was_linked
+    if has_link == reverse.is_linked:
+        return
+
+    write = reverse.to_write()
+    is_single = last is None or not isinstance(last.new, list)
+    if not is_single:
+        peers = others + list_peers(write.new, write.peer_ids)
+        write = replace(write, new=[reference for reference, _ in peers], peer_ids=[peer_id for _, peer_id in peers])
+    state.reverse_writes.append(reverse)
+    if write.confirmed:
+        state.writes[name] = write
+        # A write that was sent again has settled the doubt about its first attempt.
+        doubts = state.in_doubt.pop(name, [])
+        if remaining := [doubt for doubt in doubts if doubt.order > order or not (is_single or doubt.link)]:
+            state.in_doubt[name] = remaining
+    else:
+        state.in_doubt.setdefault(name, []).append(write)
+
+
+def _rename_peers(write: FieldWrite, names: NodeNames) -> FieldWrite:
+    value = names.rename_peers(write.new, write.peer_ids)
+    return write if value == write.new else replace(write, new=value)
 
 
 def _find_unlinked_field(state: ObjectState, unlink: FieldWrite) -> str | None:

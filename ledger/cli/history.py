@@ -49,7 +49,7 @@ from ledger.core.text import escape_json, escape_text, format_count
 from ledger.events.catalog import EFFECT_LABELS
 from ledger.lifecycle.run import label_outcome
 from ledger.plan.coverage import describe_source_edits
-from ledger.plan.describe import format_object, format_value
+from ledger.plan.describe import format_object, format_value, quote_object
 from ledger.store.changes import LoggedRun
 from ledger.store.history import Node
 
@@ -554,8 +554,21 @@ def _describe_field(field: FieldBlame) -> dict[str, Any]:
 
 
 def _format_changes(entry: HistoryEntry) -> str | None:
-    changes = ", ".join(_format_change(name, change) for name, change in entry.changes.items())
+    texts = []
+    for name, change in entry.changes.items():
+        texts.append(_format_link(name, change, entry) if change.link else _format_change(name, change))
+    changes = ", ".join(texts)
     return changes + _format_found_name(entry) + _format_source_edits(entry) if changes else entry.error
+
+
+def _format_link(name: str, change: ValueChange, entry: HistoryEntry) -> str:
+    """Name the peer as its operation did, because a cable can be named after the ends that it has now."""
+    if entry.cause and entry.action == "update":
+        peer = quote_object(entry.cause.kind, entry.cause.name)
+    else:
+        peer = format_value(change.new or change.old)
+    unchecked = " (unchecked)" if change.is_old_known and not change.is_old_checked else ""
+    return f"{name}: {change.link} {peer}{unchecked}"
 
 
 def _format_source_edits(write: HistoryEntry | FieldChange, field: str | None = None) -> str:

@@ -415,6 +415,17 @@ class ServerIdentified(Body):
     restore: str | None = None
 
 
+class RecordedRelationship(BaseModel):
+    """A relationship as Infrahub's schema defines it. ``reverse`` has the names that its peers give the other end."""
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
+
+    identifier: str | None
+    kind: str
+    cardinality: Literal["one", "many"]
+    reverse: list[str]
+
+
 class SchemaRecorded(Body):
     """A plan names a kind for the first time, or its name or fields have changed in the schema since its last record.
 
@@ -434,6 +445,9 @@ class SchemaRecorded(Body):
         default=None,
         exclude_if=lambda value: value is None,
         description="The relationships that lead to an object of which this one is a component. Since 0.6.0.",
+    )
+    relationships: dict[str, RecordedRelationship] = Field(
+        default_factory=dict, exclude_if=lambda value: not value, description="By name. Since 0.7.0."
     )
 
 

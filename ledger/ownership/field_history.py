@@ -16,7 +16,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from ledger.core.schema import PROFILE_PREFIX, TEMPLATE_PREFIX, DestinationSchema
-from ledger.events.catalog import SchemaRecorded
+from ledger.events.catalog import RecordedRelationship, SchemaRecorded
 from ledger.plan.kinds import KindRenames
 
 _PREFIXES = ("", PROFILE_PREFIX, TEMPLATE_PREFIX)
@@ -32,12 +32,14 @@ class _KindHistory:
         last_id_by_name: The id of the field that had each name last. It includes names that no field has any more.
         former_names: See :meth:`FieldHistory.get_former_names`.
         parents: The present names of the links to a parent, or None if no record has had them.
+        relationships: The last record of each relationship, by every name that it has had.
     """
 
     name_by_id: dict[str, str] = field(default_factory=dict)
     last_id_by_name: dict[str, str] = field(default_factory=dict)
     former_names: dict[str, str | None] = field(default_factory=dict)
     parents: list[str] | None = None
+    relationships: dict[str, RecordedRelationship] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -59,6 +61,14 @@ class FieldHistory:
     def get_former_names(self, kind: str) -> Mapping[str, str | None]:
         """Return the names that no field of a kind has any more, each with the field's name now, or None if removed."""
         return self.kinds[self.kind_ids[kind]].former_names if kind in self.kind_ids else {}
+
+    def get_relationships(self, kind: str) -> Mapping[str, RecordedRelationship]:
+        """Return the present and former relationships of a kind, by name."""
+        return self.kinds[self.kind_ids[kind]].relationships if kind in self.kind_ids else {}
+
+    def is_component(self, kind: str) -> bool:
+        """Return whether a kind is recorded with a link to a parent."""
+        return kind in self.kind_ids and bool(self.kinds[self.kind_ids[kind]].parents)
 
     def list_kind_names(self, kind_id: str) -> list[str]:
         """Return every name under which a kind was recorded."""
@@ -109,7 +119,9 @@ class FieldHistory:
             recorded = self.kinds.get(kind.id, _KindHistory())
             parents = schema.list_parent_links(name)
             has_recorded_name = self.kind_ids.get(name) == kind.id and name not in renamed_kinds.values()
-            if has_recorded_name and recorded.name_by_id == kind.field_names and recorded.parents == parents:
+            relationships = _describe_relationships(schema, name)
+            has_recorded_links = recorded.parents == parents and relationships.items() <= recorded.relationships.items()
+            if has_recorded_name and has_recorded_links and recorded.name_by_id == kind.field_names:
                 continue
             renamed = {}
             for field_id, old_name in recorded.name_by_id.items():
@@ -117,7 +129,16 @@ class FieldHistory:
                 if new_name != old_name:
                     renamed[old_name] = new_name
             fields = dict(kind.field_names)
-            changes.append(SchemaRecorded(kind=name, kind_id=kind.id, fields=fields, renamed=renamed, parents=parents))
+            changes.append(
+                SchemaRecorded(
+                    kind=name,
+                    kind_id=kind.id,
+                    fields=fields,
+                    renamed=renamed,
+                    parents=parents,
+                    relationships=relationships,
+                )
+            )
         if changes:  # One event renames all kinds, because one may have taken the name of another.
             changes[0] = changes[0].model_copy(update={"renamed_kinds": renamed_kinds})
         return changes
@@ -139,9 +160,23 @@ class FieldHistory:
         kind.former_names = {name: kind.name_by_id.get(kind.last_id_by_name[name]) for name in unused_names}
         if record.parents is not None:
             kind.parents = record.parents
+        kind.relationships.update(record.relationships)
 
     def _rename_kinds(self, names: dict[str, str]) -> None:
         self.kind_ids |= {new: self.kind_ids[old] for old, new in names.items() if old in self.kind_ids}
         self.former_kinds = {old: names.get(new, new) for old, new in self.former_kinds.items()} | names
         for name in names.values():
             self.former_kinds.pop(name, None)
+
+
+def _describe_relationships(schema: DestinationSchema, kind: str) -> dict[str, RecordedRelationship]:
+    described = {}
+    for name, link in schema.kinds[kind].relationships.items():
+        reverse_names = set()
+        for peer_kind in schema.concrete_kinds(link.peer):
+            if reverse := schema.find_reverse(link, peer_kind):
+                reverse_names.add(reverse.name)
+        described[name] = RecordedRelationship(
+            identifier=link.identifier, kind=link.kind, cardinality=link.cardinality, reverse=sorted(reverse_names)
+        )
+    return described

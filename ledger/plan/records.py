@@ -12,7 +12,17 @@ from typing import Any
 from pydantic import ValidationError
 
 from ledger.plan.canonical import canonical_json_text
+from ledger.plan.describe import is_reference
 from ledger.plan.model import NODE_ID, RemovedObject
+
+Reference = Mapping[str, Any]
+"""A peer, as ``{"identity": ..., "peer_kind": ...}``."""
+
+
+def list_references(value: Any) -> list[Reference]:
+    """Return the peers in the value of a relationship of either cardinality."""
+    items = value if isinstance(value, list) else [value]
+    return [item for item in items if is_reference(item)]
 
 
 def asserted_fields(record: Mapping[str, Any]) -> dict[str, Any]:

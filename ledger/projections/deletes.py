@@ -6,6 +6,9 @@ row. An unknown outcome gives only the rows of ``sw1`` and ``eth0``, unconfirmed
 
 A link that the ledger once wrote may be long gone, because somebody has changed or deleted the address. So it counts
 only if the plan has observed it on ``eth0``. The writer refuses a delete that would remove any other reference.
+
+The plan has observed ``eth0`` before the run began. If the run has since unplugged or deleted its cable, the delete
+no longer removes that link, and has no row for it.
 """
 
 from __future__ import annotations
@@ -14,9 +17,10 @@ import json
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 
+from ledger.ownership.link_ends import LinkEnds
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.model import RemovedObject, get_node_id
-from ledger.plan.records import get_removed_fields
+from ledger.plan.records import get_removed_fields, list_references
 from ledger.projections.names import Name, NodeIndex
 from ledger.projections.outcomes import FieldWriteRow, OldValue, Outcome
 from ledger.projections.page import Transaction
@@ -24,7 +28,7 @@ from ledger.projections.page import Transaction
 _NULL = "null"
 
 
-async def fold_delete(tx: Transaction, outcome: Outcome) -> None:
+async def fold_delete(tx: Transaction, outcome: Outcome, ends: LinkEnds) -> None:
     """Record an executed delete for each object of its cascade, and for the objects that linked to them."""
     cascade = {item.id: item for item in outcome.operation.cascade or ()}
     await _record_nodes(tx, outcome, cascade.values())
@@ -32,11 +36,15 @@ async def fold_delete(tx: Transaction, outcome: Outcome) -> None:
         return
 
     rows = []
-    last_writes = await _read_last_writes(tx, cascade)
+    lost_peers = _find_lost_peers(cascade)
+    last_writes = await _read_last_writes(tx, {*cascade, *lost_peers})
+    run_writes = {}
+    for peer_id in lost_peers:
+        run_writes[peer_id] = [write for write in last_writes[peer_id] if write.run_id == outcome.run_id]
     for item in cascade.values():
-        rows += _build_removal_rows(outcome, item, last_writes[item.id])
+        remaining = _drop_removed_links(item, run_writes, ends)
+        rows += _build_removal_rows(outcome, remaining, last_writes[item.id])
     if outcome.is_applied:
-        lost_peers = _find_lost_peers(cascade)
         links = await tx.session.fetch_by_peers("fold_read_links", tx.binding_id, cascade)
         distinct_links = {(link["node_id"], link["field"]): link for link in links}
         for link in distinct_links.values():
@@ -79,16 +87,47 @@ async def _read_last_writes(tx: Transaction, node_ids: Collection[str]) -> dict[
     return last_writes
 
 
+def _drop_removed_links(
+    item: RemovedObject, run_writes: Mapping[str, Iterable[FieldWriteRow]], ends: LinkEnds
+) -> RemovedObject:
+    """Return an object without the links that its run has removed from their other ends, whose writes are given."""
+    links: dict[str, dict[str, str]] = defaultdict(dict)
+    for field, peers in item.links.items():
+        for peer_id, peer_kind in peers.items():
+            writes = run_writes.get(peer_id, ())
+            if not any(_removes_link(write, item, field, peer_kind, ends) for write in writes):
+                links[field][peer_id] = peer_kind
+    return item.model_copy(update={"links": links})
+
+
+def _removes_link(write: FieldWriteRow, item: RemovedObject, field: str, peer_kind: str, ends: LinkEnds) -> bool:
+    """Return whether a write to a peer has taken it out of a relationship of an object."""
+    if write.action == "delete":
+        return True
+    if write.action == "unlink" or write.peer_ids is None or item.id in write.peer_ids:
+        return False
+    reference = {"identity": item.identity, "peer_kind": item.kind}
+    if None in write.peer_ids and reference in list_references(json.loads(write.new)):
+        return False
+    if ends.is_recorded(item.kind):
+        return ends.get_reverse_fields(item.kind, field).get(peer_kind) == write.field
+    # An earlier log does not pair the ends. If the two objects had only one link, it is the one that the write removed.
+    link_count = sum(write.node_id in peers for peers in item.links.values())
+    return link_count == 1 and item.id in (write.old_peer_ids or ())
+
+
 def _build_removal_rows(
     outcome: Outcome, item: RemovedObject, last_writes: Iterable[FieldWriteRow]
 ) -> list[FieldWriteRow]:
     """Return a row for each field that the plan observed on a deleted object, or that the ledger has written."""
     old_values = {}
     for field, value in get_removed_fields(item).items():  # A delete is checked in every freshness mode.
-        old_values[field] = OldValue(canonical_json_text(value), is_checked=outcome.check.confirms(item.id, field))
+        is_checked = outcome.check.confirms(item.id, field)
+        peer_ids = list(item.links[field]) if field in item.links else None
+        old_values[field] = OldValue(canonical_json_text(value), is_checked, peer_ids=peer_ids)
     for last in last_writes:
         if last.run_id == outcome.run_id:  # The run has written it since the plan observed it.
-            old_values[last.field] = OldValue(last.new, is_checked=True)
+            old_values[last.field] = OldValue(last.new, is_checked=True, peer_ids=last.peer_ids)
         elif last.new != _NULL:
             old_values.setdefault(last.field, OldValue())  # It may be null or a default, which the plan leaves out.
     return [outcome.build_row(item.id, field, old=old, new=_NULL) for field, old in old_values.items()]
@@ -100,6 +139,7 @@ def _build_unlink_row(outcome: Outcome, last: FieldWriteRow, removed: Collection
     kept = [index for index, peer_id in enumerate(peer_ids) if peer_id not in removed]
     is_many = isinstance(value, list)  # Its peers are in the order of peer_ids.
     remaining = [value[index] for index in kept] if is_many else None
-    old = OldValue(last.new, is_checked=True)  # The ledger wrote it, and the writer saw the link that is lost.
+    # The ledger wrote the old value, and the writer saw the link that is lost.
+    old = OldValue(last.new, is_checked=True, peer_ids=peer_ids)
     row = outcome.build_row(last.node_id, last.field, old=old, new=canonical_json_text(remaining))
     return row._replace(action="unlink", peer_ids=[peer_ids[index] for index in kept])

@@ -65,6 +65,7 @@ class _Observation(NamedTuple):
 
     Attributes:
         differing: The value of each field that differed from the planned one.
+        peer_ids: The node ids of the peers in those values.
         is_complete: Whether every other field is known to have had the planned value.
         is_checked: Whether the writer has compared this with the destination.
         authors: The ``edit_authors`` of the coverage line.
@@ -72,6 +73,7 @@ class _Observation(NamedTuple):
     """
 
     differing: dict[str, Any]
+    peer_ids: dict[str, list[str]]
     is_complete: bool
     is_checked: bool
     authors: dict[str, Any]
@@ -95,6 +97,9 @@ async def _record_nodes(tx: Transaction, outcomes: Sequence[Outcome]) -> list[_N
     """Record the node and the name of each outcome. Return those that may have written, with their node ids."""
     node_ids = [outcome.node_id for outcome in outcomes if outcome.node_id]
     index = await NodeIndex.load(tx, node_ids, _list_names_to_look_up(outcomes))
+    first = outcomes[0]
+    if first.branch_position:
+        await index.prefer_holders_at_fork(first.position)
     writes = await asyncio.to_thread(_update_index, index, outcomes)
     await index.save()
     return writes
@@ -217,6 +222,7 @@ def _get_observation(outcome: Outcome, run: _Run) -> _Observation:
     is_update = operation.action == "update"
     return _Observation(
         differing=observed_values(coverage),
+        peer_ids=(coverage or {}).get("peer_ids", {}),
         is_complete=is_update and coverage is not None,
         is_checked=is_update and run.is_checked,
         authors=(coverage or {}).get("edit_authors", {}),
@@ -232,13 +238,14 @@ def _find_old_value(
     A write by an earlier run proves nothing, because someone may have edited the field since.
     """
     if last is not None and last.run_id == outcome.run_id:
-        return OldValue(last.new, is_checked=True)
+        return OldValue(last.new, is_checked=True, peer_ids=last.peer_ids)
     if field in outcome.unchanged_fields:
         return OldValue(new, is_checked=True)
     is_checked = observation.is_checked and outcome.check.confirms(outcome.operation.target, field)
     if field in observation.differing:
         author = canonical_json_text(observation.authors[field]) if field in observation.authors else None
-        return OldValue(canonical_json_text(observation.differing[field]), is_checked, author)
+        text = canonical_json_text(observation.differing[field])
+        return OldValue(text, is_checked, author, observation.peer_ids.get(field))
     return OldValue(new, is_checked) if observation.is_complete else OldValue()
 
 

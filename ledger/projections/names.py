@@ -85,6 +85,15 @@ class NodeIndex:
             index._nodes[row["node_id"]] = _NodeRow(*row)
         return index
 
+    async def prefer_holders_at_fork(self, merge_position: int) -> None:
+        """Let the loaded names mean what they meant on a merged branch, if they have passed to other nodes since."""
+        tx = self._tx
+        rows = await tx.session.fetch_all("fold_holders_at_fork", tx.binding_id, list(self._holders), merge_position)
+        for key, *columns in rows:
+            node = _NodeRow(*columns)
+            self._holders[key] = node.node_id
+            self._nodes[node.node_id] = node
+
     async def save(self) -> None:
         """Write the changes."""
         await self._upsert("fold_save_nodes", list(self._changed_nodes.values()))

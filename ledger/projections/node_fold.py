@@ -28,6 +28,7 @@ from ledger.events.catalog import (
     WriteObserved,
 )
 from ledger.events.loaded import LoadedEvent
+from ledger.ownership.link_ends import LinkEnds
 from ledger.projections.branches import MergeReplay
 from ledger.projections.claims import (
     OWNERSHIP_KINDS,
@@ -42,6 +43,7 @@ from ledger.projections.deletes import fold_delete
 from ledger.projections.field_writes import fold_writes
 from ledger.projections.names import Name, NodeIndex
 from ledger.projections.outcomes import Outcome, parse_outcomes
+from ledger.projections.ownership_table import read_field_history
 from ledger.projections.page import PAGE_SIZE, Cursor, Page, Transaction, build_mismatch_error, follow_chain, read_page
 from ledger.projections.plan_lines import iter_claim_changes, iter_observed_updates
 from ledger.projections.progress import is_operation_id
@@ -64,8 +66,10 @@ async def _fold_outcomes(tx: Transaction, outcomes: Sequence[Outcome]) -> None:
     batches = groupby(outcomes, lambda outcome: (outcome.run_id, outcome.operation.is_executed_delete))
     for (_run_id, are_deletes), batch in batches:
         if are_deletes:
-            for outcome in batch:
-                await fold_delete(tx, outcome)
+            deletes = list(batch)
+            ends = LinkEnds(await read_field_history(tx.session, tx.binding_id, deletes[0].position))
+            for outcome in deletes:
+                await fold_delete(tx, outcome, ends)
         else:
             await fold_writes(tx, list(batch))
 

@@ -38,6 +38,7 @@ class FieldWriteRow(NamedTuple):
         edit_author: Who had set ``old`` by hand according to the plan, as JSON text.
         found_name: The name that the freshness check read, if the plan has another.
         source_edits: The ``source_edits`` of the operation's coverage line, as JSON text, or None if it has none.
+        old_peer_ids: The node ids of the peers in ``old``, in any order, or None if the plan has none.
     """
 
     binding_id: int
@@ -58,14 +59,16 @@ class FieldWriteRow(NamedTuple):
     edit_author: str | None = None
     found_name: str | None = None
     source_edits: str | None = None
+    old_peer_ids: Sequence[str | None] | None = None
 
 
 class OldValue(NamedTuple):
-    """The ``old``, ``is_old_checked`` and ``edit_author`` of a row. The default is a value that is not known."""
+    """What a row says about the value before its write. The default is a value that is not known."""
 
     text: str | None = None
     is_checked: bool = False
     author: str | None = None
+    peer_ids: Sequence[str | None] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,6 +141,7 @@ class Outcome:
             branch_position=self.branch_position,
             is_old_checked=old.is_checked,
             edit_author=old.author,
+            old_peer_ids=old.peer_ids,
             found_name=None if found is None else format_name(found),
             source_edits=encode_source_edits(self.coverage),
         )

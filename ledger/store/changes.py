@@ -21,6 +21,10 @@ class Period(NamedTuple):
     first: int
     last: int
 
+    def includes(self, position: int) -> bool:
+        """Return whether a position is in the period."""
+        return self.first <= position <= self.last
+
 
 WHOLE_LOG = Period(0, END_OF_LOG)
 

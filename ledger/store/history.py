@@ -156,6 +156,8 @@ class FieldWrite:
         confirmed: False if the outcome of the operation is unknown.
         repeats: The number of consecutive runs of the source that had to write this same value.
         branch_position: For a merged write, its position in the branch's log. ``position`` is then the merge's.
+        old_peer_ids: The node ids of the peers in ``old``, if the plan has them and the query reads them.
+        link: Set only if this is no row, but stands for a write to the other end of a link.
     """
 
     node_id: str | None
@@ -176,6 +178,8 @@ class FieldWrite:
     edit_author: EditAuthor | None = None
     found_name: str | None = None
     source_edits: Sequence[SourceEdit] = ()
+    old_peer_ids: list[str | None] | None = None
+    link: Literal["added", "removed"] | None = None
 
     @property
     def order(self) -> Order:
@@ -419,7 +423,7 @@ class HistoryQueries(ServerQueries):
     ) -> list[FieldWrite]:
         """Return the writes to some nodes at these positions, by field."""
         rows = await self._session.fetch_all("writes_at", binding_id, list(node_ids), list(positions))
-        return [_parse_write(row) for row in rows]
+        return [parse_write(row) for row in rows]
 
     async def list_latest_writes(
         self, binding_id: int, node_ids: Collection[str], until: int = END_OF_LOG, renamed_at: Sequence[int] = ()
@@ -429,11 +433,11 @@ class HistoryQueries(ServerQueries):
         ``renamed_at`` are the sorted positions of field renames. Each period between them has its own last writes.
         """
         rows = await self._session.fetch_all("latest_writes", binding_id, list(node_ids), until, list(renamed_at))
-        return [_parse_write(row) for row in rows]
+        return [parse_write(row) for row in rows]
 
     async def list_written_links(self, binding_id: int, run_id: str) -> list[FieldWrite]:
         """Return a run's writes to relationships, oldest first."""
-        return [_parse_write(row) for row in await self._session.fetch_all("written_links", binding_id, run_id)]
+        return [parse_write(row) for row in await self._session.fetch_all("written_links", binding_id, run_id)]
 
     async def list_restored_node_ids(self, binding_id: int) -> list[str]:
         """Return the existing nodes that a revert has created in place of deleted ones."""
@@ -472,7 +476,8 @@ def _parse_node(row: Record) -> Node:
     return Node.model_validate({**row, "identity": json.loads(row["identity"])})
 
 
-def _parse_write(row: Record) -> FieldWrite:
+def parse_write(row: Record) -> FieldWrite:
+    """Decode a row of ``field_write``."""
     values = {**row, "old": _decode(row["old"]), "new": _decode(row["new"])}
     if row["edit_author"] is not None:
         values["edit_author"] = EditAuthor.model_validate_json(row["edit_author"])

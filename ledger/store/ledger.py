@@ -13,6 +13,7 @@ from ledger.store.changes import ChangeQueries
 from ledger.store.feed import FeedQueries
 from ledger.store.history import HistoryQueries
 from ledger.store.inbox import InboxQueries
+from ledger.store.links import LinkQueries
 from ledger.store.losses import LossQueries
 from ledger.store.ownership import OwnershipQueries
 from ledger.store.servers import ServerQueries
@@ -41,6 +42,7 @@ class Ledger(
     HistoryQueries,
     ChangeQueries,
     FeedQueries,
+    LinkQueries,
     OwnershipQueries,
     ServerQueries,
     LossQueries,

@@ -29,6 +29,37 @@ cross join lateral (
 -- A name that passed to another node on a merged branch has the same position for both.
 order by holder.position, holder.is_current, holder.node_id;
 
+-- name: fold_holders_at_fork
+-- For each object key in $2 that several nodes have had, the existing one that was claimed under it when the first run
+-- started on the branch that is merged at position $3. The names that the branch has used itself are left out.
+with fork as materialized (
+    select (e.body::json ->> 'base_position')::bigint as position
+    from ledger.merge m
+    cross join lateral (
+        select body from ledger.event
+        where binding_id = m.branch_binding_id and position > m.opened_position and kind = 'run.started'
+        order by position limit 1) e
+    where m.binding_id = $1 and m.position = $3
+), passed as materialized (
+    select object_key from unnest($2::bytea[]) as wanted (object_key)
+    where (select count(*) > 1 and max(position) < $3
+           from ledger.node_name where binding_id = $1 and object_key = wanted.object_key)
+)
+select passed.object_key as wanted_key,
+       n.node_id, n.kind, n.name, n.identity, n.object_key, n.created_position, n.deleted_position
+from passed
+cross join lateral (select * from ledger.node_name where binding_id = $1 and object_key = passed.object_key offset 0) m
+cross join lateral (select * from ledger.node where binding_id = $1 and node_id = m.node_id limit 1) n
+cross join lateral (
+    select claims from ledger.ownership
+    where binding_id = $1 and node_id = m.node_id and from_position <= (select position from fork)
+    order by from_position desc limit 1) o
+where n.deleted_position is null and m.identity in (select jsonb_path_query(o.claims::jsonb, '$.*.identity'))
+  -- If nobody has used the name since the fork, its last holder is the right one.
+  and (select max(position) from ledger.node_name where binding_id = $1 and object_key = passed.object_key)
+      > (select position from fork)
+order by m.position, m.node_id;
+
 -- name: fold_save_nodes
 insert into ledger.node (binding_id, node_id, kind, name, identity, object_key, created_position, deleted_position)
 select $1, * from unnest($2::text[], $3::text[], $4::text[], $5::jsonb[], $6::bytea[], $7::bigint[], $8::bigint[])

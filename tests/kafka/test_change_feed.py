@@ -21,7 +21,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from consumers.writer.recovery.checks import check_leftover_writes
-from examples.change_feed import count_outcomes
+from examples.change_feed import count_outcomes, print_copy
 from ledger.app.worker.monitoring import Monitor
 from ledger.events.commit import Policy
 from ledger.store.ledger import Ledger
@@ -119,20 +119,6 @@ def join_parts(messages: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
             text = "".join(piece for _, piece in sorted(pieces.pop(key).items()))
             assert hashlib.sha256(text.encode()).hexdigest() == part["sha256"]
             yield message | json.loads(text)
-
-
-def replay_values(messages: Iterable[dict[str, Any]]) -> dict[str, dict[str, Any]]:
-    """Return the fields of each object, by node id."""
-    objects: dict[str, dict[str, Any]] = defaultdict(dict)
-    for message in messages:
-        if message["outcome"] != "applied":
-            continue
-        for change in [message, *message["cascade"]]:
-            if change["action"] == "delete":
-                objects.pop(change["node_id"], None)
-            else:
-                objects[change["node_id"]].update(change["after"])
-    return objects
 
 
 async def check_last_write(lab: DeliveryLab) -> None:
@@ -279,7 +265,13 @@ async def test_every_view_has_the_same_counts_and_the_feed_replays_to_the_state(
     on_main = [item["body"] for item in published if item["key"] == [lab.pipeline.binding.url, "main"]]
     operations = list(join_parts(body for body in on_main if "operation_id" in body))
     states = cli.read(0, "replay", "--state", "--url", lab.pipeline.binding.url, "--branch", "main")
-    assert replay_values(operations) == {state["node_id"]: state["fields"] for state in states}
+    capsys.readouterr()
+    await print_copy(kafka.bootstrap(), topic_name, lab.pipeline.binding.url, "main")
+    copied = {key: node["values"] | node["links"] for key, node in json.loads(capsys.readouterr().out).items()}
+    for state in states:
+        links = {name: peer_id for name, [peer_id] in state["peer_ids"].items()}
+        assert copied.pop(state["node_id"]) == state["fields"] | links
+    assert not copied
     notes = {state["fields"]["name"]: state["fields"]["note"] for state in states if state["kind"] == "LabHost"}
     assert notes == {"b": "proposed", "c": LARGE_NOTE, "d": "proposed", "e": "last"}
 

@@ -28,8 +28,10 @@
     The same loop with delivery by Proposed Change, and the invariants that this adds.
 ``audit``
     The comparison of ``history`` with what the sandbox has written, at the end of the month.
+``copies``
+    The same for ``replay --state``, and for a copy that the example consumer builds from the change feed.
 """
 
 import pytest
 
-pytest.register_assert_rewrite("tests.month.audit", "tests.month.proposals")
+pytest.register_assert_rewrite("tests.month.audit", "tests.month.copies", "tests.month.proposals")

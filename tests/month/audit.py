@@ -14,12 +14,13 @@ import pytest
 
 from ledger.app.context import Context
 from ledger.app.reports.audit import export
-from ledger.app.reports.history import ExportInput, open_history
+from ledger.app.reports.history import ExportInput, open_history, state
 from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, stream_csv
 from ledger.plan.model import NODE_ID
 from scripts.servers.sandbox.graphql.execution import Engine, MutationField, PreparedRequest
 from scripts.servers.sandbox.model.records import Node
 from scripts.servers.sandbox.store.store import SandboxStore
+from tests.month.copies import LastWrites, read_fields
 from tests.month.model import ALL_ATTRIBUTES
 
 _LINKS = ("site", "backup_site", "place", "device", "tags", "ends")
@@ -44,30 +45,32 @@ class WriteRecord:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self._rows: dict[str, list[Row]] = defaultdict(list)
         self._peer_names: dict[tuple[str | None, str], str] = {}  # As last written, by node id and peer id.
-        self._unplugged: list[str] = []  # A port for each time that a mutation has taken it off its cable.
+        self.last_writes = LastWrites()
         last_sent: dict[str, Mapping[str, Any]] = {}
         run_mutation, merge_branch = Engine._run_mutation, SandboxStore.merge_branch
 
         def run_and_record(engine: Engine, request: PreparedRequest, mutation: MutationField, *rest: Any) -> Any:
-            before = _read_values(request.branch.nodes)
+            before, fields_before = _read_values(request.branch.nodes), read_fields(request.branch.nodes)
             result = run_mutation(engine, request, mutation, *rest)
             branch, after = request.branch.info.name, _read_values(request.branch.nodes)
             is_repeat = after == before and mutation.data == last_sent.get(branch)  # As after a lost response.
             last_sent[branch] = mutation.data
             if mutation.name.startswith("Lab") and not is_repeat:
+                sent = []
                 if mutation.action == "Delete":
                     rows = _iter_removals(before, after)
                 else:
                     rows = _iter_writes(result["object"]["id"], mutation.data, before, after)
                     self._note_peer_names(request.branch.nodes, result["object"]["id"], mutation.data)
-                    cabled = [node_id for node_id, fields in before.items() if fields.get("cable")]
-                    self._unplugged.extend(node_id for node_id in cabled if not after[node_id]["cable"])
+                    sent = [(result["object"]["id"], field) for field in mutation.data]
+                self.last_writes.add(branch, fields_before, read_fields(request.branch.nodes), sent)
                 self._rows[branch] += rows
             return result
 
         def merge_and_record(store: SandboxStore, name: str, **options: Any) -> None:
             merge_branch(store, name, **options)
             self._rows["main"] += self._rows.pop(name, [])
+            self.last_writes.merge(name)
 
         monkeypatch.setattr(Engine, "_run_mutation", run_and_record)
         monkeypatch.setattr(SandboxStore, "merge_branch", merge_and_record)
@@ -105,8 +108,6 @@ class WriteRecord:
         confirmed = Counter(self._convert(change) for change in changes if change.confirmed)
         unconfirmed = Counter(self._convert(change) for change in changes if not change.confirmed)
         invented, missing = confirmed - written, written - confirmed - unconfirmed
-        # A delete lists a port as it was reviewed, with the cable that its run has unplugged just before.
-        invented -= Counter(Row("delete", node_id, "cable", 1, None) for node_id in self._unplugged)
         assert written
         assert not invented + missing, f"Only in history: {list(invented)}. Only in the sandbox: {list(missing)}."
 
@@ -114,6 +115,8 @@ class WriteRecord:
 async def require_same_history_in_export(context: Context, folder: Path) -> None:
     await export(context, folder, branch="main")
     assert await _read_csv(context, export=ExportInput(folder)) == await _read_csv(context, branch="main")
+    exported = [record.to_dict() async for record in state(context, export=ExportInput(folder))]
+    assert exported == [record.to_dict() async for record in state(context, branch="main")]
 
 
 async def _read_csv(context: Context, **origin: Any) -> list[str]:

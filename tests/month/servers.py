@@ -253,6 +253,7 @@ def _build_schema() -> dict[str, Any]:
         build_kind("Port", of_port, "device"),
         build_kind("Cable", [relationship("ends", PORT, "cable__port", cardinality="many")]),
     ]
+    nodes = [node | {"id": node["name"]} for node in nodes]  # The writer records only kinds that have an id.
     place = build_kind("Place", in_site, "site") | {"used_by": [RACK, CABINET]}
     del place["inherit_from"]
     return {"main": "0" * 32, "nodes": nodes, "generics": [place], "profiles": [], "templates": [], "namespaces": []}

@@ -85,5 +85,6 @@ async def test_month_harms_no_object_and_ends_equal_to_the_model(
                 assert [report.problems for report in verification.reports if not report.is_intact] == []
                 assert [binding for binding in await rebuild_projections(context) if not binding.equal] == []
                 await record.require_same_history(context)
+                await record.last_writes.require_same_copies(context, servers.infrahub.store.default_branch.nodes)
                 if seed == 1:
                     await require_same_history_in_export(context, tmp_path / "export")

@@ -161,12 +161,12 @@ class SelectedHistory:
                 parts.append(history.model_copy(update={"entries": entries}))
         return own.model_copy(update={"entries": _select_entries(selection, own, writes), "components": parts})
 
-    async def _find_writes_with_reason(self, selection: Selection, node: Node) -> set[tuple[str, Order]]:
-        """Return the node key and the place of each write that has the selected reason, as in a source's message."""
-        writes: set[tuple[str, Order]] = set()
+    async def _find_writes_with_reason(self, selection: Selection, node: Node) -> set[Order]:
+        """Return the place of each write that has the selected reason, as in a source's message."""
+        writes: set[Order] = set()
         if selection.reason_pattern is not None:
             async for page in iter_pages(self.ledger, [await select_nodes(self.ledger, selection, [node])]):
-                writes.update((change.node_key, Order(change.position, change.branch_position)) for change in page)
+                writes.update(Order(change.position, change.branch_position) for change in page)
         return writes
 
     def get_selection(self, binding_id: int) -> Selection:
@@ -174,9 +174,7 @@ class SelectedHistory:
         return {selection.binding.id: selection for selection in self.selections}[binding_id]
 
 
-def _select_entries(
-    selection: Selection, history: History, writes_with_reason: set[tuple[str, Order]]
-) -> list[HistoryEntry]:
+def _select_entries(selection: Selection, history: History, writes_with_reason: set[Order]) -> list[HistoryEntry]:
     if selection.kind not in (None, history.node.kind):
         return []
     entries = []
@@ -187,7 +185,7 @@ def _select_entries(
         if not selection.includes_run(entry.source, entry.committer, *(signoff.principal for signoff in signoffs)):
             continue
         has_reason = selection.includes_reason(entry.reason, *(signoff.reason for signoff in signoffs))
-        if has_reason or (history.node.key, Order(entry.position, entry.branch_position)) in writes_with_reason:
+        if has_reason or Order(entry.position, entry.branch_position) in writes_with_reason:
             entries.append(entry)
     return entries
 

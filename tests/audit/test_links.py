@@ -1,0 +1,330 @@
+"""Links follow nodes in the state, in blame, in the history and in the feed. The planner and the writer are real."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ledger.app.context import LogReporter
+from ledger.app.reports.history import resolve_history
+from ledger.audit.changes import ChangeFilter
+from ledger.audit.history import FieldBlame, get_blame, get_history
+from ledger.audit.state import list_state_changes, list_states
+from ledger.database.log import BindingRow
+from ledger.plan.describe import format_name
+from ledger.plan.records import list_references
+from ledger.store.ledger import Ledger
+from producers.planner.result import Plan
+from tests.revert.lab import RevertLab
+from tests.support.harness.delivery import PROPOSE, DeliveryLab
+from tests.support.harness.lab import BY_NAME, NAME
+from tests.support.harness.pipeline import Pipeline
+from tests.support.ledgers.feed_copy import build_copy, read_operations
+from tests.support.plans.planning import entry, mapped, write_config
+from tests.support.plans.sandbox_schema import attribute, kind, relationship
+from tests.support.servers.sandbox import RunningSandbox
+
+pytestmark = pytest.mark.slow
+
+MANY: dict[str, Any] = {"cardinality": "many"}
+HOST_LINKS = [
+    relationship("site", "LabSite", "site"),
+    relationship("ports", "LabPort", "port", kind="Component", on_delete="cascade", **MANY),
+]
+PORT_LINKS = [
+    relationship("host", "LabHost", "port", kind="Parent", optional=False, min_count=1, max_count=1),
+    relationship("cable", "LabCable", "cable", max_count=1),
+    relationship("addresses", "LabAddress", "address", **MANY),
+]
+PORT_KEY: dict[str, Any] = {"hfid": ["host__name__value", "name__value"], "constraints": [["host", "name__value"]]}
+NODES = [
+    kind("Site", [NAME], [relationship("hosts", "LabHost", "site", **MANY)], hfid=BY_NAME),
+    kind("Host", [NAME], HOST_LINKS, hfid=BY_NAME),
+    kind("Port", [attribute("name", optional=False)], PORT_LINKS, **PORT_KEY),
+    kind("Cable", [NAME], [relationship("ends", "LabPort", "cable", **MANY)], hfid=BY_NAME),
+    kind("Address", [NAME], [relationship("port", "LabPort", "address", max_count=1)], hfid=BY_NAME),
+]
+MAPPING = [
+    entry("LabSite", "sites", ["name"], mapped("name")),
+    entry("LabHost", "hosts", ["name"], mapped("name"), mapped("site", reference="LabSite")),
+    entry("LabPort", "ports", ["host", "name"], mapped("name"), mapped("host", reference="LabHost")),
+    entry("LabCable", "cables", ["name"], mapped("name"), mapped("ends", reference="LabPort")),
+    entry("LabAddress", "addresses", ["name"], mapped("name"), mapped("port", reference="LabPort")),
+]
+# The writer records no kind that lacks an id. The log then says as little about relationships as that of 0.6.0.
+also_in_earlier_log = pytest.mark.parametrize("network", ["recorded", "unrecorded"], indirect=True)
+
+
+@dataclass
+class Network(RevertLab, DeliveryLab):
+    """Switches with the row ids 1, 2 and so on. Each has a port ``eth0`` with the same id, and there is one cable."""
+
+    ledger: Ledger
+
+    async def plan_rows(self, names: str, ends: list[int] | None = None, *, address: int | None = None) -> Plan:
+        hosts = dict(enumerate(names.split(), start=1))
+        rows: dict[str, Any] = {
+            "sites": [{"id": 1, "name": "north"}],
+            "hosts": [{"id": key, "name": name, "site": {"id": 1}} for key, name in hosts.items()],
+            "ports": [{"id": key, "name": "eth0", "host": {"id": key}} for key in hosts],
+            "cables": [{"id": 2, "name": "spare", "ends": []}],
+            "addresses": [{"id": 1, "name": "ip", "port": address and {"id": address}}],
+        }
+        if ends is not None:
+            rows["cables"].append({"id": 1, "name": "patch", "ends": [{"id": key} for key in ends]})
+        loaded = write_config(self.pipeline.folder, rows, MAPPING, track_renames=True)
+        return await self.pipeline.plan_loaded(loaded, ownership=await self.read_ownership(), prune=True)
+
+    async def sync_rows(self, names: str, ends: list[int] | None = None, *, address: int | None = None) -> Plan:
+        return await self.execute(await self.plan_rows(names, ends, address=address))
+
+    def find_port(self, host: str) -> str:
+        node = self.find(host)
+        [port_id] = node.peer_ids(node.kind.ends["ports"].slot)
+        return str(port_id)
+
+    async def read_binding(self) -> BindingRow:
+        await self.ledger.catch_up(self.pipeline.binding_id)
+        row = await self.ledger.get_binding(self.pipeline.binding)
+        assert row is not None
+        return row
+
+    async def blame(self, node_id: str, field: str, at: int | None = None) -> FieldBlame:
+        [node] = await self.ledger.list_nodes([(await self.read_binding()).id], [node_id])
+        return (await get_blame(self.ledger, node, at=at)).get_field(field)
+
+    async def list_link_changes(self, node_id: str) -> list[tuple[str, str]]:
+        """Return the run and the effect of each write from the other end in the history of an object, oldest first."""
+        [node] = await self.ledger.list_nodes([(await self.read_binding()).id], [node_id])
+        changes = []
+        for item in reversed((await get_history(self.ledger, node)).entries):
+            changes += [(item.run_id, change.link) for change in item.changes.values() if change.link]
+        return list(changes)
+
+    async def list_runs(self, name: str) -> set[str]:
+        """Return the runs in the history of an object and its components, whose two forms must agree."""
+        where = ChangeFilter().with_object([name])
+        selected = await resolve_history(self.ledger, [await self.read_binding()], where, LogReporter())
+        assert where.selector is not None
+        [history] = await selected.list_attempts(where.selector)
+        runs = {item.run_id for part in (history, *history.components) for item in part.entries}
+        assert runs == {change.run_id async for page in selected.iter_pages() for change in page}
+        return runs
+
+    async def require_same_links(self) -> None:
+        """Compare the names and the links in the state, and the links in a copy from the feed, with the sandbox."""
+        nodes = self.pipeline.sandbox.store.default_branch.nodes
+
+        def get_name(node_id: str) -> str:
+            node = nodes[node_id]
+            parents = node.peer_ids(node.kind.ends["host"].slot) if node.kind.name == "LabPort" else ()
+            return " / ".join([*map(get_name, parents), node.read("name")])
+
+        row = await self.read_binding()
+        copy = await build_copy(self.ledger, row)
+        states = await list_states(self.ledger, row.id, row.head_position)
+        assert {state.node.key: format_name(state.identity) for state in states} == {
+            key: get_name(key) for key in nodes
+        }
+        for state in states:
+            node = nodes[state.node.key]
+            for field, peer_ids in state.peer_ids.items():
+                expected = set(node.peer_ids(node.kind.ends[field].slot))
+                assert set(peer_ids) == set(copy.nodes[node.id].list_peers(field)) == expected, field
+                assert list_names(state.fields[field]) == sorted(map(get_name, expected))
+
+
+def list_names(value: Any) -> list[str]:
+    return sorted(format_name(reference["identity"]) for reference in list_references(value))
+
+
+@pytest.fixture
+async def network(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Network]:
+    is_recorded = getattr(request, "param", "recorded") == "recorded"
+    nodes = [node | {"id": node["name"]} for node in NODES] if is_recorded else NODES
+    with RunningSandbox({"main": "links", "nodes": nodes, "generics": []}, token="token") as sandbox:
+        pipeline = Pipeline(tmp_path, sandbox, "main")
+        async with replace(pipeline, log=[]).open_ledger() as ledger:
+            yield Network(pipeline, ledger)
+
+
+@pytest.mark.main_scenario
+async def test_ports_stay_with_a_switch_whose_name_passes_to_another(network: Network) -> None:
+    await network.sync_rows("sw1 sw2", [1, 2])
+    port, before = network.find_port("sw1"), (await network.read_binding()).head_position
+    await network.sync_rows("sw1-old sw2 sw1", [1, 2])
+
+    await network.require_same_links()
+    for at, name in [(None, "sw1-old"), (before, "sw1")]:
+        host = await network.blame(port, "host", at)
+        assert list_names(host.value) == list_names(host.claims[0].value) == [name]
+
+
+@pytest.mark.main_scenario
+@also_in_earlier_log
+async def test_moved_cable_is_in_the_histories_of_the_switches_that_it_left_and_reached(network: Network) -> None:
+    load = await network.sync_rows("sw1 sw2 sw3", [1, 2])
+    move = await network.sync_rows("sw1 sw2 sw3", [3, 2])
+
+    names = ["patch", "sw1", "sw1 / eth0", "sw3", "sw2", "north"]
+    assert [name for name in names if move.run_id in await network.list_runs(name)] == names[:4]
+    assert await network.list_link_changes(network.find("north").id) == []
+    for host, cables, run in [("sw1", [], move), ("sw2", ["patch"], load), ("sw3", ["patch"], move)]:
+        cable = await network.blame(network.find_port(host), "cable")
+        assert cable.last_change is not None
+        assert (list_names(cable.value), cable.last_change.run_id) == (cables, run.run_id)
+
+
+async def test_moved_address_is_in_the_histories_of_its_ports(network: Network) -> None:
+    load = await network.sync_rows("sw1 sw2", address=1)
+    move = await network.sync_rows("sw1 sw2", address=2)
+
+    assert await network.list_link_changes(network.find_port("sw1")) == [
+        (load.run_id, "added"),
+        (move.run_id, "removed"),
+    ]
+    assert move.run_id in await network.list_runs("sw2")
+
+
+@also_in_earlier_log
+async def test_cable_moves_between_switches_that_swap_their_names(network: Network) -> None:
+    load = await network.sync_rows("a b c", [1, 3])
+    first, second = network.find_port("a"), network.find_port("b")
+    before = (await network.read_binding()).head_position
+    swap = await network.plan_rows("b a c", [2, 3])
+    await network.pipeline.apply(swap)  # A guard holds it.
+    await network.pipeline.decide("plan.approved", swap.run_id)
+    assert (await network.pipeline.drain(swap.run_id)).ending == "run.applied"
+    await network.require_same_links()
+    row = await network.read_binding()
+    changes = await list_state_changes(network.ledger, row.id, before, row.head_position)
+    assert sorted(name for change in changes for name in change.list_fields()) == ["ends", "name", "name"]
+    revert = await network.revert(swap)
+
+    await network.require_same_links()
+    assert await network.list_link_changes(first) == [(load.run_id, "added"), (swap.run_id, "removed")]
+    assert await network.list_link_changes(second) == [(swap.run_id, "added")]
+    ends = await network.blame(network.find("patch").id, "ends")  # A revert writes the ports.
+    assert ends.last_change is not None
+    assert (list_names(ends.value), ends.last_change.run_id) == (["a / eth0", "c / eth0"], revert.run_id)
+
+
+@also_in_earlier_log
+async def test_cable_that_no_run_has_written_is_unplugged(network: Network) -> None:
+    await network.sync_rows("sw1 sw2")
+    old_port = network.find_port("sw1")
+    network.pipeline.add("LabCable", name="patch", ends=[old_port, network.find_port("sw2")])
+    await network.sync_rows("sw1 sw2", [1, 2])
+    replacement = await network.sync_rows("sw1-old sw2 sw1", [3, 2])
+
+    assert await network.list_link_changes(old_port) == [(replacement.run_id, "removed")]
+    assert await network.list_link_changes(network.find_port("sw1")) == ([(replacement.run_id, "added")])
+
+
+async def test_delete_of_a_cable_unplugs_its_ports(network: Network) -> None:
+    load = await network.sync_rows("sw1 sw2", [1, 2])
+    delete = await network.sync_rows("sw1 sw2")
+
+    port = network.find_port("sw1")
+    assert await network.list_link_changes(port) == [(load.run_id, "added"), (delete.run_id, "removed")]
+    assert (await network.blame(port, "cable")).value is None
+
+
+async def test_run_is_not_credited_with_what_a_person_unplugged(network: Network) -> None:
+    load = await network.sync_rows("sw1 sw2 sw3", [1, 2])
+    network.edit("patch", ends=[network.find_port("sw2")])
+    await network.sync_rows("sw1 sw2 sw3", [3, 2])
+
+    assert await network.list_link_changes(network.find_port("sw1")) == [(load.run_id, "added")]
+
+
+@also_in_earlier_log
+async def test_deleted_port_has_no_cable_that_its_run_has_unplugged(network: Network) -> None:
+    load = await network.sync_rows("sw1 sw2 sw3", [1, 3])
+    port = network.find_port("sw3")
+    delete = await network.sync_rows("sw1 sw2", [1])
+
+    assert await network.list_link_changes(port) == [(load.run_id, "added"), (delete.run_id, "removed")]
+    operations = await read_operations(network.ledger, await network.read_binding())
+    before = {item["node_id"]: item["before"] for message in operations for item in (message, *message["cascade"])}
+    assert before[port] == {"name": "eth0", "host": {"identity": {"name": "sw3"}, "peer_kind": "LabHost"}}
+
+    await network.revert(delete)
+    await network.require_same_links()
+
+
+@also_in_earlier_log
+async def test_link_that_is_written_from_both_ends_follows_the_last_write(network: Network) -> None:
+    async def write_sites(**hosts: list[str]) -> None:
+        sites = {name: {"hosts": names} for name, names in hosts.items()}
+        await network.load("sheet", {"Site": sites, "Host": {"a": {}, "b": {}}})
+
+    async def write_hosts(**sites: str) -> None:
+        hosts = {name: {"site": site} for name, site in sites.items()}
+        inventory: Any = {"Site": {"north": {}, "south": {}}, "Host": hosts}
+        await network.load("sheet", inventory, settings={"site": {"reference": "LabSite"}})
+
+    await write_sites(north=["a"], south=["b"])
+    await write_hosts(a="south", b="south")
+    await network.require_same_links()
+    await write_sites(north=["a", "b"], south=[])
+    await network.require_same_links()
+
+
+async def test_switch_that_is_renamed_by_hand_has_the_name_that_its_source_finds(network: Network) -> None:
+    await network.sync_rows("sw1 sw2", [1, 2])
+    network.edit("sw1", name="sw9")
+    await network.sync_rows("sw9 sw2", [1, 2])
+    await network.require_same_links()
+
+
+async def test_peer_that_the_ledger_meets_later_is_followed(network: Network) -> None:
+    network.pipeline.add("LabHost", name="sw1")
+    await network.load("ports", {"Port": {"eth0": {"host": "sw1"}}})
+    for name in ("sw1", "sw9"):
+        await network.load("hosts", {"Host": {name: {"id": 1}}}, config={"track_renames": True})
+
+    assert list_names((await network.blame(network.find_port("sw9"), "host")).value) == ["sw9"]
+
+
+async def test_port_whose_new_name_the_ledger_has_not_met_stays_plugged_in(network: Network) -> None:
+    async def write_cable(*hosts: str) -> Plan:
+        cables = {"Cable": {"patch": {"ends": [f"{host}__eth0" for host in hosts]}}}
+        return await network.load("cables", cables, settings={"ends": {"reference": "LabPort"}})
+
+    tracked = {"track_renames": True}
+    others = {"b": {"id": 2}, "c": {"id": 3}}
+    await network.load("hosts", {"Host": {"a": {"id": 1}, **others}}, config=tracked)
+    await network.load("ports", {"Port": {host: {"name": "eth0", "host": host} for host in "abc"}})
+    load = await write_cable("a", "b")
+    await network.load("hosts", {"Host": {"z": {"id": 1}, **others}}, config=tracked)
+    await network.require_same_links()
+    move = await write_cable("z", "c")
+
+    assert await network.list_link_changes(network.find_port("z")) == [(load.run_id, "added")]
+    assert (await network.list_link_changes(network.find_port("b")))[1:] == [(move.run_id, "removed")]
+
+
+async def test_merged_replacement_moves_the_cable(network: Network) -> None:
+    await network.sync_rows("sw1 sw2", [1, 2])
+    proposal = await network.plan_rows("sw1-old sw2 sw1", [3, 2])
+    await network.pipeline.apply(proposal, policy=PROPOSE)
+    network.merge()
+    await network.admit_anything()
+
+    await network.require_same_links()
+    assert (await network.list_link_changes(network.find_port("sw1-old")))[1:] == [(proposal.run_id, "removed")]
+    assert await network.list_link_changes(network.find_port("sw1")) == [(proposal.run_id, "added")]
+
+
+async def test_merged_link_leads_to_the_node_that_had_the_name_on_the_branch(network: Network) -> None:
+    await network.sync_rows("sw1 sw2")
+    await network.propose({"Port": {"eth9": {"host": "sw1"}}}, source="discovery")
+    await network.sync_rows("sw1-old sw2 sw1")
+    network.merge()
+    await network.admit_anything()
+    await network.require_same_links()
