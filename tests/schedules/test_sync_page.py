@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 import pytest
+from pydantic import SecretStr
 
-from ledger.app.tokens import Role
+from ledger.app.tokens import Role, create_token
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.installation import NAME, Installation
 from tests.support.web.api import Served, served
@@ -100,3 +101,18 @@ async def test_controls_return_to_the_page(site: Installation, operator: Visitor
     await press("trigger")
     status = await site.get_status()
     assert (status.paused, status.triggered) == (False, True)
+
+
+@pytest.mark.slow
+async def test_kept_objects_need_no_attention_but_stay_listed(site: Installation, operator: Visitor) -> None:
+    await site.sync()
+    site.write("a")
+    run_id = (await site.sync()).waiting_run
+    assert run_id is not None
+    approver = await create_token(site.context, "grace", Role.APPROVER)
+    await site.app.reject(run_id, reason="Still in use.", token=SecretStr(approver.text))
+    await site.sync()
+
+    assert "rejected" not in await read_attention(operator)
+    assert "has rejected changes" in (await operator.get("/")).text
+    assert f"{run_id}/review" in (await operator.get(PAGE)).text

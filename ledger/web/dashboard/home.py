@@ -179,11 +179,11 @@ def list_attention(syncs: Sequence[SyncStatus], now: datetime) -> list[Attention
     return sorted(lines, key=lambda line: _URGENCY.index(line.state))
 
 
-_URGENCY = ("failing", "waiting", "proposed", "no_worker", "problems", "rejected", "paused", "warning")
+_URGENCY = ("failing", "waiting", "proposed", "no_worker", "problems", "paused", "warning")
 
 
 def _describe_needs(sync: SyncStatus) -> dict[str, str]:
-    """Return a phrase for each state of ``_URGENCY`` that applies."""
+    """Return a phrase for each state of ``_URGENCY`` that applies. Rejected changes are decided, and need nobody."""
     phrases = {}
     if sync.error:
         phrases["failing"] = "its last pass or run failed"
@@ -197,8 +197,6 @@ def _describe_needs(sync: SyncStatus) -> dict[str, str]:
         phrases["no_worker"] = "no worker checks it"
     if sync.problems:
         phrases["problems"] = _describe_problems(sync)
-    if sync.rejected_runs:
-        phrases["rejected"] = "asks for changes that were rejected"
     if sync.paused:
         phrases["paused"] = "paused"
     if sync.warnings:
@@ -227,8 +225,6 @@ def _describe_duration(sync: SyncStatus, state: str, now: datetime) -> str:
             subject, since = "waiting", sync.proposal.opened_at if sync.proposal else None
         case "problems":
             subject, since = "open", min(problem.since for problem in sync.problems)
-        case "rejected":
-            subject, since = "rejected", sync.rejected_since
         case "paused" | "no_worker":
             subject, since = "not checked", sync.last_check
         case _:
