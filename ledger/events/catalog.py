@@ -564,11 +564,7 @@ class OwnershipTransferred(Body, ProofFields):
 
 
 class ChosenValue(BaseModel):
-    """The source whose value a field of an object is to have.
-
-    Attributes:
-        values_digest: The SHA-256 of the disputed values by source. The choice has no effect on any others.
-    """
+    """The source whose value a field of an object is to have."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -576,13 +572,17 @@ class ChosenValue(BaseModel):
     node_id: str
     field: str
     source: SourceName
-    values_digest: str
 
 
 class ConflictResolved(Body, ProofFields):
-    """A person chose between the values of some conflicts."""
+    """A person chose between the values of some conflicts.
+
+    Attributes:
+        shown_at: The position at which the conflicts had those values. A choice has no effect on any others.
+    """
 
     choices: list[ChosenValue]
+    shown_at: int = Field(ge=0, lt=2**53)
     actor: str
     reason: str
 

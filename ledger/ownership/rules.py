@@ -27,7 +27,6 @@ something therefore reads the ownership ``without_blanks``, and the next plan th
 from __future__ import annotations
 
 import dataclasses
-import hashlib
 from collections.abc import Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
@@ -41,7 +40,7 @@ from ledger.ownership.baseline import Baseline
 from ledger.ownership.choices import Choice, ChoiceVerdict
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.releases import add_values, select_standing, subtract_values
-from ledger.plan.canonical import Identity, canonical_json_bytes, canonical_json_text, same_bytes
+from ledger.plan.canonical import Identity, canonical_json_text, same_bytes
 from ledger.plan.claims import Claim, OwnedValue, Restoration, hash_value, rename_keys
 from ledger.plan.kinds import KindRenames
 from ledger.plan.manifest import DriftPolicies
@@ -343,9 +342,11 @@ class ObjectOwnership(BaseModel):
                 disputed[source] = claim.get(field)
         return disputed
 
-    def hash_disputed_values(self, field: str) -> str:
-        """Return the SHA-256 hex digest by which an event refers to those values without quoting them."""
-        return hashlib.sha256(canonical_json_bytes(self.collect_disputed_values(field))).hexdigest()
+    def has_same_dispute(self, earlier: ObjectOwnership | None, field: str) -> bool:
+        """Return whether a field has the disputed values that it had in an earlier version of this object."""
+        if earlier is None:
+            return False
+        return same_bytes(self.collect_disputed_values(field), earlier.collect_disputed_values(field))
 
     def choose(self, field: str, source: str, chooser: Principal) -> None:
         """Prefer a source's disputed value to the others. The field changes its owner only with that source's run."""

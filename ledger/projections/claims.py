@@ -108,10 +108,13 @@ async def fold_transfer(tx: Transaction, transfer: OwnershipTransferred, positio
 async def fold_choices(tx: Transaction, resolved: ConflictResolved, position: int) -> None:
     """Record a person's choices. One has no effect if a run or a merge has changed its values in the meantime."""
     base = await _require_base(tx, position)
-    batch = await OwnershipBatch.load(tx, position, base, {chosen.node_id for chosen in resolved.choices})
+    node_ids = {chosen.node_id for chosen in resolved.choices}
+    shown_base = await read_base(tx.session, tx.binding_id, resolved.shown_at)
+    shown = await read_nodes(tx.session, tx.binding_id, node_ids, resolved.shown_at, shown_base)
+    batch = await OwnershipBatch.load(tx, position, base, node_ids)
     for chosen in resolved.choices:
         owned = batch.objects.get(chosen.node_id)
-        if owned is not None and owned.hash_disputed_values(chosen.field) == chosen.values_digest:
+        if owned is not None and owned.has_same_dispute(shown.get(chosen.node_id), chosen.field):
             owned.choose(chosen.field, chosen.source, resolved.principal)
     await batch.save()
 

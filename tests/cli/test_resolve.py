@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import json
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -195,7 +196,10 @@ async def test_masked_value_is_chosen_by_its_field_and_never_shown(site: Install
         form = await user.get(f"/bindings/1/resolve?use=tags:{site.find('a')}:community")
     assert "LabTag.community" in form.text
     printed = resolve(site, "tags", "a", "--field", "community")
-    assert "hunter" not in form.text + printed + site.cli.expect(0, "replay", "--output", "json")
+    events = site.cli.expect(0, "replay", "--output", "json")
+    assert "hunter" not in form.text + printed + events
+    guess = hashlib.sha256(b'{"sheet":"hunter-sheet","tags":"hunter-tags"}')
+    assert guess.hexdigest() not in events
     assert (await sync(site, "tags")).plan.conflicts == {"chosen": 1, "open": 3}
 
 

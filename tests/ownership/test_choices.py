@@ -155,12 +155,13 @@ async def test_writer_refuses_to_force_an_overruled_value(lab: Lab) -> None:
 
 async def test_choice_has_no_effect_if_a_run_changes_its_values_just_before_it_is_recorded(lab: Lab) -> None:
     await disagree(lab)
-    digest = (await lab.get_state("h")).hash_disputed_values("note")
+    async with lab.pipeline.open_ledger() as ledger:
+        shown_at = (await ledger.read_ownership(lab.pipeline.binding_id)).position
     await lab.sync("b", host(note="unseen"))
-    chosen = ChosenValue(kind="LabHost", node_id=lab.find("h").id, field="note", source="b", values_digest=digest)
+    chosen = ChosenValue(kind="LabHost", node_id=lab.find("h").id, field="note", source="b")
     async with lab.pipeline.open_ledger() as ledger:
         await ledger.record_choices(
-            lab.pipeline.binding_id, ConflictResolved(choices=[chosen], actor="ada", reason="x")
+            lab.pipeline.binding_id, ConflictResolved(choices=[chosen], shown_at=shown_at, actor="ada", reason="x")
         )
     assert (await lab.plan("b", host(note="unseen"))).conflicts == {"open": 1}
 

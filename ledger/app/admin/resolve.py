@@ -5,7 +5,7 @@ Nothing here writes to the destination. :mod:`ledger.ownership.choices` describe
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Annotated, NamedTuple
 
 from pydantic import BaseModel, ConfigDict, Field
@@ -142,30 +142,25 @@ async def resolve_conflicts(
     validate_decision_reason(context, reason)
     ledger = await context.get_existing_ledger()
     ownership, previews = await preview_choices(ledger, row, selection)
+    shown_at = min(shown_at, ownership.position)  # A future position would cover values that nobody has seen.
     shown = await ledger.read_ownership_at(row.id, shown_at, list(ownership.objects))
 
     choices = []
     affected_sources: set[str] = set()
     for preview in previews:
         owned, field = ownership.objects[preview.selected.node_id], preview.selected.field
-        digest = owned.hash_disputed_values(field)
-        _require_shown(preview, digest, shown)
-        choices.append(ChosenValue(**dict(preview.selected), kind=owned.kind, values_digest=digest))
+        if not owned.has_same_dispute(shown.get(preview.selected.node_id), field):
+            raise ConflictError(
+                f"The values for {preview.subject} have changed since they were shown.", next_action=_LOOK_AGAIN
+            )
+        choices.append(ChosenValue(**dict(preview.selected), kind=owned.kind))
         affected_sources.update(conflict.source for conflict in owned.iter_conflicts() if conflict.field == field)
 
-    body = ConflictResolved(choices=choices, reason=reason, **context.principal.to_fields())
+    body = ConflictResolved(choices=choices, shown_at=shown_at, reason=reason, **context.principal.to_fields())
     position = await ledger.record_choices(row.id, body)
     await ledger.catch_up(row.id)
     passes = [await _start_pass(context, row, source) for source in sorted(affected_sources)]
     return ResolvedConflicts(position=position, count=len(choices), passes=passes)
-
-
-def _require_shown(preview: ChoicePreview, digest: str, shown: Mapping[str, ObjectOwnership]) -> None:
-    earlier = shown.get(preview.selected.node_id)
-    if earlier is None or earlier.hash_disputed_values(preview.selected.field) != digest:
-        raise ConflictError(
-            f"The values for {preview.subject} have changed since they were shown.", next_action=_LOOK_AGAIN
-        )
 
 
 async def _start_pass(context: Context, row: BindingRow, source: str) -> NextPass:
