@@ -57,6 +57,7 @@ class PlannedChanges(View):
     update: int = 0
     delete: int = 0
     claims: int = 0
+    direct_deletes: dict[str, int] = Field(default={}, description="The deletes without their cascades, by kind.")
     edits: int = Field(default=0, description="The manual edits that it undoes, if it is held for that.")
     cleared: dict[str, int] = Field(default={}, description="The values of a mass loss that it empties, by field.")
     other_creates: int = Field(default=0, description="The creates that `edits` does not account for.")

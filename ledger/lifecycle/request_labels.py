@@ -26,6 +26,7 @@ from ledger.plan.holds import Hold, bypasses_proposal
 from ledger.plan.values import is_blank
 
 _MAX_NAMED_FIELDS = 2
+_MAX_NAMED_KINDS = 3
 
 
 class RequestLabels(NamedTuple):
@@ -68,8 +69,7 @@ def label_request(changes: PlannedChanges, holds: Sequence[Hold]) -> RequestLabe
 def _label_writes(changes: PlannedChanges) -> list[RequestLabels]:
     effects = []
     if changes.delete:
-        keep = "keep the object" if changes.delete == 1 else "keep the objects"
-        effects.append(_label_action("delete", changes.delete, keep))
+        effects.append(_label_deletes(changes.delete, changes.direct_deletes))
     if changes.edits:
         effects.append(_label_edits(changes.edits))
     for values in _format_values(changes.cleared):
@@ -83,6 +83,19 @@ def _label_writes(changes: PlannedChanges) -> list[RequestLabels]:
 
 def _label_action(action: str, count: int, reject: str) -> RequestLabels:
     return RequestLabels(f"{count:,} to {action}", f"{action} {format_count(count, 'object')}", reject)
+
+
+def _label_deletes(total: int, direct_deletes: Mapping[str, int]) -> RequestLabels:
+    """Tell one device with 16 ports from 17 devices, as in "1 DcimDevice with 16 parts to delete"."""
+    labels = _label_action("delete", total, "keep the object" if total == 1 else "keep the objects")
+    direct = sum(direct_deletes.values())
+    if direct in (0, total):
+        return labels
+    if len(direct_deletes) > _MAX_NAMED_KINDS:
+        objects = format_count(direct, "object")
+    else:
+        objects = " and ".join(f"{count:,} {kind}" for kind, count in sorted(direct_deletes.items()))
+    return labels._replace(title=f"{objects} with {format_count(total - direct, 'part')} to delete")
 
 
 def _label_edits(count: int) -> RequestLabels:
@@ -121,13 +134,12 @@ def _format_values(counts: Mapping[str, int]) -> list[str]:
 
 def label_plan(content: PlanContent, holds: Sequence[Hold]) -> RequestLabels:
     """Return the words for a held plan that is at hand. A run has them as ``Run.request_labels``."""
-    objects: Counter[str] = Counter()
-    for change in content.writes:
-        objects[str(change.action)] += len(change.cascade) or 1
     counter = ChangeCounter(holds)
+    for change in content.writes:
+        counter.add_write(str(change.action), change.kind, objects=len(change.cascade) or 1)
     counter.add_lines(content.lines)
     counter.add_claims(change.claim for change in content.changes if change.claim)
-    return label_request(counter.build(objects), holds)
+    return label_request(counter.build(), holds)
 
 
 class ChangeCounter:
@@ -136,6 +148,8 @@ class ChangeCounter:
     def __init__(self, holds: Sequence[Hold]) -> None:
         self._holds_edits = any(hold.cause == "manual_edit" for hold in holds)
         self._lost_fields = {(hold.kind, hold.field) for hold in holds if hold.field}
+        self._objects: Counter[str] = Counter()  # By action.
+        self._direct_deletes: Counter[str] = Counter()
         self._totals: Counter[str] = Counter()
         self._cleared: Counter[str] = Counter()
         self._unstated: Counter[str] = Counter()
@@ -145,6 +159,12 @@ class ChangeCounter:
     def needs_lines(self) -> bool:
         """Whether the coverage report makes a difference."""
         return self._holds_edits or bool(self._lost_fields)
+
+    def add_write(self, action: str, kind: str, *, objects: int) -> None:
+        """Count a write that affects a number of objects, its cascade included."""
+        self._objects[action] += objects
+        if action == "delete" and objects:
+            self._direct_deletes[kind] += 1
 
     def add_lines(self, lines: Iterable[CoverageLine]) -> None:
         """Count the edits that some writes undo, and the lost values that they clear."""
@@ -173,17 +193,18 @@ class ChangeCounter:
             if not claim.loss.fields:
                 self._totals["released"] += 1
 
-    def build(self, objects: Counter[str], claims: int = 0) -> PlannedChanges:
-        """Return the result, given the number of objects of each action and that of all changed claims."""
+    def build(self, claims: int = 0) -> PlannedChanges:
+        """Return the result, given the number of all changed claims."""
         return PlannedChanges(
-            create=objects["create"],
-            update=objects["update"],
-            delete=objects["delete"],
+            create=self._objects["create"],
+            update=self._objects["update"],
+            delete=self._objects["delete"],
             claims=claims,
+            direct_deletes=dict(self._direct_deletes),
             edits=self._totals["edits"],
             cleared=dict(self._cleared),
-            other_creates=max(objects["create"] - self._explained["create"], 0),
-            other_updates=max(objects["update"] - self._explained["update"], 0),
+            other_creates=max(self._objects["create"] - self._explained["create"], 0),
+            other_updates=max(self._objects["update"] - self._explained["update"], 0),
             unstated=dict(self._unstated),
             released=self._totals["released"],
             forced=self._totals["forced"],

@@ -87,15 +87,14 @@ async def read_page(session: Session, binding_id: int, after: int, limit: int) -
 
 
 async def _count_planned_changes(session: Session, loaded: LoadedEvent, checksum: bytes) -> PlannedChanges:
-    objects: Counter[str] = Counter()
+    counter = ChangeCounter(loaded.body.holds if isinstance(loaded.body, ApprovalRequested) else ())
     next_ordinal = 0
     while rows := await session.fetch_all("plan_lines", checksum, next_ordinal, PAGE_SIZE):
         for row in rows:
             operation = _decode(loaded.event, row["line"])
-            objects[operation.get("action", "")] += count_objects(operation)
+            counter.add_write(operation.get("action", ""), operation.get("kind", ""), objects=count_objects(operation))
         next_ordinal = rows[-1]["ordinal"] + 1
 
-    counter = ChangeCounter(loaded.body.holds if isinstance(loaded.body, ApprovalRequested) else ())
     next_ordinal = 0
     while counter.needs_lines:
         rows = await session.fetch_all("coverage_lines", checksum, next_ordinal, PAGE_SIZE)
@@ -108,7 +107,7 @@ async def _count_planned_changes(session: Session, loaded: LoadedEvent, checksum
     claims = (await session.fetch_value("plan_claims", checksum) or "").encode().splitlines()
     notable = [line for line in claims if b'"loss":' in line or b'"forced":' in line]  # The others need no parsing.
     counter.add_claims(await asyncio.to_thread(parse_lines, notable, ClaimChange.model_validate_json))
-    return counter.build(objects, claims=len(claims))
+    return counter.build(claims=len(claims))
 
 
 def parse_lines(lines: Iterable[bytes], parse: Callable[[bytes], T]) -> list[T]:

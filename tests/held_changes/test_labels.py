@@ -34,6 +34,20 @@ def test_decisions_are_named_by_effect(cause: HoldCause, changes: PlannedChanges
     assert (labels.approve, labels.reject) == (approve, reject)
 
 
+@pytest.mark.parametrize(
+    ("direct_deletes", "title"),
+    [
+        ({"Device": 17}, "17 to delete"),
+        ({"Device": 1}, "1 Device with 16 parts to delete"),
+        ({"Device": 1, "Cable": 2}, "2 Cable and 1 Device with 14 parts to delete"),
+        ({"Device": 1, "Cable": 2, "Rack": 1, "Site": 1}, "5 objects with 12 parts to delete"),
+    ],
+)
+def test_title_tells_objects_from_their_parts(direct_deletes: dict[str, int], title: str) -> None:
+    labels = label_request(PlannedChanges(delete=17, direct_deletes=direct_deletes), [])
+    assert (labels.title, labels.approve) == (title, "delete 17 objects")
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("cells", "effect"), [({"description": None}, "clear"), ({}, "stop managing")])
 def test_request_names_the_values_that_are_lost(site: Installation, cells: dict[str, None], effect: str) -> None:

@@ -76,6 +76,7 @@ async def test_visitor_decides_what_needs_attention(tmp_path: Path) -> None:
             await page.set_viewport_size({"width": NARROW[0], "height": NARROW[1]})
             await window.open("/")
             await sign_in(window, "ada")
+            await expect(page.locator("#attention")).to_contain_text("1 DcimDevice with 16 parts to delete")
             await attend_to(window, "netbox", RETIRED_ROUTER)
             await expect(page.locator("button[value=approve]")).to_have_count(0)
             await page.get_by_role("button", name="Log out").click()
