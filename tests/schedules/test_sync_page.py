@@ -116,3 +116,14 @@ async def test_kept_objects_need_no_attention_but_stay_listed(site: Installation
     assert "rejected" not in await read_attention(operator)
     assert "has rejected changes" in (await operator.get("/")).text
     assert f"{run_id}/review" in (await operator.get(PAGE)).text
+
+
+@pytest.mark.slow
+async def test_no_pass_is_offered_during_a_freeze(site: Installation, operator: Visitor) -> None:
+    await site.sync()
+    form = await operator.form("/bindings/1/freeze")
+    await operator.send("/bindings/1/freeze", form | {"command": "freeze", "reason": "Year end"})
+    for path in ("/", PAGE):
+        page = (await operator.get(path)).text
+        assert "after the freeze" in page
+        assert "Sync now" not in page
