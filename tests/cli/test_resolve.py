@@ -14,12 +14,12 @@ from pydantic import SecretStr
 
 from ledger import Policy
 from ledger.app.sync.passes import SyncResult
-from ledger.app.sync.schedules import declare_sync
+from ledger.app.sync.schedules import declare_sync, pause_sync
 from ledger.app.sync.status import list_syncs
 from ledger.app.tokens import Role, create_token
 from ledger.core.errors import ForbiddenError
 from tests.support.harness.cli import CONFIGURATION, TOKEN, CommandLine, reviewed
-from tests.support.harness.installation import Installation
+from tests.support.harness.installation import NAME, Installation
 from tests.support.plans.sandbox_schema import attribute, kind
 from tests.support.servers.sandbox import RunningSandbox
 from tests.support.web.api import BASE, Served, listening, served
@@ -215,6 +215,31 @@ async def test_stale_form_records_nothing_and_shows_the_new_value(site: Installa
         assert "unseen" in refusal.text
         await user.send("/bindings/1/resolve", hidden_fields(refusal.text) | {"reason": "checked"})
     assert [item.name for item in await site.app.conflicts()] == ["b"]
+
+
+async def test_choice_for_a_paused_sync_leads_to_its_controls(site: Installation, server: Served) -> None:
+    await declare_sync(site.context, site.app.settings.sync[0])
+    await pause_sync(site.context, NAME, reason="maintenance")
+    async with visitor(server, Role.OPERATOR) as user:
+        form = await user.form(f"/bindings/1/resolve?use=tags:{site.find('a')}:description")
+        page = (await user.send("/bindings/1/resolve", form | {"reason": "checked"})).text
+    assert "is paused" in page
+    assert f'href="/syncs/{NAME}"' in page
+
+
+async def test_chosen_value_waits_if_it_would_undo_a_protected_edit(site: Installation) -> None:
+    file = get_file(site, "tags")
+    file.write_text(file.read_text() + "on_drift: hold\n")
+    site.cli.sandbox.store.update(site.find("a"), {"description": "manual"}, branch="main")
+    resolve(site, "tags", "a", "b")
+    request = (await sync(site, "tags")).held_run
+    assert request is not None
+
+    await site.app.reject(request.run_id, reason="the edit is right")
+    await sync(site, "tags")
+    await sync(site, "sheet")
+    assert site.read() == {"a": "manual", "b": "right"}
+    assert await get_states(site) == {"sheet": "in_sync", "tags": "in_sync"}
 
 
 async def test_token_resolves_under_its_name_unless_it_is_bound_to_a_source(site: Installation, server: Served) -> None:

@@ -47,6 +47,7 @@ class NextPass(View):
     """A pass that writes a chosen value, or that stops reporting an overruled one as a problem."""
 
     source: str
+    sync: str | None = Field(default=None, description="The name of its `[[sync]]` entry, if it has one.")
     is_triggered: bool = Field(description="Whether a worker is about to run it. Otherwise a person must act.")
     message: str
 
@@ -169,14 +170,19 @@ async def _start_pass(context: Context, row: BindingRow, source: str) -> NextPas
     if not names:
         message = f"To finish, run `apply-ledger sync` with the file of {source}, which has no schedule."
         return NextPass(source=source, is_triggered=False, message=message)
+    obstacle = await _try_to_trigger(context, names[0], source)
+    message = obstacle or f"A pass of {source} starts now."
+    return NextPass(source=source, sync=names[0], is_triggered=obstacle is None, message=message)
+
+
+async def _try_to_trigger(context: Context, name: str, source: str) -> str | None:
+    """Ask for a pass, and return why it does not start now, or None if it does."""
     try:
-        status = await trigger_sync(context, names[0], retry=False)
+        status = await trigger_sync(context, name, retry=False)
     except ApplyLedgerError as error:  # The choice stands, even if the sync is paused.
-        return NextPass(source=source, is_triggered=False, message=f"{error.message} To finish, {error.next_action}.")
+        return f"{error.message} To finish, {error.next_action}."
     if status.freeze:
-        message = f"{status.freeze.describe()} A pass of {source} starts when it is unfrozen."
-        return NextPass(source=source, is_triggered=False, message=message)
+        return f"{status.freeze.describe()} A pass of {source} starts when it is unfrozen."
     if status.is_unattended:
-        message = f"No worker runs the schedule of {source}. To finish, start one with `apply-ledger up`."
-        return NextPass(source=source, is_triggered=False, message=message)
-    return NextPass(source=source, is_triggered=True, message=f"A pass of {source} starts now.")
+        return f"No worker runs the schedule of {source}. To finish, start one with `apply-ledger up`."
+    return None
