@@ -141,6 +141,15 @@ class ApprovalQueries(SourceQueries, PlanQueries):
             by_run[approval.run_id] = sorted(targets)
         return by_run
 
+    async def list_partial_requests(self, binding_id: int, source: str) -> list[str]:
+        """Return the run ids of a source's pending requests that were planned with ``--only``."""
+        run_ids = []
+        for approval in await self.list_pending_approvals(binding_id, source):
+            artifact = await self.read_plan(binding_id, approval.run_id)
+            if artifact.manifest.only:
+                run_ids.append(approval.run_id)
+        return run_ids
+
     async def list_rejected_changes(self, binding_id: int, source: str) -> list[HeldChange]:
         """Return the changes that a source may not repeat, oldest rejection first."""
         return await self.list_changes(binding_id, await self.list_rejections(binding_id, source))

@@ -149,6 +149,7 @@ class LedgerState:
         waiting: The source's changes that wait for a decision, oldest request first.
         waiting_claims: Those of them that change only the owners of an object.
         waiting_targets: The objects that each request writes or claims, even if that needs no decision, by run id.
+        partial_requests: The run ids of the requests that were planned with ``--only``.
         rejected: Its changes that a person has rejected.
         rejected_claims: Its releases that a person has rejected.
         rejected_matches: Its rows whose reassigned ids a person has rejected, oldest request first.
@@ -185,6 +186,7 @@ class LedgerState:
     waiting: Sequence[HeldChange] = ()
     waiting_claims: Sequence[HeldClaim] = ()
     waiting_targets: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    partial_requests: Sequence[str] = ()
     rejected: Sequence[HeldChange] = ()
     rejected_claims: Sequence[HeldClaim] = ()
     rejected_matches: Sequence[RejectedMatch] = ()

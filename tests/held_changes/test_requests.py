@@ -380,3 +380,15 @@ async def test_superseded_run_names_its_current_successor(team: ApprovalTeam, pr
     async with served(private_dsns) as server, visitor(server, Role.APPROVER) as user:
         for page in ("", "/review"):
             assert f"/runs/{current}/review" in (await user.get(f"/bindings/1/runs/{first}{page}")).text
+
+
+async def test_only_does_not_bring_the_rest_of_a_bulk_change_within_the_rule(team: ApprovalTeam) -> None:
+    await team.start("abc")
+    team.write("abcxyz")
+    for options in (("--only", "x"), ("--only", "y"), ()):
+        team.site.cli.expect(ExitCode.APPROVAL_MISSING, *SYNC, *options)
+    assert team.names == "abc"
+
+    for run in await team.list_requests():
+        await team.approve(run)
+    assert team.names == "abcxyz"

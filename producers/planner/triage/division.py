@@ -318,7 +318,11 @@ def _find_rule_holds(
     requested = [change for change in content.changes if change.target in standing.requested]
     postponed = [change for change in content.changes if change.target in standing.postponed]
     others = [change for change in content.changes if change.target not in waiting]
-    return [*_match_rules(context, requested), *_match_rules(context, others, postponed, requested)]
+    holds = _match_rules(context, requested)
+    if standing.run_id in context.ledger.partial_requests:
+        # The others may be the rest of the same bulk change, which ``--only`` must not bring below ``more_than``.
+        return holds + _match_rules(context, others, postponed + requested)
+    return holds + _match_rules(context, others, postponed, requested)
 
 
 def _match_rules(
