@@ -53,6 +53,7 @@ STATUS_STYLES = {
     "open": "yellow",
     "running": "cyan",
     "stalled": "yellow",
+    "frozen": "yellow",
     "stopped": "yellow",
     "failed": "red",
     "interrupted": "red",
@@ -195,7 +196,7 @@ def _format_activity(run: Run) -> Iterator[Text]:
     if run.proposal is not None:
         link = f" · Proposed Change ({run.proposal.label}): {run.proposal.url}" if run.proposal.url else ""
         yield Text(shorten_text(f"  on branch {run.proposal.branch}") + link)
-    if run.running and run.writer is not None:
+    if run.status == "running" and run.writer is not None:
         line = f"  writer: {shorten_text(run.writer.host or '?')}, since {format_time(run.writer.since)}"
         if run.progress is not None:
             line += f" · {format_rate(run.progress.operations_per_second)}/s,"

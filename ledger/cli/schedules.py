@@ -88,7 +88,10 @@ def show_status(context: typer.Context, output: OutputOption = OutputFormat.TABL
         if status.grace.count:
             objects = format_count(status.grace.count, "object")
             notes.append(f"{status.name}: {objects} in a grace period. See `apply-ledger syncs {status.name}`.")
-    _print_section("Waiting for a person:" if tasks else "Nothing waits for a person.", tasks)
+    if tasks:
+        _print_section("Waiting for a person:", tasks)
+    elif not freezes:
+        _print_section("Nothing waits for a person.", [])
     if notes:
         _print_section("Notes:", notes)
 

@@ -26,9 +26,9 @@ from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.request_labels import RequestLabels, label_request
 from ledger.plan.errors import get_refusal_exit_code
 
-RunStatus = RunState | Literal["running", "stalled", "deferred", "merged", "withdrawn"]
+RunStatus = RunState | Literal["running", "stalled", "frozen", "deferred", "merged", "withdrawn"]
 STORED_STATUSES: tuple[RunStatus, ...] = (*RunState, "running", "deferred", "merged", "withdrawn")
-"""The values of the column ``status``. The log does not say whether a run is stalled, so it is ``running`` there."""
+"""The values of the column ``status``. A run that is stalled or frozen is ``running`` there."""
 
 OutcomeName = Literal["applied", "skipped", "failed", "unknown", "not_attempted"]
 Timestamp = Annotated[
@@ -280,7 +280,7 @@ class Run(View):
     in_flight: InFlightView | None = None
     served: bool = Field(default=False, description="Whether a worker serves the destination.")
     freeze: Freeze | None = Field(
-        default=None, exclude_if=lambda value: value is None, description="The freeze that it waits for. Not in lists."
+        default=None, exclude_if=lambda value: value is None, description="The freeze that it waits for."
     )
     branch_binding_id: int | None = Field(
         default=None, description="The binding of its proposal's branch. The counts and attempts are from there."
@@ -355,6 +355,8 @@ class Run(View):
     def status(self) -> RunStatus:
         """The status to display. It refines `state` while the run is in progress, after a check, and for proposals."""
         if self.running:
+            if self.freeze is not None and self.in_flight is None:
+                return "frozen"
             return "running" if self.writer else "stalled"
         if self.state is RunState.REFUSED and self.approval is not None and self.approval.is_deferred:
             return "deferred"

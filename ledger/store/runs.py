@@ -156,8 +156,6 @@ class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries, FreezeQue
         run = runs[0]
         if run.state is RunState.SUPERSEDED:
             run = run.model_copy(update={"successor": await self.find_successor(binding_id, run_id)})
-        if run.is_pending:
-            run = run.model_copy(update={"freeze": await self.get_freeze(binding_id)})
         return await self._add_operation_ids(run) if with_operation_ids else run
 
     async def find_successor(self, binding_id: int, run_id: str) -> str | None:
@@ -179,10 +177,11 @@ class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries, FreezeQue
         bindings = {binding.id: binding for binding in await self.list_bindings(binding_ids)}
         runs = [await self._add_branch_writes(run) for run in runs]
         workers = await self.list_live_workers()
-        return [
+        runs = [
             _add_activity(run, activity.get((run.binding_id, run.run_id)), bindings[run.binding_id], workers)
             for run in runs
         ]
+        return await self._add_freezes(runs)
 
     async def search_runs(self, text: str, *, limit: int = 20) -> list[Run]:
         """Return the latest runs that match a part of an ID, a person's name, or a change number in the reason."""
@@ -263,6 +262,11 @@ class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries, FreezeQue
         # The query reads the recent runs in place of their stored rows, so that it filters and sorts all alike.
         rows = await self._session.fetch_all("find_runs", encode_runs(recent), limit, *key, *astuple(filters))
         return [decode_run(row["run"]) for row in rows]
+
+    async def _add_freezes(self, runs: list[Run]) -> list[Run]:
+        binding_ids = {run.binding_id for run in runs if run.is_pending}
+        freezes = {binding_id: await self.get_freeze(binding_id) for binding_id in binding_ids}
+        return [run.model_copy(update={"freeze": freezes[run.binding_id]}) if run.is_pending else run for run in runs]
 
     async def _add_branch_writes(self, run: Run) -> Run:
         """Complete a delivered run with the link to its proposal, and what it has written on its own branch."""

@@ -158,7 +158,9 @@ class BindingRunsQuery(Pagination):
 
     source: SourceName | None = None
     state: RunState | None = Field(default=None, description="The recorded state.")
-    status: RunStatus | None = Field(default=None, description="The displayed status. `running` includes `stalled`.")
+    status: RunStatus | None = Field(
+        default=None, description="The displayed status. `running` includes `stalled` and `frozen`."
+    )
     since: UtcDatetime | None = Field(default=None, description="Only runs committed at or after this time.")
     until: UtcDatetime | None = Field(default=None, description="Only runs committed before this time.")
     text: str | None = Field(

@@ -79,6 +79,8 @@ def test_sync_that_is_writing_exits_with_8_and_the_rest_is_checked_afterwards(ow
     assert (process.returncode, own.mutations()) == (8, 4)
     assert "INC-1" in errors
     assert f"{run['run_id']} stays queued" in errors
+    assert [item["status"] for item in own.read(0, "runs")] == ["frozen", "applied"]
+    assert "Nothing waits" not in own.expect(0, "status")
     own.plan()
 
     for node in list(own.sandbox.store.branches[own.branch].nodes.values()):
