@@ -43,6 +43,10 @@ class FreezeQueries(BindingQueries):
         freezes = _parse_freezes(await self._session.fetch_all("freezes_of_binding", binding_id))
         return freezes[0] if freezes else None
 
+    async def is_base_frozen(self, binding_id: int) -> bool:
+        """Return whether a freeze of the default branch stops the branch-agnostic writes of another branch."""
+        return bool(await self._session.fetch_value("is_base_frozen", binding_id))
+
     async def require_unfrozen(self, binding_id: int, next_action: str = "try again when it is unfrozen") -> None:
         """Raise ``DestinationFrozenError`` if :meth:`get_freeze` finds a freeze."""
         freeze = await self.get_freeze(binding_id)

@@ -21,3 +21,7 @@ from (select distinct binding_id from ledger.event where kind = 'destination.fro
 cross join lateral (select * from ledger.standing_freeze where binding_id = once_frozen.binding_id offset 0) f
 where f.frozen_binding_id = f.binding_id
 order by f.frozen_binding_id, f.position;
+
+-- name: is_base_frozen
+-- Whether a freeze of the default branch stops the branch-agnostic writes of binding $1.
+select exists (select from ledger.standing_freeze where binding_id = $1 and not stops_all_writes offset 0);

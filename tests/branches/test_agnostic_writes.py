@@ -10,8 +10,11 @@ from unittest.mock import AsyncMock
 import pytest
 
 from consumers.writer.freezes import check_default_branch
+from ledger.app.worker.scheduler import PassEnd, run_pass
+from ledger.core.binding import DestinationBinding
 from tests.support.harness.branching import BranchTeam
 from tests.support.harness.cli import SCHEMA, TOKEN
+from tests.support.harness.installation import Installation
 from tests.support.servers.sandbox import RunningSandbox
 
 HEADING = "Writes that reach every branch (1)"
@@ -26,6 +29,11 @@ def sandbox(request: pytest.FixtureRequest) -> Iterator[RunningSandbox]:
     attributes.get(request.param, tag)["branch"] = "agnostic"
     with RunningSandbox(document, token=TOKEN) as running:
         yield running
+
+
+@pytest.fixture
+def cli_sandbox(sandbox: RunningSandbox) -> RunningSandbox:
+    return sandbox
 
 
 def show(team: BranchTeam, plan: Any, *options: str) -> str:
@@ -78,3 +86,20 @@ def test_freeze_of_the_default_branch_stops_only_agnostic_writes(
     team.program.run("unfreeze", *decision)
     team.program.run("resume", run["run_id"])
     assert team.read_tags("work") == {"aspen": "new", "birch": "old"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("sandbox", ["description"], indirect=True)
+async def test_schedule_skips_agnostic_writes_during_a_freeze_and_does_not_fail(site: Installation) -> None:
+    before = await site.sync()
+    ledger = await site.context.get_ledger()
+    await ledger.register_binding(DestinationBinding(url=site.cli.sandbox.url, branch="main"))
+    site.cli.expect(0, "freeze", "--reason", "INC-1", "--branch", "main")
+    site.write(description="new")
+
+    assert await run_pass(site.context, site.app.settings.sync[0]) is PassEnd.FINISHED
+    status = await site.get_status()
+    assert (status.state, status.last_run, site.read()["a"]) == ("pending", before.last_run, "old")
+
+    site.cli.expect(0, "unfreeze", "--reason", "over", "--branch", "main")
+    assert ((await site.sync()).state, site.read()["a"]) == ("in_sync", "new")

@@ -65,6 +65,7 @@ from ledger.lifecycle.held_changes import fingerprint_plan
 from ledger.lifecycle.retries import RetryPolicy
 from ledger.lifecycle.run import Run
 from ledger.plan import SavedPlan
+from ledger.plan.errors import DefaultBranchFrozenError
 from ledger.plan.grace import GraceSummary, compute_due_date
 from ledger.plan.read import load_plan_artifact
 from ledger.store.syncs import PassSummary
@@ -453,11 +454,30 @@ class Pass:
         review = await review_plan(self.context, plan.run)
         if not must_commit and not await _needs_commit(self.context, self.source, plan, review.plan):
             return _Round(plan)
+        if self.schedule is not None and await self._reaches_frozen_branch(review.plan):
+            # The writer would refuse the plan, and that would raise an alert.
+            self._discard_unused_plans(_Round(plan))
+            await record_outdated(self.context, self.source)
+            await remove_old_runs(self.context, self.source.name)
+            raise DefaultBranchFrozenError(
+                "The plan has writes that reach every branch, and the default branch is frozen.",
+                checked=f"the branch-agnostic writes of plan {plan.run_id}",
+                expected="a default branch that is not frozen",
+                found="a freeze",
+                next_action="sync again when it is unfrozen",
+            )
         self._preview(review)
         if not (await self._may_commit() and self._confirm(review)):
             return _Round(plan, is_cut_short=True)
         del review  # The writer parses its own copy of the plan, and needs the memory.
         return _Round(plan, runs=(await self._commit(plan),))
+
+    async def _reaches_frozen_branch(self, plan: SavedPlan) -> bool:
+        if not any(line.is_branch_agnostic for line in plan.coverage or ()):
+            return False
+        ledger = await self.context.get_ledger()
+        row = await ledger.get_binding(self._binding)
+        return row is not None and await ledger.is_base_frozen(row.id)
 
     # Step 3: an approved run
 

@@ -33,6 +33,7 @@ from ledger.core.errors import ApplyLedgerError, ConflictError
 from ledger.core.telemetry import configure_logging, export_spans
 from ledger.database.errors import DestinationFrozenError
 from ledger.events.commit import Policy
+from ledger.plan.errors import DefaultBranchFrozenError
 from ledger.store.syncs import SyncTarget
 from producers.errors import SyncBusyError
 from producers.planner.request import PlanOptions
@@ -213,6 +214,8 @@ async def run_pass(context: Context, entry: SyncSettings, wait: WaitOptions = Wa
         result = await scheduled.run()
     except (SyncBusyError, DestinationFrozenError):
         return PassEnd.REPEAT
+    except DefaultBranchFrozenError:
+        return PassEnd.FINISHED  # Its own branch is not frozen, so a repeat would start at once.
     except ApplyLedgerError as error:
         await record_failure(context, source.sync_target, describe_error(error))
         return PassEnd.FAILED
