@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -67,7 +68,8 @@ def test_only_mine_keeps_a_freeze_that_somebody_else_has_set_or_repeated(own: Co
         assert own.read(0, "unfreeze", "--reason", "over")["was_frozen"] == (code == 8)
 
 
-def test_sync_that_is_writing_exits_with_8_and_the_rest_is_checked_afterwards(own: CommandLine) -> None:
+def freeze_during_sync(own: CommandLine) -> Any:
+    """Freeze while the first of three updates is in flight, and return that run."""
     own.sync()
     own.source(*make_tags("abc", "new"))
     held = own.sandbox.faults.add(FaultRule(branch=own.branch, hold="before-answer"))
@@ -79,6 +81,21 @@ def test_sync_that_is_writing_exits_with_8_and_the_rest_is_checked_afterwards(ow
     assert (process.returncode, own.mutations()) == (8, 4)
     assert "INC-1" in errors
     assert f"{run['run_id']} stays queued" in errors
+    return run
+
+
+def test_drift_does_not_take_the_writes_of_a_frozen_run_for_edits(own: CommandLine) -> None:
+    run_id = freeze_during_sync(own)["run_id"]
+    own.expect(0, "freeze", "--reason", "INC-2")  # The last event is no longer a write.
+    assert f"apply-ledger stop {run_id}" in own.expect(8, "drift")
+    own.expect(0, "unfreeze", "--reason", "over")
+    assert "is stalled" in own.expect(8, "drift")
+    own.sync()
+    assert own.read(0, "drift") == []
+
+
+def test_sync_that_is_writing_exits_with_8_and_the_rest_is_checked_afterwards(own: CommandLine) -> None:
+    run = freeze_during_sync(own)
     assert [item["status"] for item in own.read(0, "runs")] == ["frozen", "applied"]
     assert "Nothing waits" not in own.expect(0, "status")
     own.plan()

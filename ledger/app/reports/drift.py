@@ -57,6 +57,7 @@ from ledger.plan.kinds import KindRenames
 from ledger.plan.values import is_blank
 from ledger.store.history import END_OF_LOG, FieldWrite, Node, Order
 from ledger.store.ledger import Ledger
+from ledger.store.runs import RunFilter
 
 _BATCH_SIZE = 2000
 _RECENT_EVENTS = 200
@@ -135,6 +136,7 @@ async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, ki
     schema = await reader.schema()
     require_kind(kind, schema.kinds, scope="the destination's schema")
     start = (await ledger.get_binding(row.binding) or row).head_position
+    await _require_no_halted_run(ledger, row)
     await _require_no_write(ledger, row, after=start - 1)  # If the last event is a write, its run is not over.
     await ledger.wait_for_ownership(row.id)
 
@@ -188,6 +190,22 @@ async def _list_unconfirmed(
                 )
                 found.append(view)
     return found
+
+
+async def _require_no_halted_run(ledger: Ledger, row: BindingRow) -> None:
+    """Raise ``UnavailableError`` if a run is left half done, because its writes become baselines only at its end."""
+    for run in await ledger.list_runs(RunFilter(row.id, status="running"), limit=None):
+        has_written_here = run.applied > 0 and run.outcome_binding_id == row.id
+        if not has_written_here or run.status == "running" or run.in_flight is not None:
+            continue
+        if run.freeze is not None:
+            next_action = f"try again after the freeze, or end the run with `apply-ledger stop {run.run_id}`"
+        else:
+            next_action = f"continue the run as `apply-ledger runs show {run.run_id}` suggests"
+        raise UnavailableError(
+            f"Cannot check for drift, because run {run.run_id} is {run.status} after a part of its writes.",
+            next_action=next_action,
+        )
 
 
 async def _require_no_write(ledger: Ledger, row: BindingRow, *, after: int) -> None:
