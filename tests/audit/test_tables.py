@@ -41,6 +41,7 @@ OPERATIONAL = {
     "api_token", "detail", "event_kind", "finished_branch", "intake_refusal", "last_pass", "receiver", "relay",
     "installation", "lost_head", "missed_nodes", "open_loss", "schedule", "schema_migration", "upload",
     "upload_commit", "worker",
+    "standing_freeze",  # A branch's rows depend on another log. The verifier judges freezes by the events.
 }  # fmt: skip
 PROJECTIONS = """select tablename from pg_tables where schemaname = 'ledger'
                  and has_table_privilege('ledger_projector', schemaname || '.' || tablename, 'update') order by 1"""
