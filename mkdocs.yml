@@ -114,6 +114,7 @@ nav:
   - Development:
       - CONTRIBUTING.md
       - development/architecture.md
+      - development/glossary.md
       - development/adr/README.md
       - development/benchmarks.md
       - development/live-infrahub.md

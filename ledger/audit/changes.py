@@ -99,8 +99,8 @@ class FieldChange(Maskable):
     )
     committer: Principal
     approver: Principal | None
-    releaser: Principal | None = Field(description="Who released a guard. That is not an approval.")
-    approval_reason: str | None = Field(default=None, description="The reason of the approver or the releaser.")
+    releaser: Principal | None = Field(description="Who accepted what a guard held. That is not an approval.")
+    approval_reason: str | None = Field(default=None, description="The reason of the approval or the acceptance.")
     merge: RecordedMerge | None
     written_at: datetime
     node_id: str | None

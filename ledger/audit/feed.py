@@ -111,9 +111,9 @@ class FeedMessage(View):
     actor: str = Field(description="The name of `committer`.")
     committer: Principal
     approver: Principal | None
-    releaser: Principal | None = Field(description="Who released a guard. That is not an approval.")
+    releaser: Principal | None = Field(description="Who accepted what a guard held. That is not an approval.")
     reason: str = Field(description=f"Its first {_MAX_REASON_LENGTH:,} characters.")
-    approval_reason: str | None = Field(description="The reason of the approver or the releaser, shortened likewise.")
+    approval_reason: str | None = Field(description="The reason of the approval or the acceptance, shortened likewise.")
 
 
 class Part(View):

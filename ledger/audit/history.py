@@ -68,7 +68,7 @@ class ValueChange(View):
 
 
 class Signoff(View):
-    """The approval, the release or the resumption of a run."""
+    """The approval, the acceptance or the resumption of a run."""
 
     principal: Principal
     actor: str = Field(description="The name of `principal`.")

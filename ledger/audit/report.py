@@ -198,7 +198,7 @@ class Summary:
             guards = [hold for hold in run.approval.request.holds if hold.cause != "approval_rule"]
             if guards:
                 self.released_guards.append(ReleasedGuards(run, guards, grant.at, grant.reason))
-        for role, principal in (("committer", run.committer), ("approver", run.approver), ("releaser", run.releaser)):
+        for role, principal in (("committer", run.committer), ("approver", run.approver), ("acceptor", run.releaser)):
             if principal is not None and not principal.is_proven:
                 self.claimed_names[principal, role] += 1
 

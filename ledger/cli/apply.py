@@ -363,7 +363,7 @@ def approve(
             stderr.print(f"The rejection of run {approval.run_id} is lifted. Nothing has been written.")
             stderr.print(f"The next pass of {approval.request.source} proposes the changes that it still asks for.")
             return ExitCode.DONE
-        stderr.print(f"Run {approval.run_id} is {'released' if approval.releaser else approval.state}.")
+        stderr.print(f"Run {approval.run_id} is {'accepted' if approval.releaser else approval.state}.")
         receipt = await backend.find_waitable_run(run, target) if wait else None
         if receipt is not None:
             return await _wait_and_print(app, receipt, run, target, wait_timeout, output, verbose=verbose)

@@ -102,7 +102,7 @@ def _build_filter(
         typer.Option(
             "--actor",
             metavar="NAME",
-            help="Only what this name committed, approved, released, or edited in the source.",
+            help="Only what this name committed, approved, accepted, or edited in the source.",
         ),
     ] = None,
     reason: Annotated[
@@ -286,7 +286,7 @@ def _print_origin(change: FieldChange) -> None:
     if change.approver:
         print_line(f"Approved by {change.approver}{approval_reason}")
     if change.releaser:
-        print_line(f"Released by {change.releaser}{approval_reason}")
+        print_line(f"Accepted by {change.releaser}{approval_reason}")
     if change.reason:
         print_line(f"Reason: {change.reason}")
     _print_changed_mappings([change])
@@ -502,8 +502,8 @@ def _print_deletion(delete: HistoryEntry) -> None:
 
 def _print_approvals(entries: Sequence[HistoryEntry]) -> None:
     approvals = {entry.run_id: ("approved", entry.approval) for entry in entries if entry.approval}
-    releases = {entry.run_id: ("released", entry.release) for entry in entries if entry.release}
-    for run_id, (verb, signoff) in (releases | approvals).items():
+    acceptances = {entry.run_id: ("accepted", entry.release) for entry in entries if entry.release}
+    for run_id, (verb, signoff) in (acceptances | approvals).items():
         print_line(f"Run {run_id} was {verb} by {signoff.principal} at {format_time(signoff.at)}: {signoff.reason}")
 
 

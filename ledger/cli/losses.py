@@ -54,7 +54,7 @@ def accept_loss(
     print_warning("A token that was revoked shortly before the loss works again. Repeat any such revocations now.")
     stderr.print("Repeat recent freezes, rejections and pauses too.")
     stderr.print("Lost commits are gone, even those that came through Kafka. Ask their committers to plan again.")
-    stderr.print("The next pass of each source is held. Check it for duplicates before you release it.")
+    stderr.print("The next pass of each source is held. Check it for duplicates before you accept it.")
     print_next("apply-ledger token list")
     return ExitCode.DONE
 

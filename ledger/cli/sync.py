@@ -81,7 +81,7 @@ def sync(
     """Plan, show the summary, ask for confirmation, and apply. If nothing is new, nothing is written or committed.
 
     It first waits for the queued and running runs of its source.
-    A second question releases held changes that need no approver. With --yes they wait, and the exit code is 7.
+    A second question accepts held changes that need no approver. With --yes they wait, and the exit code is 7.
     With --continue-on-error, it is 5 while a failed write remains a problem.
     """
     from ledger.app.sync.passes import (  # The planner is slow to import, and the help does not need it.

@@ -160,6 +160,8 @@ class RunStep(View):
             return "closing"
         if self.kind == EventKind.REJECTION_WITHDRAWN:
             return "dropped"
+        if self.name == "released":
+            return "accepted"
         return self.name
 
 
@@ -467,7 +469,7 @@ class Run(View):
     @computed_field  # type: ignore[prop-decorator]
     @property
     def releaser(self) -> Principal | None:
-        """Who released it, if only a guard held it. This is no approval."""
+        """Who accepted it, if only a guard held it. This is no approval."""
         return self.approval.releaser if self.approval else None
 
     @computed_field  # type: ignore[prop-decorator]

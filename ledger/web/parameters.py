@@ -82,7 +82,7 @@ class AttemptParameters(BaseModel):
     actor: str | None = Field(
         default=None,
         max_length=1024,
-        description="Who committed, approved or released the run, or made the edit in the source.",
+        description="Who committed, approved or accepted the run, or made the edit in the source.",
     )
     reason: str | None = Field(
         default=None,

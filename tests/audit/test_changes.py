@@ -252,10 +252,10 @@ async def test_released_delete_is_an_exception_and_an_approved_one_is_not(
     assert (str(approved.approver), approved.releaser) == ("grace (token)", None)
     assert (released.approver, str(released.releaser)) == (None, "grace (claimed)")
     report = await read_report(ledger)
-    assert "Deletes without a second person 2 Released guards 1" in report["all"]
+    assert "Deletes without a second person 2 Accepted despite a guard 1" in report["all"]
     assert "blue BuiltinTag blue-child BuiltinTag" in report["deletes"]
-    assert "Released by grace (claimed) it is risky fine" in report["guards"]
-    assert "grace releaser" in report["claimed"]
+    assert "Accepted by grace (claimed) it is risky fine" in report["guards"]
+    assert "grace acceptor" in report["claimed"]
 
 
 async def test_report_from_the_database_ends_at_the_present(projected: Ledger) -> None:

@@ -114,7 +114,7 @@ async def test_message_selects_only_the_fields_of_its_edit(ledger: Ledger, dsns:
 async def test_report_has_only_the_runs_of_the_ticket(ledger: Ledger) -> None:
     report = "".join([chunk async for chunk in (await select(ledger, "CHG-1002")).stream_report()])
     assert [name for name in RUNS if f"run-{name}" in report] == ["run", "approval", "message"]
-    assert "Reason for the release: (CHG-1002)" in report
+    assert "Reason for the acceptance: (CHG-1002)" in report
 
 
 @pytest.mark.parametrize("reason", ["", " ", "a\x00", "\ud800", "a" * 201])

@@ -91,7 +91,7 @@ class Drill:
         self._check(may_fork=True)
 
     def _release_held_passes(self) -> None:
-        say("Where events were lost, the first pass of each producer is held, and is released.")
+        say("Where events were lost, the first pass of each producer is held, and is accepted.")
         # The runs of the other destinations may have ended before the standby stopped.
         damaged = [row["url"] for row in self._database.query(_DAMAGED)]
         assert self._site.sandboxes[0].url in damaged

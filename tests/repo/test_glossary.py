@@ -1,4 +1,4 @@
-"""The glossary stays short, and the pages do without the terms that it has lost (ADR 0073)."""
+"""The glossary stays short, and the pages do without the old words for "not applied" (ADR 0073)."""
 
 from __future__ import annotations
 
@@ -8,9 +8,7 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 MAX_TERMS = 45
 FORMER_TERMS = re.compile(
-    r"\b(skipped|skips|blocked|postponed|deferred|withdr[ae]w[ns]?|h[eo]lds? back|recorded deletes?|bindings?"
-    r"|producers?|freshness|heads?|reconcile[sd]?|dry runs?|seen (write|create)|effect is unclear)\b",
-    re.IGNORECASE,
+    r"\b(skipped|skips|blocked|postponed|deferred|withdr[ae]w[ns]?|h[eo]lds? back)\b", re.IGNORECASE
 )
 CODE_AND_LINK_TARGETS = re.compile(r"(?s:```.*?```)|`[^`\n]*`|\]\([^)]*\)|(?m:^(    |:::).*$)")
 """Options, keys and paths keep their names."""

@@ -264,7 +264,7 @@ def _find_writes_after_blocked_deletes(
 
 
 def _explain_missing_release(name: str, holder: str) -> str:
-    return f"{name} must first be released by {holder}, whose change is not applied"
+    return f"{name} must first be given up by {holder}, whose change is not applied"
 
 
 def _diagnose_cycle(cycle: Sequence[Draft], matches: Matches, dependencies: Dependencies) -> Iterator[_CircularNeed]:
