@@ -9,22 +9,26 @@ from ledger.infrahub.nodes import FieldSelection
 from ledger.plan.changes import Change
 from ledger.plan.claims import FoundValues
 from producers.planner.extract.records import ObjectRef
+from producers.planner.match.missing_nodes import depends_on_default_branch
 from producers.planner.model import PlanningContext
+from producers.planner.pipeline import DecidedPlan
 from producers.planner.request import LedgerState
 from producers.planner.result import MAX_EDITS, Footprint
-from producers.planner.triage.parts import PlanPart
 
 
 def build_footprint(
-    context: PlanningContext, parts: Sequence[PlanPart], fields: Mapping[str, FieldSelection]
+    context: PlanningContext, decided: DecidedPlan, fields: Mapping[str, FieldSelection]
 ) -> Footprint | None:
     """Return the footprint of a safe plan, a held plan or both. ``fields`` are those that were read, by kind.
 
-    Return None if only another plan can tell what the safe changes leave to do.
+    Return None if only another plan can tell what the safe changes leave to do, or whether a problem has ended.
     """
+    if any(depends_on_default_branch(problem) for problem in decided.problems):  # A pass watches only its own branch.
+        return None
+
     open_nodes = _list_requested_nodes(context.ledger)
     safe_changes: list[Change] = []
-    for part in parts:
+    for part in decided.parts:
         for line in part.content.other_lines:
             is_settled = line.action == "none" and not line.conflicts
             if line.destination_id is not None and not is_settled:

@@ -253,7 +253,7 @@ class PlanningRun:
         first = self._write_plan(self.directory, first_header, parts[0], created_at, decided)
         first = first.model_copy(
             update={
-                "footprint": build_footprint(context, parts, self.destination_cache.selections),
+                "footprint": build_footprint(context, decided, self.destination_cache.selections),
                 "needs_second_pass": decided.needs_second_pass,
                 "omissions": decided.omissions,
                 "waits_for": decided.waits_for,

@@ -138,6 +138,19 @@ def test_rename_to_a_key_that_was_taken_after_the_fork_is_a_problem(cli: Command
     assert read_tags(store, "early") == {"a": "old", "y": "old"}
 
 
+def test_row_is_synced_once_the_default_branch_has_freed_its_key(cli: CommandLine, store: SandboxStore) -> None:
+    store.create_branch("early")
+    store.create("BuiltinTag", {"name": "b"})
+    sync(cli, "early", make_tags("ab"))
+    cli.expect(0, *SYNC, "--branch", "early")  # This has nothing to commit, so the next pass might repeat it.
+    assert read_tags(store, "early") == {"a": "old"}
+
+    store.delete(find_id(store, "b"))
+    cli.expect(0, *SYNC, "--branch", "early")
+
+    assert read_tags(store, "early") == {"a": "old", "b": "old"}
+
+
 def test_document_whose_key_was_taken_after_the_fork_is_refused(cli: CommandLine, store: SandboxStore) -> None:
     store.create("BuiltinTag", {"name": "b"})
     store.create_branch("early")

@@ -22,11 +22,15 @@ from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableE
 from ledger.infrahub.nodes import NodeKey, NodeLookup
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
+from ledger.plan.report import Problem
 from producers.errors import PlanningError
 from producers.planner.extract.records import NodeRecord, ObjectRef
 from producers.planner.model import Draft, Matches, PlanningContext, Row
 from producers.planner.problems import Problems
 from producers.planner.request import PlanRequest, make_blocking
+
+_MISSING_FROM_BRANCH = "missing from the branch"
+"""The subject of the root cause, and so the last part of the problem's key."""
 
 
 class _ClaimedNodes:
@@ -159,7 +163,12 @@ def _block_until_rebased(row: Row, obstacle: str, problems: Problems) -> None:
         f"{obstacle} exists on the default branch, but not on this branch.",
         next_action="rebase the branch in Infrahub or, if the object was deleted on it, sync to a new branch",
     )
-    problems.block(row.record, error, "missing from the branch")
+    problems.block(row.record, error, _MISSING_FROM_BRANCH)
+
+
+def depends_on_default_branch(problem: Problem) -> bool:
+    """Return whether a problem ends when an object of the default branch is deleted or renamed."""
+    return problem.key.endswith(f":{_MISSING_FROM_BRANCH}")
 
 
 # Reading the default branch
