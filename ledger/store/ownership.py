@@ -17,7 +17,7 @@ from ledger.events.catalog import ConflictResolved, Precedence, SchemaRecorded
 from ledger.lifecycle.transfers import RecordedTransfer, TransferHistory
 from ledger.ownership.choices import ChoiceVerdict
 from ledger.ownership.field_history import FieldHistory
-from ledger.ownership.row_history import FormerValue, RowName
+from ledger.ownership.former_values import FormerValue, RowName
 from ledger.ownership.rules import Conflict, ConflictStatus, ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim

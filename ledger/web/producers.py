@@ -47,7 +47,7 @@ from ledger.core.errors import ConfigurationError, UsageError
 from ledger.database.log import UNREGISTERED_ID
 from ledger.events.catalog import MAX_BODY_BYTES
 from ledger.events.commit import LedgerPosition, PlanCommit, RunId, SourceName
-from ledger.ownership.row_history import RowName
+from ledger.ownership.former_values import RowName
 from ledger.plan.manifest import PlanManifest
 from ledger.store.syncs import SyncTarget
 from ledger.web.auth import (

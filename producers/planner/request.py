@@ -20,7 +20,7 @@ from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.held_changes import HeldChange, HeldClaim, RejectedMatch
 from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.retries import FailedWrite, RetryPolicy, UnstableWrite
-from ledger.ownership.row_history import ListFormerValues
+from ledger.ownership.former_values import ListFormerValues
 from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan.coverage import OnConflict
 from ledger.plan.holds import HOLD_CAUSES, HoldCause

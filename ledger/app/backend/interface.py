@@ -18,7 +18,7 @@ from ledger.events.commit import PlanCommit, SourceName
 from ledger.infrahub.branches import Branch
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.lifecycle.run import Run
-from ledger.ownership.row_history import FormerValue, RowName
+from ledger.ownership.former_values import FormerValue, RowName
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.read import PlanArtifact

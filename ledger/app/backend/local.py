@@ -34,7 +34,7 @@ from ledger.events.run_state import RunState
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.run import Run
-from ledger.ownership.row_history import FormerValue, RowName
+from ledger.ownership.former_values import FormerValue, RowName
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.files import COVERAGE_FILE
 from ledger.plan.manifest import PlanManifest

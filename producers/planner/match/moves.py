@@ -25,7 +25,7 @@ from dataclasses import replace
 from typing import Any
 
 from ledger.core.text import format_count
-from ledger.ownership.row_history import FormerValue, RowName
+from ledger.ownership.former_values import FormerValue, RowName
 from ledger.plan.claims import Claim
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
