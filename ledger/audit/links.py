@@ -25,6 +25,7 @@ from ledger.plan.records import Reference, list_references
 from ledger.store.changes import Period
 from ledger.store.history import END_OF_LOG, FieldWrite, Node
 from ledger.store.ledger import Ledger
+from ledger.store.links import NameHolder
 
 _ClaimedLinks = Mapping[frozenset[str], Sequence[Period]]
 
@@ -75,7 +76,7 @@ class ReverseWrite:
 class PeerFinder:
     """Finds the nodes behind references that were recorded without a node id."""
 
-    _holders: Mapping[bytes, Mapping[str, Period]]
+    _holders: Mapping[bytes, Mapping[str, NameHolder]]
     _claimed_links: _ClaimedLinks
 
     @classmethod
@@ -84,7 +85,7 @@ class PeerFinder:
     ) -> Self:
         """Read the nodes that have had some names, and the claims that link them to the nodes ``node_ids``."""
         holders = await ledger.read_name_holders(binding_id, {_get_key(reference) for reference in references})
-        rivals = [lifetimes for lifetimes in holders.values() if len(lifetimes) > 1]
+        rivals = [nodes for nodes in holders.values() if len(nodes) > 1]
         claimed_ids = set(node_ids).union(*rivals) if rivals else set()  # Claims only break ties.
         return cls(holders, await ledger.read_claimed_links(binding_id, claimed_ids))
 
@@ -92,8 +93,13 @@ class PeerFinder:
         """Return the nodes that existed at a position, and that have had the name in a reference at any time."""
         if node_id := get_node_id(reference["identity"]):
             return [node_id]
-        lifetimes = self._holders.get(_get_key(reference), {})
-        return [node_id for node_id, lifetime in lifetimes.items() if lifetime.includes(position)]
+        holders = self._holders.get(_get_key(reference), {})
+        return [node_id for node_id, holder in holders.items() if holder.lifetime.includes(position)]
+
+    def is_named_since(self, reference: Reference, position: int) -> bool:
+        """Return whether any node has been seen under the name in a reference since a position."""
+        holders = self._holders.get(_get_key(reference), {})
+        return any(holder.named_at >= position for holder in holders.values())
 
     def find_peer(self, node_id: str, reference: Reference, *, written_at: int, claimed_at: int) -> str | None:
         """Return the peer that a reference of a node means, or None if that is not certain."""
@@ -137,7 +143,11 @@ async def identify_peers(ledger: Ledger, binding_id: int, writes: Sequence[Field
     for index, write in incomplete.items():
         node_id, peer_ids = str(write.node_id), []
         for reference, peer_id in list_peers(write.new, write.peer_ids):
-            peer_ids.append(peer_id or finder.find_peer(node_id, reference, written_at=write.position, claimed_at=at))
+            # The fold has already ruled out the nodes that had the name before.
+            if peer_id is None and finder.is_named_since(reference, write.position):
+                peer_ids.append(finder.find_peer(node_id, reference, written_at=write.position, claimed_at=at))
+            else:
+                peer_ids.append(peer_id)
         completed[index] = replace(write, peer_ids=peer_ids)
     return completed
 
@@ -194,7 +204,7 @@ async def list_reverse_writes(
         before = _find_old_peers(write, last_written.get(peer_end, set()))
         after = set(filter(None, write.peer_ids or ()))
         if None in (write.peer_ids or ()):
-            # That may be an old peer under a name which the ledger has not met, as after the rename of its parent.
+            # That may be an old peer under a name which the ledger has not met, as after a rename by hand.
             after |= {node_id for node_id in before if _is_claimed(claimed, peer.key, node_id, until)}
         if write.confirmed:
             last_written[peer_end] = after

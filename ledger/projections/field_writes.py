@@ -14,6 +14,7 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
 from functools import partial
+from itertools import chain
 from typing import Any, NamedTuple
 
 from ledger.lifecycle.retries import MIN_REPEATS
@@ -23,18 +24,19 @@ from ledger.projections.found_names import PeerUpdate, is_explained_by_renames, 
 from ledger.projections.names import Name, NodeIndex
 from ledger.projections.outcomes import FieldWriteRow, OldValue, Outcome, encode_source_edits
 from ledger.projections.page import Transaction
+from ledger.projections.peers import Peer, correct_peers, iter_nested_names, look_up_peer
 
 _LastWrites = Mapping[tuple[str, str], FieldWriteRow]
 """The last confirmed write, by node id and field."""
 
 
 class _NodeWrite(NamedTuple):
-    """An outcome that wrote, or may have written, to a node. ``peer_ids`` has an entry for each relationship."""
+    """An outcome that wrote, or may have written, to a node. ``peers`` has an entry for each relationship."""
 
     outcome: Outcome
     node_id: str
     was_indexed: bool
-    peer_ids: dict[str, list[str | None]]
+    peers: dict[str, list[Peer]]
 
     @property
     def action(self) -> str:
@@ -100,7 +102,11 @@ async def _record_nodes(tx: Transaction, outcomes: Sequence[Outcome]) -> list[_N
     first = outcomes[0]
     if first.branch_position:
         await index.prefer_holders_at_fork(first.position)
-    writes = await asyncio.to_thread(_update_index, index, outcomes)
+        run_start = first.position
+    else:
+        run_start = await tx.session.fetch_value("fold_run_start", tx.binding_id, first.run_id) or 0
+    writes = await asyncio.to_thread(_update_index, index, outcomes, run_start)
+    await correct_peers(tx, chain.from_iterable(peers for write in writes for peers in write.peers.values()))
     await index.save()
     return writes
 
@@ -110,24 +116,26 @@ def _list_names_to_look_up(outcomes: Iterable[Outcome]) -> list[Name]:
     for outcome in outcomes:
         if outcome.node_id is None:
             names.append(outcome.name)
-        for peers in outcome.peer_names.values():
-            names += peers
+        for peer_name in chain.from_iterable(outcome.peer_names.values()):
+            names.extend(iter_nested_names(peer_name))
     return names
 
 
-def _update_index(index: NodeIndex, outcomes: Iterable[Outcome]) -> list[_NodeWrite]:
+def _update_index(index: NodeIndex, outcomes: Iterable[Outcome], run_start: int) -> list[_NodeWrite]:
     """Look up the node and the peers of each outcome, and then add what it did to the index."""
     writes = []
     for outcome in outcomes:
-        name, peer_names = outcome.name, outcome.peer_names
+        name = outcome.name
         # A create is an upsert, so an unconfirmed one may have written to the node that has its name.
         node_id = outcome.node_id or index.find_current_holder(name)
         if node_id is None:
             continue
         was_indexed = node_id in index
         if outcome.may_have_written:
-            peer_ids = {field: [index.find_last_holder(peer) for peer in peers] for field, peers in peer_names.items()}
-            writes.append(_NodeWrite(outcome, node_id, was_indexed, peer_ids))
+            peers = {}
+            for field, peer_names in outcome.peer_names.items():
+                peers[field] = [look_up_peer(index, peer_name, run_start) for peer_name in peer_names]
+            writes.append(_NodeWrite(outcome, node_id, was_indexed, peers))
 
         if outcome.is_applied:
             index.set_display_name(node_id, name, outcome.position)
@@ -202,13 +210,13 @@ def _build_node_rows(write: _NodeWrite, run: _Run, last_writes: _LastWrites) -> 
         has_differed = field in observation.differing
         if is_partial_update and field in operation.identity and not has_differed:
             continue  # It only names the object.
-        if value is None and field not in write.peer_ids and _is_unsent_null(outcome, field, last):
+        if value is None and field not in write.peers and _is_unsent_null(outcome, field, last):
             continue
 
         new = canonical_json_text(value)
         old = _find_old_value(outcome, field, new, observation, last)
         repeats = _count_repeats(outcome, new, last, run) if outcome.is_applied and has_differed else 1
-        peer_ids = write.peer_ids.get(field)
+        peer_ids = [peer.node_id for peer in write.peers[field]] if field in write.peers else None
         row = outcome.build_row(write.node_id, field, old=old, new=new, peer_ids=peer_ids, repeats=repeats)
         rows.append(row._replace(action=write.action, source_edits=observation.source_edits))
     if is_explained_by_renames(outcome, observation.differing, run.peer_updates):

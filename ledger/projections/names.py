@@ -68,6 +68,7 @@ class NodeIndex:
     def __init__(self, tx: Transaction) -> None:
         self._tx = tx
         self._holders: dict[bytes, str] = {}  # The existing node that last had each name, by object key.
+        self._last_uses: dict[bytes, int] = {}  # The position at which it was last seen under that name.
         self._nodes: dict[str, _NodeRow] = {}
         self._changed_nodes: dict[str, _NodeRow] = {}
         self._changed_names: dict[tuple[str, bytes], _NameRow] = {}
@@ -80,6 +81,7 @@ class NodeIndex:
         keys = {name.key for name in names}
         for row in await tx.session.fetch_all("name_holders", tx.binding_id, list(keys)):
             index._holders[row["object_key"]] = row["node_id"]  # The most recent holder comes last.
+            index._last_uses[row["object_key"]] = row["position"]
         wanted = {*node_ids, *index._holders.values()}
         for row in await tx.session.fetch_all("fold_read_nodes", tx.binding_id, list(wanted)):
             index._nodes[row["node_id"]] = _NodeRow(*row)
@@ -112,6 +114,10 @@ class NodeIndex:
         """
         return self._holders.get(name.key) or get_node_id(name.identity)
 
+    def get_last_use(self, name: Name) -> int:
+        """Return the last position at which an existing node was seen under a name, or 0."""
+        return self._last_uses.get(name.key, 0)
+
     def find_current_holder(self, name: Name) -> str | None:
         """Return the node that an upsert of this name would find: the one that still has it.
 
@@ -133,6 +139,7 @@ class NodeIndex:
         self._changed_names[node_id, name.key] = row
         if self._nodes[node_id].deleted_position is None:
             self._holders[name.key] = node_id
+            self._last_uses[name.key] = position
 
     def add_search_name(self, node_id: str, name: Name) -> None:
         """Let people find a node under a name that no plan has used. Its position is 0, and no reference follows it."""

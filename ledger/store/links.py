@@ -12,6 +12,13 @@ from ledger.store.changes import Period
 from ledger.store.history import END_OF_LOG, FieldWrite, parse_write
 
 
+class NameHolder(NamedTuple):
+    """When a node existed, and the last position at which it was seen under a name."""
+
+    lifetime: Period
+    named_at: int
+
+
 class ClaimedName(NamedTuple):
     """The newest identity in the claims on a node, since when they have it, and the claimed peer in each part of it."""
 
@@ -62,12 +69,12 @@ class LinkQueries:
             periods[pair].append(Period(row["from_position"], last))
         return dict(periods)
 
-    async def read_name_holders(self, binding_id: int, keys: Collection[bytes]) -> dict[bytes, dict[str, Period]]:
-        """Return the lifetime of each node that has ever had a name, by object key and node id."""
-        holders: dict[bytes, dict[str, Period]] = defaultdict(dict)
+    async def read_name_holders(self, binding_id: int, keys: Collection[bytes]) -> dict[bytes, dict[str, NameHolder]]:
+        """Return each node that has ever had a name, by object key and node id."""
+        holders: dict[bytes, dict[str, NameHolder]] = defaultdict(dict)
         for row in await self._session.fetch_all("all_name_holders", binding_id, list(keys)):
             lifetime = Period(row["created_position"] or 0, row["deleted_position"] or END_OF_LOG)
-            holders[row["object_key"]][row["node_id"]] = lifetime
+            holders[row["object_key"]][row["node_id"]] = NameHolder(lifetime, row["named_position"])
         return dict(holders)
 
     async def list_written_relationships(self, binding_id: int) -> set[str]:

@@ -320,7 +320,7 @@ class OwnershipQueries(Projector, BindingQueries):
             deleted = {node["node_id"] for node in known if node["deleted_position"]}
             rows = [row for row in inherited if row["node_id"] not in deleted] + rows
         nodes: dict[bytes, list[str]] = {}
-        for key, node_id in rows:
+        for key, node_id, _position in rows:
             earlier = [other for other in nodes.get(key, ()) if other != node_id]
             nodes[key] = [*earlier, node_id]
         return nodes

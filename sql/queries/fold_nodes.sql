@@ -17,7 +17,7 @@ order by m.position, m.object_key;
 
 -- name: name_holders
 -- For each object key in $2, the existing nodes that have had it, the most recent last.
-select wanted.object_key, holder.node_id
+select wanted.object_key, holder.node_id, holder.position
 from unnest($2::bytea[]) as wanted (object_key)
 cross join lateral (
     select m.node_id, m.position, n.object_key = m.object_key as is_current
@@ -76,6 +76,9 @@ on conflict (binding_id, node_id, object_key) do update set position = excluded.
 insert into ledger.node_name (binding_id, node_id, object_key, kind, identity, name, search_name, position)
 select $1, * from unnest($2::text[], $3::bytea[], $4::text[], $5::jsonb[], $6::text[], $7::text[], $8::bigint[])
 on conflict do nothing;
+
+-- name: fold_run_start
+select min(position) from ledger.event where binding_id = $1 and run_id = $2 and kind = 'run.started';
 
 -- name: fold_read_freshness
 -- The result of the freshness check with which run $2 last started or resumed before position $3.

@@ -30,10 +30,10 @@ cross join lateral (select * from ledger.ownership where binding_id = $1 and nod
 
 -- name: all_name_holders
 -- The nodes that have ever had one of the object keys $2.
-select wanted.object_key, n.node_id, n.created_position, n.deleted_position
+select wanted.object_key, n.node_id, n.created_position, n.deleted_position, m.position as named_position
 from unnest($2::bytea[]) as wanted (object_key)
 cross join lateral (
-    select node_id from ledger.node_name
+    select node_id, position from ledger.node_name
     where binding_id = $1 and object_key = wanted.object_key and position > 0 offset 0) m
 cross join lateral (select * from ledger.node where binding_id = $1 and node_id = m.node_id limit 1) n;
 

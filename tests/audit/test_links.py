@@ -291,22 +291,45 @@ async def test_peer_that_the_ledger_meets_later_is_followed(network: Network) ->
     assert list_names((await network.blame(network.find_port("sw9"), "host")).value) == ["sw9"]
 
 
-async def test_port_whose_new_name_the_ledger_has_not_met_stays_plugged_in(network: Network) -> None:
-    async def write_cable(*hosts: str) -> Plan:
-        cables = {"Cable": {"patch": {"ends": [f"{host}__eth0" for host in hosts]}}}
-        return await network.load("cables", cables, settings={"ends": {"reference": "LabPort"}})
+async def load_hosts(network: Network, names: str) -> None:
+    hosts = {name: {"id": key} for key, name in enumerate(names.split(), start=1)}
+    plan = await network.plan("hosts", {"Host": hosts}, config={"track_renames": True})
+    if (await network.pipeline.apply(plan)).ending != "run.applied":  # A guard holds a swap.
+        await network.pipeline.decide("plan.approved", plan.run_id)
+        assert (await network.pipeline.drain(plan.run_id)).ending == "run.applied"
 
-    tracked = {"track_renames": True}
-    others = {"b": {"id": 2}, "c": {"id": 3}}
-    await network.load("hosts", {"Host": {"a": {"id": 1}, **others}}, config=tracked)
+
+async def load_cable(network: Network, *hosts: str) -> Plan:
+    cables = {"Cable": {"patch": {"ends": [f"{host}__eth0" for host in hosts]}}}
+    return await network.load("cables", cables, settings={"ends": {"reference": "LabPort"}})
+
+
+async def load_three_sources(network: Network) -> Plan:
+    await load_hosts(network, "a b c")
     await network.load("ports", {"Port": {host: {"name": "eth0", "host": host} for host in "abc"}})
-    load = await write_cable("a", "b")
-    await network.load("hosts", {"Host": {"z": {"id": 1}, **others}}, config=tracked)
-    await network.require_same_links()
-    move = await write_cable("z", "c")
+    return await load_cable(network, "a", "b")
 
-    assert await network.list_link_changes(network.find_port("z")) == [(load.run_id, "added")]
-    assert (await network.list_link_changes(network.find_port("b")))[1:] == [(move.run_id, "removed")]
+
+@pytest.mark.parametrize("names", ["z b c", "b a c"])
+async def test_cable_finds_a_port_whose_source_has_not_seen_the_rename(network: Network, names: str) -> None:
+    kept, left, reached = names.split()
+    load = await load_three_sources(network)
+    await load_hosts(network, names)
+    move = await load_cable(network, kept, reached)
+
+    await network.require_same_links()
+    assert await network.list_link_changes(network.find_port(kept)) == [(load.run_id, "added")]
+    assert (await network.list_link_changes(network.find_port(left)))[1:] == [(move.run_id, "removed")]
+
+
+async def test_unknown_port_is_not_taken_for_that_of_a_replaced_switch(network: Network) -> None:
+    await load_three_sources(network)
+    await load_hosts(network, "a b c-old c")
+    network.pipeline.add("LabPort", name="eth0", host=network.find("c").id)
+    await load_cable(network, "a", "c")
+
+    assert list_names((await network.blame(network.find("patch").id, "ends")).value) == ["a / eth0", "c / eth0"]
+    assert await network.list_link_changes(network.find_port("c-old")) == []
 
 
 async def test_merged_replacement_moves_the_cable(network: Network) -> None:
