@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from ledger.audit.changes import build_missing_row_error
 from ledger.events.catalog import DeliveryFailed, EventKind, PlanDecided, PlanRefused, StoredEvent, strip_doubt
-from ledger.events.loaded import parse_body
+from ledger.events.loaded import mask_early_delivery, parse_body
 from ledger.lifecycle.run import Run
 from ledger.plan.describe import format_object
 from ledger.plan.model import PlannedOperation
@@ -116,13 +116,16 @@ async def list_refused_writes(ledger: Ledger, selection: Selection) -> list[Refu
         run = runs[attempt.log_id, attempt.run_id]
         is_run_selected = selection.includes_run(run.source, run.committer, run.approver, run.releaser)
         if is_run_selected and selection.includes_reason(run.reason, run.approval_reason):
-            writes.append(RefusedWrite(attempt, run, strip_doubt(await _read_message(ledger, attempt))))
+            writes.append(RefusedWrite(attempt, run, strip_doubt(await _read_message(ledger, attempt, run))))
     return writes
 
 
-async def _read_message(ledger: Ledger, attempt: FailedAttempt) -> str:
+async def _read_message(ledger: Ledger, attempt: FailedAttempt, run: Run) -> str:
     if attempt.action is not None:
         return attempt.message or ""
     [event] = await ledger.list_events(attempt.log_id, after=attempt.position - 1, until=attempt.position, limit=1)
     body = parse_body(event)
-    return (body.message or body.error) if isinstance(body, DeliveryFailed) else ""
+    if not isinstance(body, DeliveryFailed):
+        return ""
+    failure = await mask_early_delivery(body, ledger.iter_plan_lines(run.plan_checksum))
+    return failure.message or failure.error

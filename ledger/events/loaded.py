@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import AsyncIterable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -13,6 +16,7 @@ from ledger.events.catalog import (
     EVENT_KINDS,
     SCHEMA_VERSION,
     Body,
+    DeliveryFailed,
     Detailed,
     EventKind,
     OperationFailed,
@@ -22,6 +26,7 @@ from ledger.events.catalog import (
     parse_kind,
 )
 from ledger.events.details import attach_texts
+from ledger.plan.describe import looks_secret
 from ledger.plan.masking import mask_early_finding, mask_quotes
 from ledger.plan.records import asserted_fields
 
@@ -105,6 +110,7 @@ def parse_body(event: StoredEvent, operation: dict[str, Any] | None = None) -> B
     """Return the body of an event with its texts, or None if this version cannot read it.
 
     Until 0.6.0, texts were recorded with their secrets. To mask an outcome's, pass the decoded line of its operation.
+    For ``delivery.failed``, use :func:`mask_early_delivery`.
 
     Raises:
         TamperingError: The event or its detail was edited.
@@ -131,6 +137,18 @@ def _mask_early_texts(body: Body, operation: dict[str, Any]) -> Body:
     if isinstance(body, OperationFailed | OperationUnknown):
         return body.model_copy(update={"message": mask_quotes(body.message, asserted_fields(operation).items())})
     return body
+
+
+async def mask_early_delivery(failure: DeliveryFailed, plan_lines: AsyncIterable[bytes]) -> DeliveryFailed:
+    """Mask a message of version 0.6.0 or earlier. It names no operation, so this looks for all secrets of its plan."""
+    if failure.detail is not None or failure.message is None:
+        return failure
+    secrets = []
+    async for line in plan_lines:
+        with suppress(ValueError):  # The line was edited, which ``verify`` reports.
+            fields = asserted_fields(json.loads(line))
+            secrets += [(field, value) for field, value in fields.items() if looks_secret(field, value)]
+    return failure.model_copy(update={"message": mask_quotes(failure.message, secrets)})
 
 
 def build_malformed_error(event: StoredEvent, part: str) -> TamperingError:

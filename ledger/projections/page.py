@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, NamedTuple, TypeVar
@@ -14,7 +14,7 @@ from ledger.core.errors import TamperingError
 from ledger.database.connections import Connection, PinnedSession, Record, Session
 from ledger.database.log import BindingQueries, load_details, parse_event
 from ledger.database.plans import PlanQueries
-from ledger.events.catalog import EVENT_COLUMNS, ApprovalRequested, EventKind, StoredEvent
+from ledger.events.catalog import EVENT_COLUMNS, ApprovalRequested, DeliveryFailed, EventKind, StoredEvent
 from ledger.events.chain import GENESIS
 from ledger.events.loaded import (
     LoadedEvent,
@@ -22,6 +22,7 @@ from ledger.events.loaded import (
     PlannedChanges,
     build_malformed_error,
     count_objects,
+    mask_early_delivery,
     parse_body,
 )
 from ledger.lifecycle.request_labels import ChangeCounter
@@ -83,17 +84,25 @@ async def read_page(session: Session, binding_id: int, after: int, limit: int) -
         if row["kind"] == EventKind.APPROVAL_REQUESTED and row["plan_checksum"] is not None:
             changes = await _count_planned_changes(session, page[index], row["plan_checksum"])
             page[index] = replace(page[index], planned_changes=changes)
+        elif isinstance(body := page[index].body, DeliveryFailed):
+            masked = await mask_early_delivery(body, _iter_plan_lines(session, row["plan_checksum"]))
+            page[index] = replace(page[index], body=masked)
     return page
+
+
+async def _iter_plan_lines(session: Session, checksum: bytes | None) -> AsyncIterator[bytes]:
+    next_ordinal = 0
+    while rows := await session.fetch_all("plan_lines", checksum, next_ordinal, PAGE_SIZE):
+        for row in rows:
+            yield row["line"].encode()
+        next_ordinal = rows[-1]["ordinal"] + 1
 
 
 async def _count_planned_changes(session: Session, loaded: LoadedEvent, checksum: bytes) -> PlannedChanges:
     counter = ChangeCounter(loaded.body.holds if isinstance(loaded.body, ApprovalRequested) else ())
-    next_ordinal = 0
-    while rows := await session.fetch_all("plan_lines", checksum, next_ordinal, PAGE_SIZE):
-        for row in rows:
-            operation = _decode(loaded.event, row["line"])
-            counter.add_write(operation.get("action", ""), operation.get("kind", ""), objects=count_objects(operation))
-        next_ordinal = rows[-1]["ordinal"] + 1
+    async for line in _iter_plan_lines(session, checksum):
+        operation = _decode(loaded.event, line)
+        counter.add_write(operation.get("action", ""), operation.get("kind", ""), objects=count_objects(operation))
 
     next_ordinal = 0
     while counter.needs_lines:

@@ -7,18 +7,21 @@ import re
 from collections.abc import Iterator
 from copy import deepcopy
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from consumers.writer.writer import publish_policy
 from ledger.audit.changes import ChangeFilter
 from ledger.audit.report import stream_report
+from ledger.events.catalog import Body, DeliveryFailed
+from ledger.store.runs import RunFilter
 from scripts.servers.sandbox import FaultAnswer
 from tests.audit.test_evidence import ALL, read_changes, select
 from tests.support.harness.delivery import PROPOSE, DeliveryLab, hosts
-from tests.support.harness.lab import NODES, SCHEMA, Inventory, Lab
+from tests.support.harness.lab import BY_NAME, NAME, NODES, SCHEMA, Inventory, Lab
 from tests.support.harness.pipeline import Pipeline, open_branch
-from tests.support.plans.sandbox_schema import attribute
+from tests.support.plans.sandbox_schema import attribute, kind
 from tests.support.servers.sandbox import RunningSandbox
 
 
@@ -125,6 +128,27 @@ async def test_refused_write_of_a_proposal_is_listed_once_whether_or_not_it_is_m
     lab.merge()
     await lab.admit_anything()
     assert (await read_sections(lab))["refused_writes"] == before
+
+
+@pytest.mark.slow
+@pytest.mark.rules("G12")
+async def test_failed_delivery_of_an_earlier_release_is_shown_without_its_secret(tmp_path: Path) -> None:
+    def record_as_before(body: Body) -> tuple[Body, None]:
+        if isinstance(body, DeliveryFailed):
+            return body.model_copy(update={"message": "Tulip-4471 is too short"}), None
+        return body, None
+
+    nodes = [kind("Host", [NAME, attribute("snmp_ro")], hfid=BY_NAME)]
+    with RunningSandbox({"main": "early", "nodes": nodes, "generics": []}, token="token") as sandbox:
+        lab = DeliveryLab(Pipeline(tmp_path, sandbox, "main"))
+        lab.fail(answer=FaultAnswer.UNAUTHORISED_401, contains="LabHostUpsert")
+        with patch("consumers.writer.log.detach_texts", record_as_before):
+            await lab.propose({"Host": {"h": {"snmp_ro": "Tulip-4471"}}})
+
+        assert "(sensitive) is too short" in (await read_sections(lab))["refused_writes"]
+        async with lab.pipeline.open_ledger() as ledger:  # Without the branch's own message, as in an export.
+            runs = await ledger._find_runs(RunFilter(lab.pipeline.binding_id), before=None, limit=1)
+        assert "(sensitive) is too short" in str(runs)
 
 
 @pytest.mark.parametrize("port_name", ["eth0", "xe0"])
