@@ -24,7 +24,7 @@ from ledger.app.lookup import (
 from ledger.app.reports.audit import open_exported
 from ledger.app.runs.branches import try_noticing_endings
 from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
-from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, list_changes, resolve_filter, select_nodes
+from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, list_changes, resolve_filter
 from ledger.audit.components import find_components
 from ledger.audit.evidence import get_export_end
 from ledger.audit.history import Blame, History, HistoryEntry, get_blame, get_history, list_histories
@@ -35,6 +35,7 @@ from ledger.audit.verify import VerifyReport
 from ledger.core.text import format_count
 from ledger.database.log import BindingRow
 from ledger.events.catalog import StoredEvent
+from ledger.plan.coverage import select_source_edits
 from ledger.store.changes import Selection
 from ledger.store.history import Node, Order
 from ledger.store.ledger import Ledger
@@ -149,45 +150,46 @@ class SelectedHistory:
     async def read_attempts(self, node: Node) -> History:
         """Return the selected attempts to write one node and its components."""
         selection = self.get_selection(node.binding_id)
-        writes = await self._find_writes_with_reason(selection, node)
         components = await find_components(self.ledger, node.binding_id, [node.key])
         own, *others = await list_histories(self.ledger, node.binding_id, [node, *(item.node for item in components)])
 
         parts = []
         for component, history in zip(components, others, strict=True):
-            entries = _select_entries(selection, history, writes)
+            entries = _select_entries(selection, history)
             entries = [entry for entry in entries if component.includes(entry.position)]
             if entries:
                 parts.append(history.model_copy(update={"entries": entries}))
-        return own.model_copy(update={"entries": _select_entries(selection, own, writes), "components": parts})
-
-    async def _find_writes_with_reason(self, selection: Selection, node: Node) -> set[Order]:
-        """Return the place of each write that has the selected reason, as in a source's message."""
-        writes: set[Order] = set()
-        if selection.reason_pattern is not None:
-            async for page in iter_pages(self.ledger, [await select_nodes(self.ledger, selection, [node])]):
-                writes.update(Order(change.position, change.branch_position) for change in page)
-        return writes
+        return own.model_copy(update={"entries": _select_entries(selection, own), "components": parts})
 
     def get_selection(self, binding_id: int) -> Selection:
         """Return what is selected in one of the bindings."""
         return {selection.binding.id: selection for selection in self.selections}[binding_id]
 
 
-def _select_entries(selection: Selection, history: History, writes_with_reason: set[Order]) -> list[HistoryEntry]:
+def _select_entries(selection: Selection, history: History) -> list[HistoryEntry]:
     if selection.kind not in (None, history.node.kind):
         return []
-    entries = []
-    for entry in history.entries:
-        signoffs = [signoff for signoff in (entry.approval, entry.release) if signoff]
-        if not selection.after < entry.position <= selection.until:
-            continue
-        if not selection.includes_run(entry.source, entry.committer, *(signoff.principal for signoff in signoffs)):
-            continue
-        has_reason = selection.includes_reason(entry.reason, *(signoff.reason for signoff in signoffs))
-        if has_reason or Order(entry.position, entry.branch_position) in writes_with_reason:
-            entries.append(entry)
-    return entries
+    return [entry for entry in history.entries if _is_selected(selection, entry)]
+
+
+def _is_selected(selection: Selection, entry: HistoryEntry) -> bool:
+    if not selection.after < entry.position <= selection.until or selection.source not in (None, entry.source):
+        return False
+    signoffs = [signoff for signoff in (entry.approval, entry.release) if signoff]
+    run_has_actor = selection.includes_run(entry.source, entry.committer, *(signoff.principal for signoff in signoffs))
+    run_has_reason = selection.includes_reason(entry.reason, *(signoff.reason for signoff in signoffs))
+    if run_has_actor and run_has_reason:
+        return True
+
+    # What the run lacks must come from a single edit, so that one user is not found by another's ticket.
+    fields: list[str | None] = list(entry.changes)
+    for field in fields or [None]:
+        for edit in select_source_edits(entry.source_edits, field):
+            has_actor = run_has_actor or edit.user == selection.actor
+            has_reason = run_has_reason or selection.includes_reason(edit.message)
+            if has_actor and has_reason:
+                return True
+    return False
 
 
 class _Origin(NamedTuple):
