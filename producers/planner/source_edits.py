@@ -21,6 +21,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cache, partial
+from itertools import chain
 from typing import Any
 
 import structlog
@@ -77,6 +78,7 @@ async def mark_source_edits(
     source: LoggedSource,
     extracted: SourceSide,
     log_time: datetime | None,
+    is_mapping_changed: bool,
 ) -> DecidedPlan:
     """Return the plan with the ``source_edits`` of its writes, as far as the log can be read.
 
@@ -85,7 +87,7 @@ async def mark_source_edits(
     is_first_load = not context.ledger.fingerprints
     if is_first_load or run.request.find_read_times is None:
         return decided
-    finder = _AuthorFinder(context, decided, source, extracted, log_time)
+    finder = _AuthorFinder(context, decided, source, extracted, log_time, is_mapping_changed=is_mapping_changed)
     origins = await run.reporter.run_in_thread(finder.list_origins)
     if not origins:
         return decided
@@ -101,12 +103,17 @@ class _AuthorFinder:
         source: LoggedSource,
         extracted: SourceSide,
         log_time: datetime | None,
+        *,
+        is_mapping_changed: bool,
     ) -> None:
         self._context = context
         self._decided = decided
         self._source = source
         self._extracted = extracted
         self._log_time = log_time
+        self._is_mapping_changed = is_mapping_changed
+        self._updated_nodes: set[str] = set()
+        self._updated_rows: dict[str, list[SourceRecord]] = defaultdict(list)  # By row id.
         self._get_read_ids = cache(self._collect_read_ids)
         self._get_server_filters = cache(source.list_value_filters)
         self._found: dict[TargetId, list[SourceEdit]] = {}
@@ -149,6 +156,10 @@ class _AuthorFinder:
     # Which entries have led to it?
 
     def mark_parts(self, origins: Sequence[_Origin], read_times: Mapping[str, datetime]) -> list[PlanPart]:
+        for origin in origins:
+            if origin.change.action == "update" and origin.record is not None:
+                self._updated_nodes.add(origin.change.target)
+                self._updated_rows[origin.row.id].append(origin.record)
         for origin, versions, current in self._read_histories(origins, read_times):
             start = read_times[origin.node_key]
             self._found[origin.change.target] = self._explain(origin, _drop_earlier(versions, start), current)
@@ -208,9 +219,11 @@ class _AuthorFinder:
         history = RowHistory(versions, current, self._log_time)
         first_edit = versions[0].edit
         creation = first_edit if first_edit and first_edit.action == "create" else None
+        has_other_cause = self._may_have_other_cause(origin)
         admissions = set()  # The edits that have made the row pass the filters.
         if is_create:
-            admissions = history.find_authors(partial(self._passes_filters, origin), True, has_changed=not creation)
+            passes_filters = partial(self._passes_filters, origin)
+            admissions = history.find_authors(passes_filters, True, has_changed=not (creation or has_other_cause))
             admissions |= self._explain_server_filters(origin, versions, is_selected=True)
 
         values = _FieldValues(self._context, self._decided.matches, change, origin.record)
@@ -219,7 +232,7 @@ class _AuthorFinder:
         for mapped in written:
             formula = partial(values.compute, mapped)
             planned, previous = values.get_planned(mapped), values.get_previous(mapped)
-            authors = history.find_authors(formula, planned, previous)
+            authors = history.find_authors(formula, planned, previous, has_changed=not has_other_cause)
             is_original = not authors and planned != previous and history.starts_with(formula, planned)
             if is_original:
                 authors = {*admissions, creation} if creation else admissions
@@ -238,7 +251,21 @@ class _AuthorFinder:
         if current is None:  # It was deleted after the read, so that is not the cause.
             return set()
         history = RowHistory(versions, current, self._log_time)
-        return history.find_authors(partial(self._passes_filters, origin), False, True)
+        passes_filters = partial(self._passes_filters, origin)
+        return history.find_authors(passes_filters, False, True, has_changed=not self._may_have_other_cause(origin))
+
+    def _may_have_other_cause(self, origin: _Origin) -> bool:
+        """Return whether the mapping, or one of the row's old or new peers, has changed as well."""
+        old_peer_ids = self._context.claims.get_baseline(origin.change.target).list_peers()
+        if self._is_mapping_changed or not self._updated_nodes.isdisjoint(old_peer_ids):
+            return True
+        if origin.record is None:
+            return False
+        for reference in chain.from_iterable(origin.record.references.values()):
+            for peer in self._updated_rows.get(reference.text, ()):
+                if isinstance(reference, RowId) and reference.accepts(peer.url_type, peer.entry.endpoint):
+                    return True
+        return False
 
     def _collect_read_ids(self, endpoint: str) -> set[str]:
         return set(map(str, self._extracted.endpoint_ids.get(endpoint, ())))

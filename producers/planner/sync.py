@@ -138,9 +138,18 @@ async def _plan(
         decided = await decide_plan(context, extracted.records, request, run.reporter, lineage=lineage)
         source_snapshot = await run.reporter.run_in_thread(snapshots.close)
 
-    if isinstance(source, LoggedSource):
-        decided = await mark_source_edits(run, context, decided, source=source, extracted=extracted, log_time=log_time)
     mapping_version = config_version({"schema_mapping": loaded.document["schema_mapping"]})
+    is_mapping_changed = request.ledger.mapping_version not in (None, mapping_version)
+    if isinstance(source, LoggedSource):
+        decided = await mark_source_edits(
+            run,
+            context,
+            decided,
+            source=source,
+            extracted=extracted,
+            log_time=log_time,
+            is_mapping_changed=is_mapping_changed,
+        )
     run.warnings += extracted.collect_warnings(mapping)
     run.warnings += await run.reporter.run_in_thread(watch.list_warnings, schema)
     return await run.save(
@@ -154,7 +163,7 @@ async def _plan(
         on_drift=collect_drift_policies(context) or None,
         mapped_fields=collect_mapped_fields(context) or None,
         mapping_version=mapping_version,
-        is_mapping_changed=request.ledger.mapping_version not in (None, mapping_version),
+        is_mapping_changed=is_mapping_changed,
         source_log_time=None if log_time is None else log_time.astimezone(UTC).isoformat(),
     )
 

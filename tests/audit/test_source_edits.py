@@ -319,6 +319,29 @@ async def test_renamed_peer_is_not_blamed_on_the_next_editor_of_the_row(sync: Sy
     assert await sync.read_statements() == {"ber": "ada", "a": "", "b": "", "c": ""}
 
 
+@pytest.mark.parametrize("renamed", ["ams", "ams2"])
+async def test_move_to_another_peer_is_not_blamed_for_what_a_rename_may_explain(sync: Sync, renamed: str) -> None:
+    [site] = sync.server.create("dcim.sites", [{"name": "ams2" if renamed == "ams2" else "ber2"}])
+    sync.compute_note("site.name[:3]")
+    await sync.apply()
+    sync.edit("ada", site=site)
+    sync.server.user = "bob"
+    sync.server.update("dcim.sites", {"id": sync.find(renamed, "dcim.sites"), "name": "ber"})
+
+    assert await sync.read_authors() == {"ada": ["place"], "bob": ["name"]}
+
+
+async def test_move_to_another_peer_is_not_blamed_for_a_changed_mapping(sync: Sync) -> None:
+    [site] = sync.server.create("dcim.sites", [{"name": "ams2"}])
+    sync.compute_note("site.name[:3]")
+    first = await sync.plan()
+    await sync.apply(first)
+    sync.edit("ada", site=site)
+    sync.compute_note("site.name[:3] | upper")
+
+    assert await sync.read_authors(mapping_version=first.manifest.mapping_version) == {"ada": ["place"]}
+
+
 async def test_item_of_a_list_has_the_edits_of_its_row(sync: Sync) -> None:
     sync.more_entries = [entry("LabTag", DEVICES, ["name"], mapped("name", "value"), for_each="labels")]
     sync.edit("earlier", labels=["red"])
@@ -411,6 +434,8 @@ def test_authors_stay_with_a_waiting_change_and_reach_the_report(cli: CommandLin
     assert list_fields("--actor", "bob") == ["facility"]
     assert list_fields("--actor", "bob", "--reason", "CAB-1") == ["facility"]
     assert list_fields("--actor", "bob", "--reason", "CHG-77") == []
+    assert "F1" in cli.expect(0, "history", "ams", *branch, "--actor", "bob")
+    assert "F1" not in cli.expect(0, "history", "ams", *branch, "--actor", "bob", "--reason", "CHG-77")
     assert "did you mean bob?" in cli.run("history", *branch, "--actor", "bobb").stderr
 
 
