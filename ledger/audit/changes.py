@@ -215,7 +215,8 @@ async def select_nodes(ledger: Ledger, selection: Selection, nodes: Sequence[Nod
         if is_selected and change.peer.key not in unlimited_keys:
             keys.append(change.peer.key)
             periods.setdefault(change.peer.key, []).append(Period(position, position))
-    return replace(selection, node_keys=keys, node_periods=periods)
+    holders = [node for node in nodes if node.binding_id == selection.binding.id]
+    return replace(selection, node_keys=keys, node_periods=periods, is_name_shared=len(holders) > 1)
 
 
 async def list_changes(

@@ -40,6 +40,7 @@ class Selection:
         actor: The name of a run's committer, approver or releaser, or of the source's user behind a value.
         reason_pattern: A regular expression for the reason of a run or of its approval, or for a source's message.
         node_periods: The periods to which some of the selected objects are limited, by node id.
+        is_name_shared: Whether several objects are selected, because a name has passed from one to another.
     """
 
     binding: BindingRow
@@ -52,6 +53,7 @@ class Selection:
     actor: str | None = None
     reason_pattern: str | None = None
     node_periods: Mapping[str, Sequence[Period]] = field(default_factory=dict)
+    is_name_shared: bool = False
 
     def includes_reason(self, *reasons: str | None) -> bool:
         """Return whether something is selected for which these reasons were given."""
