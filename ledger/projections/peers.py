@@ -123,5 +123,4 @@ def _has_other_parent(owned: ObjectOwnership, peer: Peer) -> bool:
 
 
 def _get_claimed(owned: ObjectOwnership, field: str) -> Any:
-    claim = owned.claims.get(owned.owners.get(field, ""))
-    return None if claim is None else claim.get(field)
+    return owned.get_value(field) if field in owned.owners else None
