@@ -32,7 +32,7 @@ from ledger.events.catalog import Effect
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.claims import rename_keys
 from ledger.plan.coverage import EditAuthor, SourceEdit
-from ledger.plan.describe import mask_value
+from ledger.plan.describe import SENSITIVE, mask_value
 from ledger.plan.masking import Maskable, mask_result
 from ledger.plan.model import NODE_ID
 from ledger.plan.records import asserted_fields, observed_values
@@ -124,10 +124,15 @@ class HistoryEntry(Maskable):
     def mask(self) -> Self:
         """Return a copy with secrets masked."""
         changes = {}
+        cause = self.cause
         for field, change in self.changes.items():
             values = {"old": mask_value(field, change.old), "new": mask_value(field, change.new)}
+            if SENSITIVE in values.values():
+                values["peer_ids"] = None
+                if change.link or self.action == "unlink":  # The cause is the masked peer.
+                    cause = None
             changes[field] = change.model_copy(update=values)
-        return self.model_copy(update={"changes": changes})
+        return self.model_copy(update={"changes": changes, "cause": cause})
 
 
 class History(View):
@@ -193,6 +198,8 @@ async def get_history(ledger: Ledger, node: Node, *, before: int | None = None, 
     The writes of one merge count as one.
     """
     lookahead = None if limit is None else limit + 1  # One more position shows whether there are earlier entries.
+    present_names = await read_node_names(ledger, node.binding_id, [node.key], END_OF_LOG)
+    node = present_names.rename_node(node)
     link_changes = await list_link_changes(ledger, node.binding_id, [node])
     positions = await _list_positions(ledger, node, link_changes, before, lookahead)
     names = await ledger.list_node_names(node.binding_id, [node.key])
@@ -224,7 +231,8 @@ async def list_histories(ledger: Ledger, binding_id: int, nodes: Sequence[Node])
         for name in await ledger.list_node_names(binding_id, keys):
             names[name.node_id].append(name)
         entries = await _load_entries_by_node(ledger, binding_id, batch, positions, link_changes)
-        for node in batch:
+        present_names = await read_node_names(ledger, binding_id, keys, END_OF_LOG)
+        for node in map(present_names.rename_node, batch):
             former_names = _list_former_names(node, names[node.key])
             own_entries = list(entries[node.key].values())
             histories.append(History(node=node, former_names=former_names, entries=own_entries, has_more=False))
@@ -281,8 +289,9 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
         )
     nodes = await _read_claimed_nodes_at(ledger, node, owned, at)
     unconfirmed = await describe_unconfirmed(ledger, node.binding_id, {node.key: owned}, nodes, at)
+    names = await read_node_names(ledger, node.binding_id, [node.key], at)
     return Blame(
-        node=node,
+        node=names.rename_node(node),
         fields=await _add_claims(ledger, node, owned, fields, nodes, at),
         unconfirmed=unconfirmed[node.key],
         claimed_by=owned.claimants,

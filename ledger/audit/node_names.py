@@ -13,10 +13,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ledger.audit.links import list_peers
-from ledger.plan.describe import is_reference
+from ledger.plan.describe import format_name, is_reference
 from ledger.plan.model import NODE_ID
 from ledger.plan.records import Reference
-from ledger.store.history import FieldWrite
+from ledger.store.history import FieldWrite, Node
 from ledger.store.links import ClaimedName
 
 
@@ -95,6 +95,13 @@ class NodeNames:
         """Return the identity of a node, or None if it is not known."""
         reference = self.find_reference(node_id)
         return None if reference is None else reference["identity"]
+
+    def rename_node(self, node: Node) -> Node:
+        """Return a node under this name. A name with other fields, as another source uses, is no rename."""
+        identity = self.find_identity(node.node_id)
+        if identity is None or identity.keys() != node.identity.keys() or format_name(identity) == node.name:
+            return node
+        return node.model_copy(update={"identity": identity, "name": format_name(identity)})
 
     def rename_peers(self, value: Any, peer_ids: Sequence[str | None] | None) -> Any:
         """Return a written value with these names. A peer that is not known keeps the name that was written."""

@@ -291,9 +291,10 @@ async def test_peer_that_the_ledger_meets_later_is_followed(network: Network) ->
     assert list_names((await network.blame(network.find_port("sw9"), "host")).value) == ["sw9"]
 
 
-async def load_hosts(network: Network, names: str) -> None:
+async def load_hosts(network: Network, names: str, **others: Any) -> None:
     hosts = {name: {"id": key} for key, name in enumerate(names.split(), start=1)}
-    plan = await network.plan("hosts", {"Host": hosts}, config={"track_renames": True})
+    settings = {"ends": {"reference": "LabPort"}}
+    plan = await network.plan("hosts", {"Host": hosts, **others}, config={"track_renames": True}, settings=settings)
     if (await network.pipeline.apply(plan)).ending != "run.applied":  # A guard holds a swap.
         await network.pipeline.decide("plan.approved", plan.run_id)
         assert (await network.pipeline.drain(plan.run_id)).ending == "run.applied"
@@ -320,6 +321,41 @@ async def test_cable_finds_a_port_whose_source_has_not_seen_the_rename(network: 
     await network.require_same_links()
     assert await network.list_link_changes(network.find_port(kept)) == [(load.run_id, "added")]
     assert (await network.list_link_changes(network.find_port(left)))[1:] == [(move.run_id, "removed")]
+
+
+async def test_port_is_shown_under_the_name_that_its_switch_has_at_that_point(network: Network) -> None:
+    await load_three_sources(network)
+    before = (await network.read_binding()).head_position
+    await load_hosts(network, "b a c")
+    ledger, row = network.ledger, await network.read_binding()
+    [host] = await ledger.list_nodes([row.id], [network.find("b").id])
+    [port] = await ledger.list_nodes([row.id], [network.find_port("b")])
+
+    assert (await get_blame(ledger, host, at=before)).node.name == "a"
+    assert (await get_blame(ledger, port)).node.name == (await get_history(ledger, port)).node.name == "b / eth0"
+    for name, is_shared in [("a", True), ("c", False)]:
+        selected = await resolve_history(ledger, [row], ChangeFilter().with_object([name]), LogReporter())
+        report = "".join([text async for text in selected.stream_report()])
+        assert ("Several objects have had this name" in report) == is_shared
+
+
+@pytest.mark.rules("G12")
+async def test_masked_link_does_not_name_the_peer_from_which_it_was_written(network: Network) -> None:
+    await network.sync_rows("sw1 sw2", [1, 2])
+    [port] = await network.ledger.list_nodes([(await network.read_binding()).id], [network.find_port("sw1")])
+    plugged = (await get_history(network.ledger, port)).entries[0]
+    secret = plugged.model_copy(update={"changes": {"snmp_community": plugged.changes["cable"]}})
+
+    for trace in ("patch", network.find("patch").id):
+        assert trace in str(plugged.mask())
+        assert trace not in str(secret.mask())
+
+
+async def test_run_that_swaps_names_moves_a_cable_between_the_ports_of_another_source(network: Network) -> None:
+    await load_hosts(network, "a b c")
+    await network.load("ports", {"Port": {host: {"name": "eth0", "host": host} for host in "abc"}})
+    await load_hosts(network, "b a c", Cable={"patch": {"id": 1, "ends": ["a__eth0", "c__eth0"]}})
+    await network.require_same_links()
 
 
 async def test_unknown_port_is_not_taken_for_that_of_a_replaced_switch(network: Network) -> None:
