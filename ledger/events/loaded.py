@@ -65,8 +65,9 @@ class PlannedChanges(View):
     direct_deletes: dict[str, int] = Field(default={}, description="The deletes without their cascades, by kind.")
     edits: int = Field(default=0, description="The manual edits that it undoes, if it is held for that.")
     cleared: dict[str, int] = Field(default={}, description="The values of a mass loss that it empties, by field.")
+    collapsed: dict[str, int] = Field(default={}, description="Those that it replaces with one value, by field.")
     other_creates: int = Field(default=0, description="The creates that `edits` does not account for.")
-    other_updates: int = Field(default=0, description="The updates that do more than `edits` and `cleared` say.")
+    other_updates: int = Field(default=0, description="The updates that do more than undo edits and lose values.")
     unstated: dict[str, int] = Field(default={}, description="The values that it releases without a write, by field.")
     released: int = Field(default=0, description="The objects that it releases without a write.")
     forced: int = Field(default=0, description="The fields that it takes from their owners.")
@@ -74,7 +75,7 @@ class PlannedChanges(View):
     @property
     def only_undoes_edits(self) -> bool:
         """Whether the source asks for nothing but the repair of manual edits."""
-        writes = (self.delete, self.cleared, self.other_creates, self.other_updates)
+        writes = (self.delete, self.cleared, self.collapsed, self.other_creates, self.other_updates)
         return self.edits > 0 and not any((*writes, self.unstated, self.released, self.forced))
 
 

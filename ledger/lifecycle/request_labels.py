@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 from ledger.core.text import format_count
 from ledger.events.loaded import PlannedChanges
+from ledger.plan.canonical import canonical_json_text
 from ledger.plan.changes import PlanContent
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
@@ -74,6 +75,8 @@ def _label_writes(changes: PlannedChanges) -> list[RequestLabels]:
         effects.append(_label_edits(changes.edits))
     for values in _format_values(changes.cleared):
         effects.append(RequestLabels(f"{values} lost", f"clear {values}", "keep the values"))
+    for values in _format_values(changes.collapsed):
+        effects.append(RequestLabels(f"{values} lost", f"overwrite {values}", "keep the values"))
     if changes.other_updates:
         effects.append(_label_action("update", changes.other_updates, "keep the values"))
     if changes.other_creates:
@@ -142,6 +145,13 @@ def label_plan(content: PlanContent, holds: Sequence[Hold]) -> RequestLabels:
     return label_request(counter.build(), holds)
 
 
+class _NewValue(NamedTuple):
+    """A value, as JSON, that replaces another in a field with a mass loss."""
+
+    field: str
+    text: str
+
+
 class ChangeCounter:
     """Counts what a held plan does, from records that can arrive in batches."""
 
@@ -154,6 +164,9 @@ class ChangeCounter:
         self._cleared: Counter[str] = Counter()
         self._unstated: Counter[str] = Counter()
         self._explained: Counter[str] = Counter()  # The writes that only undo edits or clear values, by action.
+        # Only the whole plan shows whether several objects get the same value.
+        self._new_values: Counter[_NewValue] = Counter()
+        self._overwrites: list[list[_NewValue]] = []  # The updates that are explained if these values are shared.
 
     @property
     def needs_lines(self) -> bool:
@@ -167,20 +180,29 @@ class ChangeCounter:
             self._direct_deletes[kind] += 1
 
     def add_lines(self, lines: Iterable[CoverageLine]) -> None:
-        """Count the edits that some writes undo, and the lost values that they clear."""
+        """Count the edits that some writes undo, and the lost values that they clear or overwrite."""
         for line in lines:
             if line.action not in ("create", "update"):
                 continue
             edits = line.undone_edits if self._holds_edits else []
-            cleared = []
+            cleared, new_values = [], []
             for name, difference in line.differences.items():
-                is_empty = is_blank(difference.desired) or difference.desired in ([], {})
-                if is_empty and (line.kind, name) in self._lost_fields and name not in edits:
+                if (line.kind, name) not in self._lost_fields or name in edits:
+                    continue
+                if _is_empty(difference.desired):
                     cleared.append(name)
+                elif line.hold is not None and not _is_empty(difference.observed):
+                    new_values.append(_NewValue(name, canonical_json_text(difference.desired)))
             self._totals["edits"] += len(edits)
             self._cleared.update(cleared)
-            counted = {*edits, *cleared}
-            if counted and counted.issuperset(line.differences):
+            self._new_values.update(new_values)
+
+            counted = {*edits, *cleared, *(value.field for value in new_values)}
+            if not counted or not counted.issuperset(line.differences):
+                continue
+            if new_values:
+                self._overwrites.append(new_values)
+            else:
                 self._explained[line.action] += 1
 
     def add_claims(self, claims: Iterable[ClaimChange]) -> None:
@@ -195,6 +217,14 @@ class ChangeCounter:
 
     def build(self, claims: int = 0) -> PlannedChanges:
         """Return the result, given the number of all changed claims."""
+        collapsed: Counter[str] = Counter()
+        for value, count in self._new_values.items():
+            if count > 1:
+                collapsed[value.field] += count
+        explained_updates = self._explained["update"]
+        for values in self._overwrites:
+            if all(self._new_values[value] > 1 for value in values):
+                explained_updates += 1
         return PlannedChanges(
             create=self._objects["create"],
             update=self._objects["update"],
@@ -203,9 +233,14 @@ class ChangeCounter:
             direct_deletes=dict(self._direct_deletes),
             edits=self._totals["edits"],
             cleared=dict(self._cleared),
+            collapsed=dict(collapsed),
             other_creates=max(self._objects["create"] - self._explained["create"], 0),
-            other_updates=max(self._objects["update"] - self._explained["update"], 0),
+            other_updates=max(self._objects["update"] - explained_updates, 0),
             unstated=dict(self._unstated),
             released=self._totals["released"],
             forced=self._totals["forced"],
         )
+
+
+def _is_empty(value: object) -> bool:
+    return is_blank(value) or value in ([], {})

@@ -185,17 +185,22 @@ def split_numbers(name: str) -> list[str | int]:
 def _format_new_value(kind: str, field: str, value: Any) -> ChangeText:
     if not _is_long_text(value):
         return ChangeText(format_field(kind, field, value))
-    lines = value.split("\n")
-    visible = tuple(f"  {shorten_text(line, MAX_LINE_LENGTH)}" for line in lines[:MAX_EXCERPT_LINES])
-    return ChangeText(f"text of {_describe_size(value)}", (*visible, *_format_omitted(len(lines) - len(visible))))
+    return ChangeText(f"text of {_describe_size(value)}", _format_start(value, sign=" "))
+
+
+def _format_start(text: str, *, sign: str) -> tuple[str, ...]:
+    lines = text.split("\n")
+    visible = tuple(f"{sign} {shorten_text(line, MAX_LINE_LENGTH)}" for line in lines[:MAX_EXCERPT_LINES])
+    return (*visible, *_format_omitted(len(lines) - len(visible)))
 
 
 def _format_text_diff(observed: Any, desired: Any) -> ChangeText:
     if not isinstance(desired, str):
-        return ChangeText(f"text of {_describe_size(observed)} → {format_value(desired)}")
+        summary = f"text of {_describe_size(observed)} → {format_value(desired)}"
+        return ChangeText(summary, _format_start(observed, sign="-"))
     if not isinstance(observed, str):
         before = "" if observed is NOT_RECORDED else f"{format_value(observed)} → "
-        return ChangeText(f"{before}text of {_describe_size(desired)}")
+        return ChangeText(f"{before}text of {_describe_size(desired)}", _format_start(desired, sign="+"))
     # Carriage returns are data, so they are escaped rather than treated as line endings.
     old, new = observed.split("\n"), desired.split("\n")
     size = f"{len(old)} → {len(new)} lines" if len(old) != len(new) else format_count(len(new), "line")
@@ -203,7 +208,8 @@ def _format_text_diff(observed: Any, desired: Any) -> ChangeText:
         summary = f"differs ({size}, {len(observed):,} → {len(desired):,} characters)"
         return ChangeText(summary, _format_single_line_diff(observed, desired))
     if max(len(old), len(new)) > MAX_COMPARED_LINES:
-        return ChangeText(f"differs ({size}; too many to compare here, --output json shows all)")
+        summary = f"differs ({size}; too many to compare here, --output json shows all)"
+        return ChangeText(summary, _format_start(desired, sign=" "))
     delta = list(difflib.unified_diff(old, new, lineterm="", n=1))[2:]  # The first two lines would name files.
     excerpt = _format_diff_lines(delta)
     return ChangeText(f"differs ({size})", (*excerpt, *_format_omitted(len(delta) - len(excerpt))))

@@ -14,7 +14,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from producers.errors import InvalidRowError
+from producers.errors import InvalidRowError, SourceUnreadableError
 
 ColumnPath = tuple[str, ...]
 """The parts of a path between its dots."""
@@ -34,6 +34,22 @@ VALUE_COLUMN = "value"
 
 class PartialRow(dict[str, Any]):
     """A row that lacks some columns because their values are unknown, so that no filter may take them for empty."""
+
+    def __init__(self, columns: Mapping[str, Any], unknown_columns: Collection[str]) -> None:
+        super().__init__(columns)
+        self.unknown_columns = unknown_columns
+
+
+class UnreadableRow(dict[str, Any]):
+    """The row of a host whose file is empty or broken. It has only its key, as if the host had not answered."""
+
+    def __init__(self, key: str, error: SourceUnreadableError) -> None:
+        super().__init__({KEY_COLUMN: key})
+        self.error = error
+
+
+class ExactDecimal(float):
+    """A fraction that prints exactly as its author wrote it, so that it can also fill a text field."""
 
 
 class _Absent:

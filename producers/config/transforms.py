@@ -28,7 +28,7 @@ from jinja2.sandbox import ImmutableSandboxedEnvironment
 from ledger.core.errors import ConfigurationError
 from ledger.plan.values import is_blank
 from producers.config.model import EntryTable, TransformTable
-from producers.config.paths import ABSENT, ColumnPath, find_value, get_path_value, split_path
+from producers.config.paths import ABSENT, ColumnPath, PartialRow, find_value, get_path_value, split_path
 from producers.errors import InvalidRowError
 
 FILTER_ENTRY_POINT_GROUP = "apply_ledger.jinja_filters"
@@ -42,22 +42,38 @@ UNKNOWN_MARKERS = frozenset({"n/a", "#n/a", "-", "--", "unknown", "not available
 """What tools and people write for a value that they do not know. A change here changes what existing files mean."""
 
 
-def is_unknown(value: Any, keep: Iterable[Any] = ()) -> bool:
-    """Return whether a value is one of ``UNKNOWN_MARKERS``, in any case, and not among those to ``keep``."""
+def is_unknown(value: Any, keep: Any = (), also: Any = ()) -> bool:
+    """Return whether a value is a marker, in any case: one of ``UNKNOWN_MARKERS`` or ``also``, and not one to ``keep``.
+
+    ``keep`` and ``also`` are each a list or a single marker.
+    """
+    if value is None:  # A blank takes a value back, even if the text "None" is a marker.
+        return False
     marker = _fold_marker(value)
-    kept = [keep] if isinstance(keep, str) else keep
-    return marker in UNKNOWN_MARKERS and marker not in map(_fold_marker, kept)
+    is_marker = marker in UNKNOWN_MARKERS or _is_listed(marker, also)
+    return is_marker and not _is_listed(marker, keep)
+
+
+def _is_listed(marker: str, markers: Any) -> bool:
+    if isinstance(markers, str) or not isinstance(markers, Iterable):
+        markers = [markers]
+    return marker in map(_fold_marker, markers)
 
 
 def _fold_marker(value: Any) -> str:
     return str(value).strip().lower().removesuffix(".0")  # -1.0 is -1.
 
 
-def _omit_unknown(value: Any, keep: Iterable[Any] = ()) -> Any:
-    return _OMIT if is_unknown(value, keep) else value
+def _omit_unknown(value: Any, keep: Any = (), also: Any = ()) -> Any:
+    return _OMIT if is_unknown(value, keep, also) else value
 
 
-_BUILT_IN_FILTERS = {**FILTERS, "omit_unknown": _omit_unknown}
+def _trim_text(value: Any) -> Any:
+    """Trim only text. Jinja's own ``trim`` would turn null into "None"."""
+    return value.strip() if isinstance(value, str) else value
+
+
+_BUILT_IN_FILTERS = {**FILTERS, "omit_unknown": _omit_unknown, "trim_text": _trim_text}
 
 
 def _join_output(values: Iterable[Any]) -> Any:
@@ -181,6 +197,7 @@ class CompiledTransform:
     Attributes:
         looks_into_row: Whether it reads from ``row`` without asking if that is a column or the whole row.
         columns: The columns and the variables that it names, apart from the whole row.
+        dotted_paths: The whole paths that it names, such as ``site.name``.
         optional_paths: The paths that it reads with ``row.get`` and no default.
     """
 
@@ -188,6 +205,7 @@ class CompiledTransform:
     template: Template
     looks_into_row: bool
     columns: frozenset[str]
+    dotted_paths: frozenset[str]
     optional_paths: tuple[ColumnPath, ...]
 
 
@@ -205,12 +223,14 @@ def compile_transform(transform: TransformTable) -> CompiledTransform:
             next_action="correct the expression",
         ) from exc
     tree = _load_environment().parse(transform.expression)
-    columns = frozenset(path[0] for path in find_transform_paths(transform)).difference(_ROW_VARIABLES)
+    paths = find_transform_paths(transform)
+    columns = frozenset(path[0] for path in paths).difference(_ROW_VARIABLES)
     return CompiledTransform(
         transform.field,
         template,
         looks_into_row=_only_looks_into_row(tree),
         columns=columns,
+        dotted_paths=frozenset(".".join(path) for path in paths),
         optional_paths=_list_optional_paths(tree),
     )
 
@@ -218,12 +238,20 @@ def compile_transform(transform: TransformTable) -> CompiledTransform:
 def apply_transforms(transforms: tuple[CompiledTransform, ...], row: Mapping[str, Any]) -> dict[str, Any]:
     """Return a transformed copy of the row. Each transform sees the results of the earlier ones.
 
+    A transform that reads an unknown cell has no result. Otherwise its default would replace the real value.
+
     Raises:
         InvalidRowError: An expression failed for this row.
     """
     changed = dict(row)
     whole_row = dict.fromkeys(_ROW_VARIABLES, _WholeRow(changed))
+    unknown = set(row.unknown_columns) if isinstance(row, PartialRow) else set()
     for transform in transforms:
+        if not unknown.isdisjoint(transform.dotted_paths):
+            changed.pop(transform.field, None)
+            unknown.add(transform.field)
+            continue
+        unknown.discard(transform.field)
         try:
             result = _join_output(transform.template.generate(whole_row | changed))
             if result is _OMIT:

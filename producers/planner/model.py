@@ -71,6 +71,7 @@ class SyncContext:
         incomplete_read: Why rows may be missing although the source was read without an error.
         exclusions: The rows that filters have excluded.
         missing_lists: The nested lists that rows lack.
+        unreadable_rows: For each host whose file is broken, a record that has only the error and is not planned.
         schema_advice: The next step for a value that is not among the schema's choices, if there is a special one.
         read_cascades: Needed to plan deletes. Documents and reverts plan theirs outside the pipeline.
     """
@@ -85,6 +86,7 @@ class SyncContext:
     incomplete_read: str | None = None
     exclusions: Exclusions | None = None
     missing_lists: Sequence[MissingList] = ()
+    unreadable_rows: Sequence[SourceRecord] = ()
     schema_advice: str | None = None
     read_cascades: ReadCascades | None = None
 

@@ -52,7 +52,7 @@ from producers.planner.ownership.silence import SilenceFinder, warn_about_unstat
 from producers.planner.problem_report import list_problems, require_no_conflicts, require_valid_rows
 from producers.planner.problems import Problems
 from producers.planner.request import PlanRequest, ProgressReporter
-from producers.planner.skipped import drop_unreachable_peers
+from producers.planner.skipped import drop_unreachable_peers, report_unreadable_rows
 from producers.planner.templates import check_templated_creates, may_copy_unlisted, note_copied_components
 from producers.planner.triage.division import Triage, triage_changes
 from producers.planner.triage.parts import PlanPart
@@ -335,5 +335,6 @@ def _match(context: PlanningContext, extracted: Extracted, problems: Problems) -
     source = replace(source, rows=merge_identical_rows(rows, problems), warnings=warnings)
     skip_rows_with_several_nodes(context, source.rows, problems)
     matches = add_enriching_rows(match_rows(context, source, problems), source.enrichment, enriching_rows)
+    report_unreadable_rows(context, matches, problems)
     matches = protect_missing_lists(context, source, matches, problems)
     return settle_exclusions(context, source.index, matches, problems)

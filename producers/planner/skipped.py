@@ -20,6 +20,25 @@ from producers.planner.problems import Problems
 _Fields = tuple[str, ...]
 
 
+def report_unreadable_rows(context: PlanningContext, matches: Matches, problems: Problems) -> None:
+    """Report each host whose file is broken, and create nothing for it, because the file may be no host at all.
+
+    The row of an existing object is not skipped. It has only its key, so the source is silent about the rest.
+    """
+    unreadable: dict[tuple[str, int], SourceRecord] = {}
+    for record in context.sync.unreadable_rows:
+        problems.add_error(record, record.errors[0], "unreadable file")
+        unreadable[record.entry.endpoint, record.row_number] = record
+    if not unreadable:
+        return
+    for row in matches.rows:
+        entry = row.record.entry
+        cause = unreadable.get((entry.endpoint, row.record.row_number))
+        is_shared = entry.merges_duplicates or entry.is_constant  # The other hosts may need it.
+        if cause is not None and not is_shared and matches.get_node(row) is None:
+            problems.skip(row.record, "its file cannot be read", because=cause)
+
+
 # The nodes of skipped rows
 
 

@@ -227,6 +227,7 @@ async def _build_context(
         incomplete_read=extracted.incomplete_read,
         exclusions=extracted.exclusions,
         missing_lists=extracted.missing_lists,
+        unreadable_rows=extracted.unreadable_rows,
         schema_advice=schema_advice,
         read_cascades=make_blocking(partial(read_graph_for_review, run.request.reader, mapping.schema)),
     )

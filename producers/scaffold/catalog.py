@@ -44,6 +44,7 @@ class Vocabulary(_Data):
     poll_words: list[str]
     measurements: list[str]
     signed_words: list[str]
+    markers: dict[str, list[str | int]]
     choices: dict[str, list[str]]
     near_choices: dict[str, list[str]]
     units: dict[str, dict[str, float]]

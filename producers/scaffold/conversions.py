@@ -18,6 +18,7 @@ from ledger.core.attribute_kinds import ValueType
 from ledger.core.schema import Attribute
 from ledger.core.text import format_count
 from ledger.plan.values import check_value, normal_form
+from producers.config.paths import ExactDecimal
 from producers.planner.extract.cells import convert_value
 from producers.planner.extract.mapping import FieldMapping
 from producers.scaffold.catalog import Column, Templates, load_vocabulary
@@ -373,8 +374,10 @@ def _convert_type(candidate: Candidate, value: Expression, *, is_fractional: boo
     """Convert numbers to text or to whole numbers. ``is_fractional`` says that later rows may have fractions."""
     values = value.evaluate(candidate.entry.rows)
     types = set(map(type, values))
-    has_fractions = is_fractional or float in types
+    has_fractions = is_fractional or float in types or ExactDecimal in types
     traits = candidate.attribute.traits
+    if traits.is_free_text and ExactDecimal in types:  # The version 17.0 keeps its zero.
+        return _Conversion(value)
     templates = _DECIMAL_AS_TEXT if has_fractions else candidate.column.as_text
     spellings = list_spellings(templates, value, candidate.entry.rows) if traits.is_free_text else []
     if spellings:

@@ -349,14 +349,32 @@ def _blank_markers(schema: Schema, entry: DraftEntry, columns: Sequence[Column])
     return rows
 
 
-def _omit_markers(mapped: Field, column: Column, kept: Sequence[str]) -> Field:
+def omit_junk(schema: Schema, entry: DraftEntry) -> None:
+    """Make the fields of a file's entry trim their text and omit markers, except those that a create may need."""
+    for name, mapped in entry.fields.items():
+        attribute = entry.kind.attributes.get(name)
+        is_optional_value = attribute is not None and attribute.optional and not entry.is_derived
+        if name in entry.identifiers or mapped.column is None or not (entry.is_update_only or is_optional_value):
+            continue
+        kept = _list_kept_markers(schema, entry, mapped.column, attribute) if attribute else []
+        entry.fields[name] = _omit_markers(mapped, mapped.column, kept, attribute)
+        if _can_replace_column(mapped, mapped.column, entry):  # Then the field still names the user's column.
+            entry.fields[name].result_column = mapped.column.name
+
+
+def _omit_markers(mapped: Field, column: Column, kept: Sequence[str], attribute: Attribute | None = None) -> Field:
     """Return a field that is left alone in each row whose cell is a marker, unless that is ``kept``."""
-    cell = Expression.from_column(column)
-    arguments = f"(keep={list(kept)!r})" if kept else ""
-    if mapped.value == cell:
-        text = f"{cell} | omit_unknown{arguments}"
+    cell = replace(Expression.from_column(column), needs_lookup=True)
+    options = [f"keep={list(kept)!r}"] if kept else []
+    for name, markers in load_vocabulary().markers.items():
+        if stem(mapped.name) in find_synonyms(name) or mapped.name.endswith(f"_{name}"):
+            options.append(f"also={markers!r}")
+    arguments = f"({', '.join(options)})" if options else ""
+    trim = " | trim_text" if attribute and attribute.traits.type is ValueType.TEXT else ""
+    if mapped.value == Expression.from_column(column):
+        text = f"{cell}{trim} | omit_unknown{arguments}"
     else:  # The cell is tested first, because a conversion may turn a marker into null, or fail for it.
-        text = f"omit if {cell} is unknown{arguments} else {mapped.value}"
+        text = f"omit if {cell} is unknown{arguments} else {mapped.value}{trim}"
     new_choices = [choice for choice in mapped.new_choices if not is_unknown(choice.replace("_", " "), kept)]
     return replace(mapped, value=Expression(text), new_choices=new_choices)
 
@@ -368,6 +386,8 @@ def _can_replace_column(mapped: Field, column: Column, entry: DraftEntry) -> boo
         return False
     for other in entry.fields.values():
         if other.name != mapped.name and other.column is not None and other.column.name == column.name:
+            return False
+        if other.reference and not entry.is_update_only and column.name in str(other.value):
             return False
     return any(column.name in row for row in entry.rows)
 
@@ -539,16 +559,6 @@ def draft_enrichment(selection: ColumnSelection, attributes: AttributeMapper) ->
     entry.rows = _blank_markers(attributes.schema, entry, selection.added)  # They say nothing about a column's type.
     attributes.map_attributes(entry, skipped)
     entry.rows = enrichment.rows
-
-    for name, mapped in entry.fields.items():
-        if name in entry.identifiers or mapped.column is None:
-            continue
-        kept = []
-        if name in entry.kind.attributes:
-            kept = _list_kept_markers(attributes.schema, entry, mapped.column, entry.kind.attributes[name])
-        entry.fields[name] = _omit_markers(mapped, mapped.column, kept)
-        if _can_replace_column(mapped, mapped.column, entry):  # Then the field still names the user's column.
-            entry.fields[name].result_column = mapped.column.name
 
     for column in selection.others:
         example = _format_example(column, Expression.from_column(column).evaluate(enrichment.rows))

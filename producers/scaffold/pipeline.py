@@ -47,6 +47,7 @@ from producers.scaffold.fits import (
     drop_idle,
     explain_idle,
     list_added_fields,
+    omit_junk,
     require_known_columns,
 )
 from producers.scaffold.inventory import Inventory
@@ -163,7 +164,8 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
     )
     _require_entries(draft, idle)
     added_fields = list_added_fields(choices.added, draft.entries)
-    extended = _extend(schema, extension).parsed
+    extended_schema = _extend(schema, extension)
+    extended = extended_schema.parsed
 
     # Names do not decide which objects are read, so the draft serves before its twins are qualified.
     mapping = compile_mapping(_parse(render_configuration(header, draft.entries)), extended)
@@ -172,6 +174,9 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
     await asyncio.to_thread(chooser.respell, draft.entries)
     if inventory.catalog.tables:  # Twins in a file are more likely a mistake, so the report shows them instead.
         await asyncio.to_thread(prepare_for_twins, draft.entries, mapping, chooser)
+    else:
+        for entry in draft.entries:
+            omit_junk(extended_schema, entry)
 
     text = render_configuration(header, draft.entries)
     config = _parse(text)

@@ -87,3 +87,30 @@ async def test_kind_that_leaves_the_mapping_is_lost(lab: Lab) -> None:
     await lab.sync("a", hosts(5))
     run = await lab.plan("a", {"Tag": {"red": {}}})
     assert list_reasons(run) == ["the source has lost more than half of its LabHost objects (5 of 5)"]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_held"),
+    [
+        ("abcdef", "00000f", True),
+        ("abcdef", "0000ef", False),
+        ("abcdef", "uvwxyz", False),
+        ("aabbccddee", "0000000000", False),
+        ("abcdefghij", "00000fghij", False),
+        ("abcdefghij", "00000 ghij", True),
+        ("abcdefghij", "0000011111", True),
+    ],
+)
+async def test_different_values_that_become_the_same_are_lost(lab: Lab, before: str, after: str, is_held: bool) -> None:
+    def export(notes: str) -> Inventory:
+        return {"Host": {f"h{number}": {"note": note} for number, note in enumerate(notes)}}
+
+    await lab.sync("a", export(before))
+    assert bool(list_reasons(await lab.plan("a", export(after)))) is is_held
+
+
+async def test_undoing_different_edits_is_no_loss(lab: Lab) -> None:
+    await lab.sync("a", hosts(5))
+    for number in range(5):
+        lab.edit(f"h{number}", note=f"edit {number}")
+    assert not list_reasons(await lab.plan("a", hosts(5)))

@@ -10,6 +10,7 @@ import pytest
 from ledger.core.errors import ConfigurationError
 from producers.config import transforms
 from producers.config.model import TransformTable
+from producers.config.paths import PartialRow
 from producers.config.transforms import apply_transforms, compile_transform
 from producers.errors import InvalidRowError
 
@@ -54,6 +55,12 @@ def test_only_markers_are_unknown(expression: str) -> None:
     for value in ("007", "", None, 0, False, -10, "NA", ["-"]):
         assert _transform({"a": value}, ("a", expression)) == {"a": value}
     assert transforms.is_deterministic([TransformTable(field="a", expression=expression)])
+
+
+def test_unknown_cell_gets_no_default() -> None:
+    row = PartialRow({"name": "sw1"}, ["Serial No."])
+    steps = [("a", "{{ row.get('Serial No.') or 'none' }}"), ("b", "{{ a | upper }}"), ("c", "{{ row['name'] }}")]
+    assert _transform(row, *steps) == {"name": "sw1", "c": "sw1"}
 
 
 def test_transforms_chain_without_mutating_row() -> None:

@@ -123,6 +123,15 @@ class TestBigTexts:
         (change,) = build_review_document(read_saved_plan(plan))["resources"][0]["changes"]
         assert change == {"field": "text", "observed": observed, "desired": desired}
 
+    @pytest.mark.parametrize("field", ["description", "api_token"])
+    @pytest.mark.parametrize("is_added", [True, False])
+    def test_start_of_a_long_text_is_shown_unless_secret(self, tmp_path: Path, field: str, is_added: bool) -> None:
+        banner = "Cupertino " * 30
+        old, new = (None, banner) if is_added else (banner, None)
+        changed = [line("update", "A", {"name": "a"}, differences={field: Difference(observed=old, desired=new)})]
+        plan = save_plan(tmp_path / "a", [update("A", {"name": "a"}, {field: new})], changed)
+        assert ("Cupertino" in render_text(plan, detail=True)) is (field == "description")
+
     def test_long_diff_is_truncated(self, tmp_path: Path) -> None:
         old, new = "\n".join(f"a{n}" for n in range(500)), "\n".join(f"b{n}" for n in range(500))
         changed = [line("update", "A", {"name": "a"}, differences={"text": Difference(observed=old, desired=new)})]

@@ -11,6 +11,8 @@ import yaml
 from tests.scaffold.conftest import Trial
 from tests.support.servers.sandbox import RunningSandbox
 
+_PLAIN_CELL = r"{{ _row.get\('(.*)'\)( \| trim_text)? \| omit_unknown(\(also=.*\))? }}"
+
 
 def add_inventory(sandbox: RunningSandbox) -> RunningSandbox:
     """Give sw1 to sw4 a site, two ports, a loopback and an address each. All but sw1 have a serial number."""
@@ -49,6 +51,6 @@ def list_fields(trial: Trial, position: int = 0) -> dict[str, str]:
     entry = yaml.safe_load(trial.read())["schema_mapping"][position]
     columns = {}
     for transform in entry.get("transforms", ()):
-        if plain := re.fullmatch(r"{{ _row.get\('(.*)'\) \| omit_unknown }}", transform["expression"]):
+        if plain := re.fullmatch(_PLAIN_CELL, transform["expression"]):
             columns[transform["field"]] = plain[1]
     return {item["name"]: columns.get(item["mapping"], item["mapping"]) for item in entry["fields"]}

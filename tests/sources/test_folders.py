@@ -65,12 +65,20 @@ def test_directory_of_hosts_is_one_endpoint(tmp_path: Path, files: dict[str, str
         ("sw2", "", "sw2: it is empty"),
         ("sw2", '{"serial": ', "sw2: it has invalid JSON"),
         ("notes", "Ask Alice", "notes: it has no object"),
-        ("sw1.yml", FACTS, "several files for sw1"),
+        ("sw2.json", "", "sw2.json: it is empty"),
+        ("sw2.yml", "# Nothing yet", "sw2.yml: it is empty"),
     ],
 )
-def test_one_bad_file_fails_the_folder(tmp_path: Path, name: str, text: str, message: str) -> None:
+def test_bad_file_fails_the_folder_only_if_no_host_answered(tmp_path: Path, name: str, text: str, message: str) -> None:
     with pytest.raises(SourceUnreadableError, match=message):
-        open_files(JsonSource, tmp_path, {"sw1.json": FACTS, name: text}).count(".")
+        open_files(JsonSource, tmp_path, {name: text}).count(".")
+    rows = open_files(JsonSource, tmp_path, {"a.json": FACTS}).rows(".")
+    assert list(rows) == [{"_key": "a", "serial": "A"}, {"_key": Path(name).stem}]
+
+
+def test_two_files_for_one_host_fail_the_folder(tmp_path: Path) -> None:
+    with pytest.raises(SourceUnreadableError, match="several files for sw1"):
+        open_files(JsonSource, tmp_path, {"sw1.json": FACTS, "sw1.yml": FACTS}).count(".")
 
 
 @pytest.mark.parametrize(("endpoint", "message"), [(".", "no file with the data"), ("facts", "does not exist")])

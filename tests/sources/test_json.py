@@ -35,7 +35,7 @@ def test_rows_are_the_items_of_the_list(tmp_path: Path, text: str, encoding: str
 @pytest.mark.parametrize(
     ("content", "message"),
     [
-        (b"", "invalid JSON at line 1"),
+        (b"", "it is empty"),
         (b'[{"name": "sw1"},\n{"password": hunter2', "invalid JSON at line 2, column 14"),
         (b'[{"a": 1, "a": 2}]', "repeated key"),
         (b'[{"a": "\xe9"}]', "not UTF-8"),

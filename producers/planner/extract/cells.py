@@ -2,6 +2,7 @@
 
 "false" becomes a Boolean, "12" a Number and 4711 a Text. "007" does not become 7, and 17.1 does not become text,
 because the source may have written 17.10. Such a value stays as it is, so that validation reports it with its row.
+A YAML file is the exception: its 17.10 is read as text, so its 17.9 is known to be exact.
 
 Before that, blank text becomes null, and two notations are read. A CSV cell has commas for a list, and a transform may
 print a Python literal. Neither applies to other text, in which "Acme, Inc." is one name.
@@ -19,6 +20,7 @@ from ledger.core.attribute_kinds import ValueType
 from ledger.core.schema import Attribute
 from ledger.plan.values import convert_blank, is_blank
 from producers.config.filters import CompiledFilter
+from producers.config.paths import ExactDecimal
 from producers.planner.extract.mapping import FieldMapping
 
 _BOOLEANS = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
@@ -42,6 +44,8 @@ def convert_value(value: Any, field: FieldMapping, *, is_cell: bool) -> Any:
         return value
     if isinstance(value, str):
         return _convert_text(value, field.attribute)
+    if isinstance(value, ExactDecimal) and _is_plain_text(field.attribute):
+        return str(value)
     # YAML reads the constant 010 as 8, so its digits are lost already.
     return _convert_whole_number(value, field.attribute) if type(value) is int and not field.is_static else value
 
@@ -59,11 +63,14 @@ def _convert_text(text: str, attribute: Attribute) -> Any:
 
 
 def _convert_whole_number(number: int, attribute: Attribute) -> Any:
-    traits = attribute.traits
-    if traits.type is ValueType.BOOLEAN and number in (0, 1):
+    if attribute.traits.type is ValueType.BOOLEAN and number in (0, 1):
         return bool(number)
-    is_plain_text = traits.type is ValueType.TEXT and traits.format is None  # A number is no date or address.
-    return str(number) if is_plain_text and number.bit_length() <= _MAX_TEXT_BITS else number
+    return str(number) if _is_plain_text(attribute) and number.bit_length() <= _MAX_TEXT_BITS else number
+
+
+def _is_plain_text(attribute: Attribute) -> bool:
+    traits = attribute.traits
+    return traits.type is ValueType.TEXT and traits.format is None  # A number is no date or address.
 
 
 def _get_type(field: FieldMapping) -> ValueType | None:

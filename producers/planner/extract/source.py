@@ -22,6 +22,7 @@ from producers.config.paths import (
     ABSENT,
     KEY_COLUMN,
     ColumnPath,
+    UnreadableRow,
     count_parent_steps,
     find_keys,
     find_value,
@@ -73,6 +74,7 @@ class SourceSide:
         extracted_entries: The indexes of the entries with a row that got through their filters and transforms.
         seen_fields: The ``(entry index, field)`` pairs for which at least one selected row has a column.
         missing_lists: The nested lists that rows lack.
+        unreadable_rows: For each host whose file is broken, a record that has only the error and is not planned.
         absent_columns: A warning for each list or filtered column that no row has.
         secrets: The column of each field that is seen to map a secret, by entry index and field.
         incomplete_read: Why rows may be missing although the read succeeded, as a clause. Deletes are then held.
@@ -89,6 +91,7 @@ class SourceSide:
     extracted_entries: set[int] = field(default_factory=set)
     seen_fields: set[tuple[int, str]] = field(default_factory=set)
     missing_lists: list[MissingList] = field(default_factory=list)
+    unreadable_rows: list[SourceRecord] = field(default_factory=list)
     absent_columns: list[str] = field(default_factory=list)
     secrets: dict[tuple[int, str], str] = field(default_factory=dict)
     incomplete_read: str | None = None
@@ -316,11 +319,15 @@ class _RecordBuilder:
         self._suspects = {entry.index: _list_suspected_secrets(entry) for entry in mapping.entries}
         self._key_readers = {entry.index: _select_key_readers(mapping, entry) for entry in mapping.entries}
         self._parent_links: dict[tuple[int, int], list[FieldMapping]] = {}  # By entry index and missing levels.
+        self._unreadable_positions: set[str] = set()
 
     def build_records(self, entries: Iterable[EntryMapping], row: SourceRow) -> list[SourceRecord]:
         """Return a record for each entry whose filters select a row."""
         candidates = [self._build_record(entry, row) for entry in entries]
-        return [record for record in candidates if record is not None]
+        records = [record for record in candidates if record is not None]
+        if records:
+            self._note_if_unreadable(records[0].entry, row)
+        return records
 
     def build_missing_lists(self, entries: Iterable[EntryMapping], placeholder: SourceRow) -> list[MissingList]:
         """Return the list that a placeholder stands for, once for each entry that might select its items."""
@@ -329,7 +336,16 @@ class _RecordBuilder:
         for entry in entries:
             if not self._excludes_all_items(entry, placeholder):
                 lists.append(MissingList(entry, position, self._read_parent_links(entry, placeholder)))
+                self._note_if_unreadable(entry, placeholder.get_real_row())
         return lists
+
+    def _note_if_unreadable(self, entry: EntryMapping, row: SourceRow) -> None:
+        """Note the error of a host's broken file, once for all the entries that might select it."""
+        if not isinstance(row.columns, UnreadableRow) or row.position in self._unreadable_positions:
+            return
+        self._unreadable_positions.add(row.position)
+        origin = f"{row.position}, host {escape_text(row.columns[KEY_COLUMN])}"
+        self._side.unreadable_rows.append(SourceRecord(entry, row.number, errors=(row.columns.error,), origin=origin))
 
     def _excludes_all_items(self, entry: EntryMapping, placeholder: SourceRow) -> bool:
         """Return whether a filter such as that on ``_parent.status`` decides without seeing an item."""
@@ -382,6 +398,8 @@ class _RecordBuilder:
                 side.filtered[entry.index] += 1
                 self._extract_key(row, record)
                 side.exclusions.add(record, condition.text)
+                if condition.path != (KEY_COLUMN,):  # Only a filter on its name shows that a host is unwanted.
+                    self._note_if_unreadable(entry, row)
                 return None
             # Transforms work on a copy, so other entries of this endpoint see the original row.
             transforms = _select_key_transforms(entry) if row.has_only_key else entry.transforms

@@ -8,6 +8,9 @@ A field is measured against the objects that had a value in it: if only six devi
 them. A loss can also come in parts. Those that wait for a decision are still in the plan, but the ledger has already
 recorded those that wait for a grace period, so they are added here.
 
+Values are also lost if they *collapse*: the serials were different from each other, and a spreadsheet has rounded them
+all to 2.10235E+11. Eight devices that go from two versions to one lose nothing.
+
 A release writes nothing, but frees the fields for any other source that claims them, which then overwrites them.
 """
 
@@ -19,6 +22,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from ledger.lifecycle.held_changes import HeldItem
+from ledger.plan.canonical import canonical_json_text
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.claims import Claim, HeldLoss
 from ledger.plan.holds import Hold
@@ -62,6 +66,8 @@ def find_losses(context: PlanningContext, computed: ComputedPlan, content: PlanC
             losses[change.target].update(Loss(item.kind, item.id) for item in members)
     for draft in computed.drafts:
         losses[draft.operation.target].update(_iter_cleared_fields(draft))
+    for loss in (*_iter_collapsed_values(context, computed), *_iter_waiting_losses(context, computed)):
+        losses[TargetId(loss.node_id)].add(loss)
     for change in content.changes:
         _share_lost_links(context, change, losses)
     return {target: lost for target, lost in losses.items() if lost}
@@ -99,6 +105,67 @@ def _iter_cleared_fields(draft: Draft) -> Iterator[Loss]:
         current = draft.node.get_pointers(name) if name in draft.desired.peers else draft.node.values.get(name)
         if _is_cleared(current, wanted[name]):
             yield Loss(draft.node.kind, draft.node.id, name)
+
+
+def _iter_collapsed_values(context: PlanningContext, computed: ComputedPlan) -> Iterator[Loss]:
+    """Yield the different values that one value replaces, in the fields where most values differ from each other."""
+    for (kind, field), nodes_by_new_value in _group_overwritten_nodes(context, computed.drafts).items():
+        collapsed: set[str] = set()
+        for node_ids in nodes_by_new_value.values():
+            if len(node_ids) >= MIN_MASS_LOSS and _count_distinct_values(context, node_ids, field) >= MIN_MASS_LOSS:
+                collapsed.update(node_ids)
+        if not collapsed:
+            continue
+        filled = _find_filled_nodes(context, computed.matches, kind, [field])[field] | collapsed
+        if 2 * _count_distinct_values(context, filled, field) > len(filled):
+            yield from (Loss(kind, node_id, field) for node_id in collapsed)
+
+
+def _group_overwritten_nodes(
+    context: PlanningContext, drafts: Sequence[Draft]
+) -> Mapping[tuple[str, str], Mapping[str, Set[str]]]:
+    """Return the nodes in which a new value of the source replaces another, by kind and field, and by that value."""
+    groups: dict[tuple[str, str], dict[str, set[str]]] = defaultdict(lambda: defaultdict(set))
+    for draft in drafts:
+        node = draft.node
+        if node is None:
+            continue
+        claim = context.claims.get_own_claim(node.id) or Claim()
+        for name in draft.changed:
+            if name in draft.desired.peers:
+                new_value: Any = sorted(peer.id for peer in draft.links.get(name, ()))
+                claimed: Any = [claim.links[name]] if name in claim.links else sorted(claim.peers.get(name, ()))
+            else:
+                new_value, claimed = draft.desired.values[name], claim.values.get(name)
+            if new_value == claimed:  # The source has not changed. The write undoes an edit.
+                continue
+            if not _is_empty(new_value) and not _is_empty(_get_current_value(node, name)):
+                groups[node.kind, name][canonical_json_text(new_value)].add(node.id)
+    return groups
+
+
+def _count_distinct_values(context: PlanningContext, node_ids: Set[str], field: str) -> int:
+    nodes = context.destination.nodes
+    return len({canonical_json_text(_get_current_value(nodes[node_id], field)) for node_id in node_ids})
+
+
+def _get_current_value(node: NodeRecord, name: str) -> Any:
+    if name in node.values:
+        return node.values[name]
+    return sorted(peer.id for peer in node.get_pointers(name))
+
+
+def _iter_waiting_losses(context: PlanningContext, computed: ComputedPlan) -> Iterator[Loss]:
+    """Yield the held losses that a plan repeats. Junk stays junk, even if most of its column has been repaired."""
+    updates: dict[str, Draft] = {draft.node.id: draft for draft in computed.drafts if draft.node is not None}
+    for held in context.ledger.waiting:
+        draft = updates.get(held.target)
+        if draft is None or held.hold is None or held.hold.cause != "mass_delete" or held.change.action != "update":
+            continue
+        lost_fields = {hold.field for hold in held.approval.request.holds if hold.kind == held.change.kind}
+        for name in held.find_repeated_fields(draft.operation, draft.changed):
+            if name in lost_fields:
+                yield Loss(draft.row.kind, held.target, name)
 
 
 def _share_lost_links(context: PlanningContext, change: Change, losses: dict[TargetId, set[Loss]]) -> None:

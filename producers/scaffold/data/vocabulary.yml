@@ -135,6 +135,13 @@ poll_words: [uptime, up time, timestamp, polled, last poll, last seen, last ping
 # The numbers that mean nothing without a unit.
 measurements: [disk, storage, memory, ram, size, capacity, speed, bandwidth, rate, length, depth, weight, power]
 
+# What firmware and tools report for an unknown value, only in these fields. As a region, "NA" is real.
+markers:
+  serial: [NA, None, "Null", 0, Default string, To Be Filled By O.E.M., System Serial Number, Chassis Serial Number,
+           Not Applicable, "0123456789"]
+  asset tag: [NA, None, "Null", 0, Default string, To Be Filled By O.E.M., No Asset Tag]
+  mtu: [0]
+
 # The fields in which -1 is a value. In others, it is a tool's way to say "unknown".
 signed_words: [floor, storey, level, altitude, elevation, latitude, longitude, lat, lon, lng, offset, timezone, utc,
                delta, priority, temperature, temp, voltage, gain, signal, threshold, db, dbm, rx power, tx power]

@@ -24,6 +24,13 @@ _DELIMITER_LINE = re.compile(r'"?sep=([^"\r\n])"?\r?\n?', re.IGNORECASE)
 _TYPE_LINE = re.compile(r"#TYPE [\w.#/\\]+\s*")
 """What Windows PowerShell writes above the header."""
 
+_ERROR_TEXT = re.compile(
+    r"#(REF|VALUE|DIV/0|NUM|NULL|SPILL|CALC|FIELD|BLOCKED|CONNECT|BUSY|UNKNOWN|ERROR)!|#NAME\?|#N/A|#GETTING_DATA"
+    r"|#(BEZUG|WERT|ZAHL|VALEUR|NOMBRE)!|#NV|#NOM\?"  # Excel in German and French.
+    r"|Err:5\d\d"  # LibreOffice.
+)
+"""What a spreadsheet exports for a formula that has failed."""
+
 
 class _CsvSettings(SourceSettings):
     delimiter: str | None = Field(default=None, pattern=r'^[^"\r\n]$')
@@ -48,7 +55,7 @@ class CsvSource(FileSource):
         self._settings = _CsvSettings.parse(settings)
 
     def rows(self, endpoint: str) -> Iterator[Mapping[str, Any]]:
-        """Yield the rows below the header of the endpoint's file, skipping blank ones.
+        """Yield the rows below the header of the endpoint's file, skipping blank ones. An error text is unknown.
 
         Raises:
             SourceUnreadableError: The file is not valid CSV, or a row does not fit the header.
@@ -101,7 +108,8 @@ class _CsvFile:
             if len(line.cells) != len(columns):
                 widths = f"{len(columns)} columns in line {header.number}, but this row has {len(line.cells)}"
                 raise self._build_error(line.number, f"the header has {widths}")
-            yield build_row(columns, line.cells)
+            cells = [None if _ERROR_TEXT.fullmatch(cell.strip()) else cell for cell in line.cells]
+            yield build_row(columns, cells)
 
     def _rate_delimiter(self, delimiter: str) -> tuple[bool, bool, int]:
         """Prefer a delimiter that splits the header and the first rows alike, and then one with more columns."""

@@ -21,7 +21,7 @@ from collections.abc import Sequence, Set
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from producers.config.paths import is_nested_name
+from producers.config.paths import PartialRow, is_nested_name
 from producers.sources.files.directory import build_file_error
 
 SAMPLE_LINES = 50
@@ -144,13 +144,16 @@ def _split_column(name: str, names: Sequence[str]) -> list[str]:
 def build_row(header: Sequence[Sequence[str]], cells: Sequence[str | None]) -> dict[str, Any]:
     """Return a row of texts and nested objects. It lacks the columns whose cells are None, which means unknown."""
     row: dict[str, Any] = {}
+    unknown_columns = []
     for (*parents, key), cell in zip(header, cells, strict=True):
+        if cell is None:
+            unknown_columns.append(".".join([*parents, key]))
         target = row
         for parent in parents:
             target = target.setdefault(parent, {})
         target[key] = cell
     _collapse_empty_objects(row)
-    return row
+    return PartialRow(row, unknown_columns) if unknown_columns else row
 
 
 def _collapse_empty_objects(row: dict[str, Any]) -> str | dict[str, Any] | None:

@@ -10,6 +10,7 @@ from typing import Any
 
 from ledger.core.errors import MAX_LISTED_FINDINGS, ConfigurationError
 from ledger.core.text import escape_text
+from producers.config.paths import KEY_COLUMN, UnreadableRow
 from producers.errors import SourceUnreadableError
 from producers.sources.files.directory import (
     FileSource,
@@ -56,7 +57,7 @@ class JsonSource(FileSource):
         """Yield the rows of the endpoint's file or folder.
 
         Raises:
-            SourceUnreadableError: A file is missing or invalid, or there is not exactly one table.
+            SourceUnreadableError: The file is missing or invalid, there is not exactly one table, or no host answered.
         """
         if self._is_folder(endpoint):
             yield from self._read_hosts(endpoint)
@@ -79,24 +80,36 @@ class JsonSource(FileSource):
         return paths
 
     def _read_hosts(self, endpoint: str) -> list[Mapping[str, Any]]:
-        """Return a row for each file. A broken file fails the read, because its host would otherwise look deleted."""
+        """Return a row for each file. A broken file has one too, because its host would otherwise look deleted."""
         folder = f"the folder {(self._directory / endpoint).name}"
         results = {}
+        unreadable: dict[str, UnreadableRow] = {}
         for path in self._list_files(endpoint):
-            content = parse_file(path)
+            host = path.stem if path.suffix in self.SUFFIXES else path.name
+            try:
+                content = self._parse_host_file(path)
+            except SourceUnreadableError as exc:
+                content = None
+                unreadable[host] = UnreadableRow(host, exc)
             if _is_configuration(path, content):
                 continue
-            has_suffix = path.suffix in self.SUFFIXES
-            if not has_suffix and not isinstance(content, dict | list | None):  # Any note is a text in YAML.
-                raise build_file_error(path.name, "it has no object", "correct it, or move it out of the folder")
-            host = path.stem if has_suffix else path.name
             if host in results:
                 raise build_file_error(folder, f"it has several files for {escape_text(host)}", "keep one of them")
             results[host] = content
+
         rows = build_host_rows(results)
+        if not rows and unreadable:
+            raise unreadable[min(unreadable)].error
         if not rows:
             raise build_file_error(folder, "it has no file with the data of a host", NO_ANSWER_ADVICE)
-        return rows
+        return [unreadable.get(row[KEY_COLUMN], row) for row in rows]
+
+    def _parse_host_file(self, path: Path) -> Any:
+        content = parse_file(path)
+        has_suffix = path.suffix in self.SUFFIXES
+        if not has_suffix and not isinstance(content, dict | list | None):  # Any note is a text in YAML.
+            raise build_file_error(path.name, "it has no object", "correct it, or move it out of the folder")
+        return content
 
     def _has_hosts(self, folder: Path, *, accepts_lists: bool) -> bool:
         """Return whether a subfolder is worth listing. Beside tables, one with lists is usually their archive."""

@@ -14,6 +14,7 @@ from typing import Any, Self
 
 import yaml
 
+from producers.config.paths import ExactDecimal
 from producers.errors import SourceUnreadableError
 from producers.sources.files.directory import build_file_error, build_os_error
 
@@ -40,6 +41,8 @@ def parse_file(path: Path) -> Any:
     try:
         content = path.read_bytes()
         text = content.decode(json.detect_encoding(content))  # It knows the byte order marks of UTF-8, 16 and 32.
+        if not text.strip():
+            raise build_file_error(path.name, "it is empty", "export it again")
         looks_like_json = path.suffix not in YAML_SUFFIXES and text.lstrip().startswith(("{", "["))
         if path.suffix == ".json" or looks_like_json:
             return json.loads(text, object_pairs_hook=_build_object, parse_float=_Decimal.parse)
@@ -196,5 +199,5 @@ def _parse_unquoted(text: str) -> Any:
     if _INTEGER.fullmatch(text):
         return int(text)
     if _FRACTION.fullmatch(text) and str(float(text)) == text:
-        return float(text)
+        return ExactDecimal(text)
     return _CONSTANTS.get(text.lower(), text)

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from ledger.core.text import escape_text
-from producers.config.paths import PartialRow
 from producers.errors import SourceUnreadableError
 from producers.sources.files.directory import FileSource, build_file_error
 from producers.sources.files.headers import SAMPLE_LINES, Line, build_row, find_header, parse_header
@@ -88,7 +87,7 @@ def _read_table(sheet: Sheet, name: str, mapped: Set[str]) -> Iterator[Mapping[s
             cells = own_cells | covered.get(number, {})
             row = build_row(keys, [cells.get(column, "") for column in columns])
             row.pop("", None)  # Notes beside the table.
-            yield PartialRow(row) if None in cells.values() else row
+            yield row
 
 
 def _find_covered_cells(sheet: Sheet, columns: Sequence[int], header: Line, name: str) -> dict[int, Cells]:

@@ -1,0 +1,110 @@
+"""Placeholders, a spreadsheet's accidents and broken files replace no value."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.scaffold.conftest import Trial, kind, read_values
+from tests.scaffold.second_source import init
+from tests.support.plans.lab_schema import attribute
+from tests.support.plans.sandbox_schema import relationship
+from tests.support.servers.sandbox import RunningSandbox
+
+pytestmark = pytest.mark.slow
+SERIALS = [f"F{number}" for number in range(6)]
+
+
+@pytest.fixture
+def sandbox(trial: Trial, cli_database: Path) -> RunningSandbox:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    device = kind("Device", attribute("serial", optional=True), attribute("mtu", "Number", optional=True))
+    parent = relationship("device", "AcmeDevice", cardinality="one", identifier="device__port", optional=False)
+    return trial.serve_kinds(device, kind("Port", parent))
+
+
+def add_devices(sandbox: RunningSandbox) -> None:
+    for number in range(6):
+        sandbox.store.create("AcmeDevice", {"name": f"sw{number}"})
+
+
+def read_column(sandbox: RunningSandbox, name: str = "serial") -> list[Any]:
+    return [value for _, value in sorted(read_values(sandbox, "AcmeDevice", name).items())]
+
+
+def format_yaml(serials: Sequence[str], mtu: int) -> str:
+    return "".join(f"- {{name: sw{number}, serial: {serial}, mtu: {mtu}}}\n" for number, serial in enumerate(serials))
+
+
+def format_csv(serials: Sequence[str]) -> str:
+    return "Hostname,Serial\n" + "".join(f"sw{number},{serial}\n" for number, serial in enumerate(serials))
+
+
+@pytest.mark.parametrize("creates", [False, True])
+def test_placeholders_and_spaces_change_nothing(trial: Trial, sandbox: RunningSandbox, creates: bool) -> None:
+    if not creates:
+        add_devices(sandbox)
+    serials = ["17.9", "17.10", "17.0", "F3", "F4", "F5"]
+    init(trial, "devices.yaml", format_yaml(serials, mtu=1500))
+    trial.run("sync", "--yes")
+    junk = ["NA", "None", "Default string", "To Be Filled By O.E.M.", "'F4 '", "null"]
+    (trial.folder / "second/devices.yaml").write_text(format_yaml(junk, mtu=0))
+    trial.run("sync", "--yes", "--allow-rowcount-drop")
+    assert read_column(sandbox) == [*serials[:5], None]
+    assert read_column(sandbox, "mtu") == [1500] * 6
+
+
+def test_damaged_column_is_held_until_all_of_it_is_repaired(trial: Trial, sandbox: RunningSandbox) -> None:
+    add_devices(sandbox)
+    init(trial, "devices.csv", format_csv(SERIALS))
+    trial.run("sync", "--yes")
+
+    def export(serials: Sequence[str], code: int) -> str:
+        (trial.folder / "second/devices.csv").write_text(format_csv(serials))
+        output = trial.run("sync", "--yes", code=code)
+        assert read_column(sandbox) == SERIALS
+        return " ".join(output.split())
+
+    assert "stop managing 6 serials" in export(["#REF!"] * 6, code=7)
+    assert "(to overwrite 6 serials)" in export(["2.10235E+11"] * 6, code=7)
+    export(["2.10235E+11", *SERIALS[1:]], code=7)
+    export(["#VALUE!", *SERIALS[1:]], code=0)
+
+
+@pytest.mark.parametrize("name_column", ["_key", "hostname"])
+@pytest.mark.parametrize("update_only", [False, True])
+def test_broken_file_is_a_host_that_did_not_answer(
+    trial: Trial, sandbox: RunningSandbox, name_column: str, update_only: bool
+) -> None:
+    if update_only:
+        add_devices(sandbox)
+    common = {"mapping": "facts", "identifiers": ["name"]}
+    device_fields = [{"name": "name", "mapping": name_column}, {"name": "serial", "mapping": "serial"}]
+    link = {"name": "device", "mapping": "_parent", "reference": "AcmeDevice"}
+    entries = [
+        {"name": "AcmeDevice", "update_only": update_only, "fields": device_fields, **common},
+        {"name": "AcmePort", "for_each": "ports", "fields": [{"name": "name", "mapping": "value"}, link], **common},
+    ]
+    source = {"name": "json", "settings": {"directory": "."}}
+    config = {"name": "poll", "source": source, "destination": {"name": "infrahub"}, "schema_mapping": entries}
+    (trial.folder / "poll.yml").write_text(json.dumps(config))
+    facts = trial.folder / "facts"
+    facts.mkdir()
+    for number, serial in enumerate(SERIALS):
+        row = {"hostname": f"sw{number}", "serial": serial, "ports": [f"p{number}"]}
+        (facts / f"sw{number}.json").write_text(json.dumps(row))
+    sync = ("sync", "--config-file", "poll.yml", "--yes", "--prune", "--continue-on-error")
+    trial.run(*sync)
+
+    (facts / "sw0.json").write_text("")
+    (facts / "sw1.json").write_text((facts / "sw1.json").read_text().replace("F1", "NEW"))
+    (facts / "unrelated.json").write_text("{")
+    for _ in range(2):
+        output = trial.run(*sync)
+        assert "sw0.json: it is empty" in " ".join(output.split())
+        assert read_column(sandbox) == ["F0", "NEW", *SERIALS[2:]]
+        assert len(read_values(sandbox, "AcmePort", "name")) == 6
