@@ -70,25 +70,28 @@ def test_damaged_column_is_held_until_all_of_it_is_repaired(trial: Trial, sandbo
         return " ".join(output.split())
 
     assert "stop managing 6 serials" in export(["#REF!"] * 6, code=7)
+    export(SERIALS, code=0)
     assert "(to overwrite 6 serials)" in export(["2.10235E+11"] * 6, code=7)
     export(["2.10235E+11", *SERIALS[1:]], code=7)
     export(["#VALUE!", *SERIALS[1:]], code=0)
 
 
-@pytest.mark.parametrize("name_column", ["_key", "hostname"])
+@pytest.mark.parametrize(("name_column", "is_filtered"), [("_key", False), ("_key", True), ("hostname", False)])
 @pytest.mark.parametrize("update_only", [False, True])
 def test_broken_file_is_a_host_that_did_not_answer(
-    trial: Trial, sandbox: RunningSandbox, name_column: str, update_only: bool
+    trial: Trial, sandbox: RunningSandbox, name_column: str, is_filtered: bool, update_only: bool
 ) -> None:
     if update_only:
         add_devices(sandbox)
     common = {"mapping": "facts", "identifiers": ["name"]}
     device_fields = [{"name": "name", "mapping": name_column}, {"name": "serial", "mapping": "serial"}]
     link = {"name": "device", "mapping": "_parent", "reference": "AcmeDevice"}
-    entries = [
+    entries: list[dict[str, Any]] = [
         {"name": "AcmeDevice", "update_only": update_only, "fields": device_fields, **common},
         {"name": "AcmePort", "for_each": "ports", "fields": [{"name": "name", "mapping": "value"}, link], **common},
     ]
+    if is_filtered:
+        entries[0]["filters"] = [{"field": "serial", "operation": "!=", "value": "spare"}]
     source = {"name": "json", "settings": {"directory": "."}}
     config = {"name": "poll", "source": source, "destination": {"name": "infrahub"}, "schema_mapping": entries}
     (trial.folder / "poll.yml").write_text(json.dumps(config))

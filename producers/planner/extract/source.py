@@ -394,12 +394,13 @@ class _RecordBuilder:
         _set_row_id(row, record)
         try:
             condition = self._filters[entry.index].find_excluding(columns, is_partial=row.is_partial)
+            if condition is not None and row.has_only_key and condition.path != (KEY_COLUMN,):
+                # To exclude a host that did not answer would drop its ports. Without values, it finds no object.
+                return record
             if condition is not None:
                 side.filtered[entry.index] += 1
                 self._extract_key(row, record)
                 side.exclusions.add(record, condition.text)
-                if condition.path != (KEY_COLUMN,):  # Only a filter on its name shows that a host is unwanted.
-                    self._note_if_unreadable(entry, row)
                 return None
             # Transforms work on a copy, so other entries of this endpoint see the original row.
             transforms = _select_key_transforms(entry) if row.has_only_key else entry.transforms

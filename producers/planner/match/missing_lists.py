@@ -21,7 +21,7 @@ from dataclasses import replace
 from ledger.core.text import format_count
 from ledger.plan.report import MAX_EXAMPLES
 from producers.planner.extract.mapping import EntryMapping, FieldMapping
-from producers.planner.extract.records import MissingList, NodeRecord
+from producers.planner.extract.records import MissingList, NodeRecord, SourceRecord
 from producers.planner.extract.references import Reference, RowId
 from producers.planner.match.references import SourceRows
 from producers.planner.model import Matches, PlanningContext
@@ -71,12 +71,14 @@ class _ParentFinder:
         self._problems = problems
         self._skipped_nodes = find_skipped_nodes(context, matches, problems)
         self._doubted_links: set[str] = set()  # Those that lead to a skipped row, which may be any skipped node.
+        self._nameless_links: set[tuple[str, str]] = set()  # Those to a row without its identifiers, with its kind.
 
     def find_all(self, lists: Sequence[MissingList], outer_items: Set[str]) -> _Parents | None:
         """Return the parents for one entry, or None if a list has no link. ``outer_items`` are protected already."""
         parents: _Parents = defaultdict(set)
         links_to_items = set()
         self._doubted_links.clear()
+        self._nameless_links.clear()
         for missing in lists:
             if not missing.links:
                 return None
@@ -89,6 +91,9 @@ class _ParentFinder:
             parents[name].update(outer_items)
         for name in self._doubted_links:
             parents[name].update(self._skipped_nodes)
+        for name, kind in self._nameless_links:
+            nodes = self._context.destination.get_nodes(kind)
+            parents[name].update(node.id for node in nodes if self._matches.get_row(node.id) is None)
         return parents
 
     def _find(self, entry: EntryMapping, mapped: FieldMapping, reference: Reference) -> list[str]:
@@ -97,6 +102,9 @@ class _ParentFinder:
             records = self._index.find_by_row_id(mapped, reference)
             if any(map(self._problems.is_skipped, records)):
                 self._doubted_links.add(mapped.name)
+            for record in records:
+                if record.entry.update_only and not node_ids and _lacks_identifier(record):
+                    self._nameless_links.add((mapped.name, record.kind))
             refs = [self._index.get_ref(record) for record in records]
             return node_ids + self._matches.get_ids(filter(None, refs))
 
@@ -107,6 +115,10 @@ class _ParentFinder:
         if entry.update_only:
             nodes = [*nodes, *self._enriched.find_by_name(mapped, reference.text)]
         return node_ids + [node.id for node in nodes]
+
+
+def _lacks_identifier(record: SourceRecord) -> bool:
+    return any(name not in record.values and name not in record.references for name in record.entry.identifiers)
 
 
 def _find_items(context: PlanningContext, matches: Matches, entry: EntryMapping, parents: _Parents | None) -> set[str]:
