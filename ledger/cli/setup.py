@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import math
+import os
 import shlex
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -14,8 +16,9 @@ from rich.text import Text
 
 from ledger.app.admin.doctor import CheckResult, check_installation
 from ledger.app.context import Context
+from ledger.app.planning.advice import AdvisedError
 from ledger.app.planning.inputs import Source, get_scheduled_source
-from ledger.app.planning.scaffold import InitOptions, InitResult, write_scaffold
+from ledger.app.planning.scaffold import InitOptions, InitResult, detect_format, write_scaffold
 from ledger.app.planning.update import update_scaffold
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import OutputOption, with_option_groups
@@ -23,6 +26,7 @@ from ledger.cli.output import (
     OutputFormat,
     TerminalReporter,
     get_stdout_console,
+    print_error,
     print_line,
     print_next,
     print_problem,
@@ -35,27 +39,33 @@ from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text, format_count
 from producers.config.generated import DEFAULT_CONFIG_FILE, get_lock_path
+from producers.config.paths import KEY_COLUMN
 from producers.planner.outdated import build_load_command
-from producers.scaffold.fits import format_names
+from producers.scaffold.catalog import KNOWN_SOURCES
+from producers.scaffold.draft import DraftEntry
 from producers.scaffold.pairing import Pair
-from producers.scaffold.pipeline import Scaffold
+from producers.scaffold.pipeline import Choices, Scaffold
 from producers.scaffold.report import format_counts
 
 _DIFF_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 _NOT_CHECKED = "Infrahub did not check the extension, because it has no schema check for this account, or was busy."
 _LABELS = {"ok": ("ok    ", "green"), "warning": ("warn  ", "yellow"), "failed": ("FAIL  ", "bold red")}
 _PAIRS_WIDTH = 120
+_MAX_NAMED_COLUMNS = 8
 
 
 def init(
     context: typer.Context,
+    path: Annotated[
+        Path | None, typer.Argument(metavar="[PATH]", help="A file or a folder to read. The suffix gives the format.")
+    ] = None,
     source: Annotated[
         Literal["netbox", "nautobot", "csv", "json", "jsonl", "xlsx", "yaml"] | None,
-        typer.Option("--source", help="The system or the files to read. Default: netbox."),
+        typer.Option("--source", help="The system or the format to read. Default: that of PATH, or netbox."),
     ] = None,
     source_setting: Annotated[
         list[str] | None,
-        typer.Option("--source-setting", metavar="NAME=VALUE", help="A setting of the source, such as its directory."),
+        typer.Option("--source-setting", metavar="NAME=VALUE", help="A setting of the source, such as its encoding."),
     ] = None,
     name: Annotated[
         str | None,
@@ -90,21 +100,19 @@ def init(
     ] = False,
     add: Annotated[
         list[str] | None,
-        typer.Option(
-            "--add", metavar="COLUMN", help="Map this column of a file that only updates, with a new field if needed."
-        ),
+        typer.Option("--add", metavar="COLUMN[=FIELD]", help="Map this column of a file, with a new field if needed."),
     ] = None,
     update: Annotated[
         bool, typer.Option("--update", help="Add what is new to the existing files, keep your edits, and show a diff.")
     ] = False,
-) -> None:
+) -> int:
     """Read a source and Infrahub, and write the configuration of a sync and a schema extension for you to review.
 
     Read-only tokens are enough: set NETBOX_URL and NETBOX_TOKEN (or NAUTOBOT_URL and NAUTOBOT_TOKEN), INFRAHUB_ADDRESS
     and INFRAHUB_API_TOKEN. An existing file is changed only by --update.
 
-    If most rows of a file match objects that Infrahub has, its entry only updates those, and creates nothing. It maps
-    the columns that clearly fit the schema, and has the others as comments.
+    For a file, it maps the columns that clearly fit the schema, and has the others as comments. If most rows match
+    objects that Infrahub has, or most of those objects match a row, the file only updates, and creates nothing.
     """
     options = InitOptions(
         source=source or "netbox",
@@ -116,18 +124,27 @@ def init(
         can_extend=not no_extension,
         pairs=_parse_pairs(pair or []),
         creates=create,
-        added=add or (),
+        added=_parse_added(add or []),
     )
     if update:
-        if source or url or name:
+        if path or source or url or name:
             raise UsageError(
                 "An update takes the name, the source and the destination from the file.",
-                next_action="omit --name, --source and --url",
+                next_action="omit the path, --name, --source and --url",
             )
         _update(context, options)
-        return
-    with TerminalReporter().progress("rows") as report_progress:
-        result = call_app(context, lambda app: write_scaffold(app, options, report_progress))
+        return ExitCode.DONE
+    located = _locate_source(options, path, source)
+    try:
+        with TerminalReporter().progress("rows") as report_progress:
+            result = call_app(context, lambda app: write_scaffold(app, located, report_progress))
+    except AdvisedError as error:
+        for line in error.comparison:
+            print_line(escape_text(line))
+        print_error(error)
+        if error.choices is not None:
+            print_next(shlex.join(_build_init_command(path, source, options, error.choices)))
+        return error.exit_code
     print_line(f"The sync is named {result.name}.")
     _print_pairs(result.scaffold)
     _print_report(result.scaffold)
@@ -135,6 +152,60 @@ def init(
     _print_owned(result.owned)
     _print_made_up(result.scaffold.made_up)
     _print_next_steps(result, options)
+    return ExitCode.DONE
+
+
+def _locate_source(options: InitOptions, path: Path | None, source: str | None) -> InitOptions:
+    if path is None:
+        has_netbox = os.environ.get("NETBOX_URL") or os.environ.get("NETBOX_ADDRESS")
+        if not source and not options.settings and not has_netbox:
+            raise UsageError(
+                "There is no source to read.",
+                next_action="name a file or a folder, as in `apply-ledger init devices.csv`, "
+                "or set NETBOX_URL and NETBOX_TOKEN (for Nautobot, add --source nautobot)",
+            )
+        return options
+    if not path.exists():
+        raise UsageError(f"{path} does not exist.", next_action="correct the path")
+    if source in KNOWN_SOURCES or "directory" in options.settings:
+        raise UsageError("The path and the options name two sources.", next_action="leave one of them out")
+    directory, file = (path, "") if path.is_dir() else (path.parent, path.name)
+    settings = {**options.settings, "directory": str(directory)}
+    return replace(options, source=source or detect_format(path), settings=settings, file=file)
+
+
+def _build_init_command(path: Path | None, source: str | None, options: InitOptions, choices: Choices) -> list[str]:
+    """Return the command that the user has run, with other choices."""
+    command = ["apply-ledger", "init", str(path)] if path else ["apply-ledger", "init"]
+    single = {
+        "--source": source,
+        "--name": options.name,
+        "--config-file": options.config_file,
+        "--url": options.url,
+        "--branch": options.branch,
+    }
+    for option, value in single.items():
+        if value is not None:
+            command += [option, str(value)]
+    for option, items in {"--source-setting": options.settings, "--pair": choices.pairs}.items():
+        for key, item in items.items():
+            command += [option, f"{key}={item}"]
+    for column, field in choices.added.items():
+        command += ["--add", f"{column}={field}" if field or "=" in column else column]
+    if choices.creates:
+        command.append("--create")
+    if not choices.can_extend:
+        command.append("--no-extension")
+    return command
+
+
+def _parse_added(arguments: list[str]) -> dict[str, str]:
+    added: dict[str, str] = {}
+    for argument in arguments:
+        column, _, field = argument.rpartition("=") if "=" in argument else (argument, "", "")
+        if added.setdefault(column, field) != field:
+            raise UsageError(f"The column {column!r} is added twice.", next_action="give each column one field")
+    return added
 
 
 def _update(context: typer.Context, options: InitOptions) -> None:
@@ -184,12 +255,14 @@ def _parse_pairs(arguments: list[str]) -> dict[str, str]:
 
 
 def _print_pairs(scaffold: Scaffold) -> None:
-    if scaffold.selections:
+    updating = [entry for entry in scaffold.files if entry.is_update_only]
+    if updating:
         print_line("Tables that only update existing objects. To create the others, start over with --create:", "bold")
-    for selection in scaffold.selections:
-        print_line(f"  {escape_text(selection.enrichment.describe())}")
+    for entry in updating:
+        print_line(escape_text(f"  {entry.row_set}={entry.kind.kind}, by {_format_identifiers(entry)}"))
 
-    existing = [pair for pair in scaffold.pairs if pair.kind.kind not in scaffold.new_kinds]
+    creating = [pair for pair in scaffold.pairs if pair.found is None or not pair.found.is_update_only]
+    existing = [pair for pair in creating if pair.kind.kind not in scaffold.new_kinds]
     if existing:
         print_line("Tables and their kinds:", "bold")
     _print_in_columns([pair for pair in existing if not pair.guess])
@@ -204,10 +277,19 @@ def _print_pairs(scaffold: Scaffold) -> None:
     for pair in new:
         if doubt := next((other.doubt for other in scaffold.rejected if other.table.name == pair.table.name), None):
             print_line(f"  {_format_pair(pair)} is new, because {doubt}.")
-    if any(selection.enrichment.table.endpoint == "." for selection in scaffold.selections):
+    if any(entry.table.endpoint == "." for entry in scaffold.files):
         print_line("The table '.' is the directory itself, with a row for each file.")
     print_line("If a table has the wrong kind, remove the files that init created and run it with --pair 'TABLE=KIND'.")
     print_line("'TABLE=new' gives the table a kind of its own, and 'TABLE=none' leaves it out.")
+
+
+def _format_identifiers(entry: DraftEntry) -> str:
+    columns = []
+    for name in entry.identifiers:
+        part = entry.fields[name]
+        if part.column is not None:
+            columns.append(f"{part.column.name} (match: {part.match})" if part.match else part.column.name)
+    return " and ".join(columns) or KEY_COLUMN
 
 
 def _print_in_columns(pairs: Sequence[Pair]) -> None:
@@ -232,7 +314,7 @@ def _print_report(scaffold: Scaffold) -> None:
         print_line(f"{row_set}: {matched}", "bold")
         for sentence in others:
             print_line(f"  {sentence}")
-    if scaffold.pairs:  # Otherwise no object arrives that Infrahub lacks.
+    if not scaffold.files or not all(entry.is_update_only for entry in scaffold.files):
         print_line(report.summary, "bold")
     for sentence in report.list_omissions():
         print_line(f"  {sentence}")
@@ -252,24 +334,28 @@ def _print_report(scaffold: Scaffold) -> None:
 
 
 def _print_columns(result: InitResult, options: InitOptions) -> None:
-    selections = result.scaffold.selections
-    for selection in selections:
-        mapped = [f"{field.column.name} → {field.name}" for field in selection.fields if field.column]
-        mapped += [column.name for column in selection.added]
-        pair = f"{selection.enrichment.row_set}={selection.enrichment.kind}"
+    files = result.scaffold.files
+    for entry in files:
+        mapped = []
+        for column in entry.table.columns:
+            for field in entry.fields.values():
+                if field.reads(column) and not (entry.is_update_only and field.name in entry.identifiers):
+                    mapped.append(f"{column.name} → {field.name}")
+        pair = f"{entry.row_set}={entry.kind.kind}"
         print_line(escape_text(f"{pair} maps {', '.join(mapped) or 'only its identifier'}."), "bold")
         others = []
-        for column in selection.others:
-            if column.name in selection.doubts:
-                print_line(escape_text(f"  {column.name} is not mapped, because {selection.doubts[column.name]}."))
+        for name in entry.unmapped:
+            if name in entry.doubts:
+                print_line(escape_text(f"  {name} is not mapped, because {entry.doubts[name]}."))
             else:
-                others.append(column.name)
+                others.append(name)
         if others:
-            print_line(escape_text(f"  Other columns: {format_names(others)}."))
-    if any(selection.others for selection in selections):
+            more = f" and {len(others) - _MAX_NAMED_COLUMNS:,} more" if len(others) > _MAX_NAMED_COLUMNS else ""
+            print_line(escape_text(f"  Other columns: {', '.join(others[:_MAX_NAMED_COLUMNS])}{more}."))
+    if any(entry.unmapped for entry in files):
         command = ["apply-ledger", "init", "--update", "--config-file", str(result.config_file)]
-        command += [*_list_branch_options(result.binding, options), "--add", "COLUMN"]
-        print_line("The columns that are not mapped are comments in the file. To take one, run:")
+        command += [*_list_branch_options(result.binding, options), "--add", "COLUMN=FIELD"]
+        print_line("The columns that are not mapped are comments in the file. To take one, fill in its name and field:")
         print_line(f"  {shlex.join(command)}", no_wrap=True)
 
 

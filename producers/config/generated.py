@@ -42,7 +42,8 @@ class InitLock(BaseModel):
     """What ``init`` has seen and written so far. Whatever differs from it in the other files is the user's edit.
 
     Attributes:
-        can_extend, pairs, creates: The options of ``init``.
+        can_extend, pairs, creates, added: The options of ``init``.
+        file: The only file of the source's directory that ``init`` reads, if it was given one.
         has_own_extension: Whether the extension is named after the configuration, as another sync shares the folder.
         kinds: The kind that each table got, by endpoint and table.
         columns: The columns of each mapped endpoint.
@@ -55,6 +56,8 @@ class InitLock(BaseModel):
     can_extend: bool = True
     pairs: dict[str, str] = {}
     creates: bool = False
+    added: dict[str, str] = {}
+    file: str = ""
     has_own_extension: bool = False
     kinds: dict[str, dict[str, str]] = {}
     columns: dict[str, KnownColumns] = {}
@@ -66,7 +69,8 @@ class InitLock(BaseModel):
         """Return the text of the file."""
         comment = f"{SIGNATURE} Keep it with the configuration, and do not edit it.\n"
         comment += "# `apply-ledger init --update` compares the files with it to find your edits.\n"
-        return comment + yaml.dump(self.model_dump(), Dumper=_BlockDumper, sort_keys=False, allow_unicode=True)
+        content = self.model_dump(exclude={name for name in ("added", "file") if not getattr(self, name)})
+        return comment + yaml.dump(content, Dumper=_BlockDumper, sort_keys=False, allow_unicode=True)
 
 
 class _BlockDumper(yaml.SafeDumper):

@@ -81,7 +81,7 @@ def advise_updating(loaded: LoadedConfiguration) -> str | None:
     if loaded.config.source.name not in INIT_SOURCES or loaded.config.uses_adapter:
         return None
     command = _format_update_command(loaded)
-    if all(loaded.config.is_update_only(entry) for entry in loaded.config.schema_mapping):
+    if loaded.config.source.name not in ("netbox", "nautobot"):
         command += " --add COLUMN"
     return f"correct the source or the mapping, or add the choice with `{command}`"
 
@@ -307,7 +307,7 @@ class ColumnWatch:
         name = path.removeprefix(CUSTOM_PREFIX)
         if name in ("", "id"):
             return False
-        if self._lock.can_extend and kind.kind not in BUILT_IN_KINDS:
+        if self._is_server and self._lock.can_extend and kind.kind not in BUILT_IN_KINDS:
             return True
         return name.lower().replace(" ", "_") in (*kind.attributes, *kind.relationships)
 

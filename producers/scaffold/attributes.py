@@ -7,7 +7,7 @@ stand-in such as "unknown", or else the rows without a value are left out.
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from ledger.core.attribute_kinds import ValueType
@@ -35,14 +35,16 @@ class AttributeMapper:
     schema: Schema
     can_extend: bool
 
-    def map_attributes(self, entry: DraftEntry, skipped: Container[str] = ()) -> None:
-        """Add a field for each attribute that a column can fill, and a comment for each column that cannot."""
+    def map_attributes(self, entry: DraftEntry) -> None:
+        """Add a field for each attribute that a column can fill. Of a file, ``fits`` maps the optional ones."""
         for attribute in entry.kind.attributes.values():
-            if not attribute.read_only and not attribute.is_secret and attribute.name not in skipped:
+            if attribute.read_only or attribute.is_secret or attribute.name in entry.fields:
+                continue
+            if not self.inventory.has_files or _is_needed(entry, attribute):
                 self._map_attribute(entry, attribute)
 
     def _map_attribute(self, entry: DraftEntry, attribute: Attribute) -> None:
-        can_add_choices = self._can_add_choices(entry, attribute)
+        can_add_choices = self.can_add_choices(entry, attribute)
         fields = []
         for column in self._find_columns(entry, attribute):
             candidate = Candidate(self.inventory, self.schema, entry, column, attribute, can_add_choices)
@@ -56,7 +58,8 @@ class AttributeMapper:
             entry.fields[attribute.name] = _choose_field(fields)
             _note_default(entry, attribute)
 
-    def _can_add_choices(self, entry: DraftEntry, attribute: Attribute) -> bool:
+    def can_add_choices(self, entry: DraftEntry, attribute: Attribute) -> bool:
+        """Return whether the extension may add choices to an attribute."""
         definer = self.schema.find_definer(entry.kind, attribute.name)
         is_own = not is_built_in(entry.kind) and not definer.startswith(("Builtin", "Core"))
         return self.can_extend and attribute.traits.has_choices and is_own
@@ -119,12 +122,17 @@ class AttributeMapper:
     def _find_stand_in(self, entry: DraftEntry, attribute: Attribute) -> Constant | None:
         for value in _STAND_INS:
             violations = check_value(attribute, value)
-            if not violations or self._can_add_choices(entry, attribute):
+            if not violations or self.can_add_choices(entry, attribute):
                 return Constant(value)
         choices = attribute.choices or attribute.enum
         if choices and not self._find_columns(entry, attribute):  # An arbitrary choice must not contradict the source.
             return Constant(next(iter(choices)))
         return None
+
+
+def _is_needed(entry: DraftEntry, attribute: Attribute) -> bool:
+    """Return whether an attribute needs a value to create an object, or to tell it from the others."""
+    return not attribute.optional or attribute.unique or attribute.name in entry.key_fields
 
 
 def _choose_field(fields: Sequence[Field]) -> Field:
@@ -141,7 +149,7 @@ def _choose_field(fields: Sequence[Field]) -> Field:
 
 def _note_default(entry: DraftEntry, attribute: Attribute) -> None:
     """Say so if Infrahub will show a default that some rows do not have. No schema file can remove a default."""
-    if attribute.default is not None and not entry.is_update_only and not entry.is_filled(attribute.name):
+    if attribute.default is not None and not entry.is_filled(attribute.name):
         comment = f"Guess: Infrahub shows the schema's default of {attribute.default} where the source has no value."
         entry.fields[attribute.name].comments.append(comment)
 

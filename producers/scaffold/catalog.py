@@ -93,6 +93,8 @@ class Column(_Data):
         guess: What the value is, if it is only a guess.
         custom_type: The type of a custom field.
         label: What people call it, if the name of its field cannot show that.
+        is_added: Whether the user has asked for this column of a file.
+        only_field: The only field that it may fill, whatever its own name says.
     """
 
     name: str
@@ -120,9 +122,13 @@ class Column(_Data):
     guess: str = ""
     custom_type: str = ""
     label: str = ""
+    is_added: bool = False
+    only_field: str = ""
 
     def list_names(self) -> set[str]:
         """Return the stems of all names of the fields that this column can fill."""
+        if self.only_field:
+            return {stem(self.only_field)}
         return {*find_synonyms(self.name), *map(stem, self.fields), *map(stem, self.homes)}
 
     @property

@@ -403,7 +403,9 @@ def _exclude_invalid(candidate: Candidate, conversion: _Conversion) -> _Conversi
     """Leave the attribute empty, if it can be, for the few values that the schema refuses."""
     value = conversion.value
     distinct = {repr(item): item for item in value.evaluate(candidate.entry.rows) if has_data(item)}
-    invalid = [item for _, item in sorted(distinct.items()) if _is_refused(candidate, item)]
+    invalid = [
+        item for _, item in sorted(distinct.items()) if check_value(candidate.attribute, normalise(candidate, item))
+    ]
     if not invalid:
         return conversion
     if len(invalid) == len(distinct) or (candidate.attribute.optional and len(invalid) > MAX_EXCEPTIONS):
@@ -415,8 +417,9 @@ def _exclude_invalid(candidate: Candidate, conversion: _Conversion) -> _Conversi
     return replace(conversion, value=valid, comments=[*conversion.comments, comment], is_lossy=True)
 
 
-def _is_refused(candidate: Candidate, value: Any) -> bool:
+def normalise(candidate: Candidate, value: Any) -> Any:
+    """Return a value as a sync would compare it, or raise ``ApplyLedgerError`` if it cannot be converted."""
     attribute = candidate.attribute
     mapped = FieldMapping(attribute.name, attribute=attribute)
     converted = convert_value(value, mapped, is_cell=candidate.inventory.yields_text)
-    return bool(check_value(attribute, normal_form(attribute, converted, kind="")))
+    return normal_form(attribute, converted, kind="")

@@ -17,6 +17,7 @@ from producers.config.model import FilterTable, ReferenceBy, TransformTable
 from producers.config.paths import ABSENT, ColumnPath, get_path_value
 from producers.config.spellings import MatchRule
 from producers.config.transforms import UNAMBIGUOUS_ROW_VARIABLE, apply_transforms, compile_transform, is_variable
+from producers.planner.extract.mapping import format_row_set
 from producers.scaffold.catalog import Column, Table, Templates
 
 Row = Mapping[str, Any]
@@ -202,9 +203,16 @@ class Field:
         self.value = Expression(f"{self.value} or {fallback}")
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class DraftEntry:
-    """A mapping entry, with the rows that its filters select. One that ``is_derived`` has those of another."""
+    """A mapping entry, with the rows that its filters select. One that ``is_derived`` has those of another.
+
+    Attributes:
+        rows_by_node: The row of each existing object that exactly one row of a file describes, by node id.
+        present: The values that those objects have, by attribute and node id.
+        unmapped: An example for each column of a file that is only a comment.
+        doubts: Why such a column is not mapped although it is named after a field, as a clause.
+    """
 
     table: Table
     kind: Kind
@@ -217,7 +225,15 @@ class DraftEntry:
     comments: list[str] = field(default_factory=list)
     is_derived: bool = False
     is_update_only: bool = False
-    unmapped: dict[str, str] = field(default_factory=dict)  # An example for each column that is only a comment.
+    rows_by_node: dict[str, Row] = field(default_factory=dict)
+    present: dict[str, dict[str, Any]] = field(default_factory=dict)
+    unmapped: dict[str, str] = field(default_factory=dict)
+    doubts: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def row_set(self) -> str:
+        """The name of its rows, such as ``hosts[ports]``."""
+        return format_row_set(self.table.endpoint, [self.table.for_each] if self.table.for_each else [])
 
     @property
     def key_fields(self) -> set[str]:
@@ -243,6 +259,10 @@ class DraftEntry:
     def evaluate(self, name: str) -> list[Any]:
         """Return a field's value for each row."""
         return self.fields[name].value.evaluate(self.rows)
+
+    def reads(self, column: Column) -> bool:
+        """Return whether any field gets its value from a column."""
+        return any(mapped.reads(column) for mapped in self.fields.values())
 
     def is_empty(self, column: Column) -> bool:
         """Return whether no row has data in a column."""

@@ -11,61 +11,31 @@ Suppose that Infrahub has the devices ``sw1`` and ``sw2`` in the site ``ams``, a
 2. Which column identifies them? Of those that name the same devices, it is the one that matches most.
 3. Interfaces are identified within a device, so the items of ``ports`` are compared with the interfaces of theirs. A
    flat file with the columns ``host`` and ``port`` is treated alike.
+4. With ``--create``, the same entries also create what is missing: the printer, and the ports that Infrahub lacks.
 
 ``fits`` then decides which of the other columns are mapped.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from ledger.core.schema import Kind, Relationship
 from ledger.infrahub.nodes import ObservedObject
 from ledger.plan.keys import get_candidate_keys
-from producers.config.model import EntryTable
+from producers.config.model import EntryTable, FilterTable
 from producers.config.paths import KEY_COLUMN, PARENT_COLUMN, VALUE_COLUMN, WHOLE_ROW
-from producers.planner.extract.mapping import format_row_set
 from producers.scaffold.catalog import Column, Table, find_synonyms, list_nouns, load_vocabulary, stem
-from producers.scaffold.draft import Expression, Field, Row
+from producers.scaffold.draft import DraftEntry, Expression, Field, Row
 from producers.scaffold.existing import ExistingObjects, Keys, Match, Target, is_label, is_most, read_text
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.schema import SYSTEM_GENERICS
-from producers.scaffold.tables import describe_export, list_items, list_nested_tables
+from producers.scaffold.schema import SYSTEM_GENERICS, Schema
+from producers.scaffold.tables import describe_file, list_items, list_nested_tables
 
 _MIN_DISTINCT_SHARE = 0.75
 """The share of a column's values that must differ for it to identify rows. A sheet may list a device twice."""
-
-
-@dataclass(frozen=True, slots=True)
-class EnrichingTable:
-    """An enrichment: some rows, and a kind of which they describe existing objects.
-
-    Attributes:
-        key: The fields that find a row's object.
-        node_ids: The object for the index of each row that has one of this kind.
-        written: Its entry in the file that is being updated, if it has one.
-    """
-
-    table: Table
-    rows: Sequence[Row]
-    kind: str
-    key: Sequence[Field]
-    node_ids: Mapping[int, str]
-    written: EntryTable | None = None
-
-    @property
-    def row_set(self) -> str:
-        """The name of its rows, such as ``hosts[ports]``."""
-        return format_row_set(self.table.endpoint, [self.table.for_each] if self.table.for_each else [])
-
-    def describe(self) -> str:
-        """Return a line such as "hosts[ports]=InterfacePhysical, by ifName (match: interface)"."""
-        columns = []
-        for part in self.key:
-            if part.column is not None:
-                columns.append(f"{part.column.name} (match: {part.match})" if part.match else part.column.name)
-        return f"{self.row_set}={self.kind}, by {' and '.join(columns) or KEY_COLUMN}"
 
 
 class _Layout:
@@ -83,7 +53,7 @@ class _Layout:
         self.rows = rows
         self.keys: dict[Column, Keys] = {}
         for column in table.columns:
-            if column.type in ("text", "integer") and not column.many:
+            if column.type in ("text", "integer") and not column.many and not column.derived:
                 texts = map(read_text, Expression.from_column(column).evaluate(rows))
                 self.keys[column] = {index: (text,) for index, text in enumerate(texts) if text}
         self.distinct = [column for column, keys in self.keys.items() if _is_distinct(keys)]
@@ -104,6 +74,12 @@ class _Layout:
                 self.first = column
                 break
 
+    def allows(self, column: Column, field: str) -> bool:
+        """Return whether the user has given neither a column to another field, nor the field to another column."""
+        if column.only_field:
+            return column.only_field == field
+        return all(other.only_field != field for other in self.table.columns)
+
     def list_children(self, parent: Column) -> list[Column]:
         """Return the columns that can name a row's object within a parent, as ``port`` does within ``host``."""
         columns = list(self.keys)
@@ -121,34 +97,60 @@ class _Layout:
 
 
 class EnrichmentFinder:
-    """Compares the tables of a source of files with the objects of a destination."""
+    """Compares files with the objects of a destination. ``added`` and ``creates`` are the user's options."""
 
-    def __init__(self, inventory: Inventory, existing: ExistingObjects) -> None:
+    def __init__(
+        self, inventory: Inventory, existing: ExistingObjects, added: Mapping[str, str], *, creates: bool
+    ) -> None:
         self._inventory = inventory
         self._existing = existing
         self._schema = existing.schema
+        self._added = added
+        self._creates = creates
 
-    async def find(self, table: Table, paired: Kind | None = None) -> list[EnrichingTable]:
-        """Return an enrichment for each kind that the rows of a table, or their nested tables, describe.
+    async def find(self, table: Table, paired: Kind | None = None) -> list[DraftEntry]:
+        """Return an entry, with only its identifiers, for each kind that a table or its nested tables describe.
 
-        Most rows must match an object. If the user has ``paired`` the table with a kind, one row is enough.
+        Most rows or objects must match. If the user has ``paired`` the table with a kind, one is enough.
 
         Raises:
             DestinationReadError: The destination cannot be read.
         """
-        rows = self._inventory.read(table.endpoint)
-        layout = _Layout(describe_export(self._inventory, table, rows), rows)
+        layout = _Layout(table, self._inventory.read(table.endpoint))
         targets = self._select_targets(layout, paired)
         needs_most = paired is None
 
         if children := await self._find_children(layout, targets, needs_most=needs_most):
             return children
-        if match := await self._identify(layout, targets, needs_most=needs_most):
-            return [*_list_enrichments(layout, match), *await self._find_nested(layout, match)]
-        # The pair may name the kind of the nested rows, as for a file with the ports of each host.
-        if paired and (match := await self._identify(layout, self._existing.targets, needs_most=False)):
-            return await self._find_nested(layout, match, paired)
+        # The rows may be mere hosts, as in a file with the ports of each. A pair then names the kind of those.
+        hosts = await self._identify(layout, targets, needs_most=needs_most)
+        if hosts is not None:
+            creates = self._creates and [column.name for column in table.columns] != [KEY_COLUMN]
+            return [*self._start_entries(layout, hosts, creates=creates), *await self._find_nested(layout, hosts)]
+        if paired and (hosts := await self._identify(layout, self._existing.targets, needs_most=False)):
+            nested = await self._find_nested(layout, hosts, paired)
+            bare = _Layout(table.model_copy(update={"columns": (hosts.column,)}), layout.rows)
+            return [*self._start_entries(bare, hosts, creates=False), *nested] if nested else []
         return []
+
+    def restore(self, table: Table, written: EntryTable, found: Sequence[DraftEntry]) -> DraftEntry:
+        """Return the start of an entry that the user has. It keeps its identifiers, however many rows match today."""
+        rows = self._inventory.read(table.endpoint)
+        for path in written.for_each:
+            rows, _ = list_items(rows, path)
+            table = describe_file(self._inventory, table.model_copy(update={"for_each": path}), rows, self._added)
+        entry = DraftEntry(table, self._schema.parsed.kinds[written.name], rows, is_update_only=True)
+        for today in found:
+            if (today.row_set, today.kind) == (entry.row_set, entry.kind):
+                entry.rows_by_node = today.rows_by_node
+
+        columns = {Expression.from_column(column).text: column for column in table.columns}
+        fields = {item.name: item for item in written.fields}
+        for name in written.identifiers or ():
+            if (item := fields.get(name)) and item.mapping is not None:
+                value, column = Expression(item.mapping, is_path=True), columns.get(item.mapping)
+                _add_identifier(entry, Field(name, value, column, item.reference, item.reference_by, match=item.match))
+        return entry
 
     def _select_targets(self, layout: _Layout, paired: Kind | None) -> list[Target]:
         """Return the targets that the rows may describe. Those that the table's name suggests come first."""
@@ -183,7 +185,7 @@ class EnrichmentFinder:
         own, others = [], []
         for column in layout.distinct:
             for target in targets:
-                if target.parent is not None:
+                if target.parent is not None or not layout.allows(column, target.attribute.name):
                     continue
                 if self._names_own_object(layout, column, target):
                     own.append((column, target))
@@ -191,7 +193,7 @@ class EnrichmentFinder:
                     others.append((column, target))
 
         matches = await self._match_all(layout, own, needs_most=needs_most)
-        if not matches and not needs_most:
+        if not matches and not needs_most and not self._creates:
             matches = await self._match_all(layout, others, needs_most=False)
         if not matches:
             return None
@@ -209,7 +211,7 @@ class EnrichmentFinder:
         """Return whether the objects that a column matches would be the rows' own, and not their peers."""
         attribute = target.attribute.name
         is_named_after = self._schema.is_named_after(column, target.kinds[0], attribute)
-        if is_label(attribute):  # A serial number is the row's own, wherever it stands.
+        if is_label(attribute) or column.only_field:  # A serial number is the row's own, wherever it stands.
             return is_named_after
 
         is_first = column == layout.first
@@ -236,9 +238,7 @@ class EnrichmentFinder:
                 matches.append(match)
         return matches
 
-    async def _find_children(
-        self, layout: _Layout, targets: Sequence[Target], *, needs_most: bool
-    ) -> list[EnrichingTable]:
+    async def _find_children(self, layout: _Layout, targets: Sequence[Target], *, needs_most: bool) -> list[DraftEntry]:
         """Return the enrichments by the best pair of columns, such as ``host`` and ``port``."""
         found = []
         for target in targets:
@@ -250,16 +250,18 @@ class EnrichmentFinder:
                     continue
                 for child in layout.list_children(column):
                     match = await self._match_within(layout, child, target, parents.nodes, needs_most=needs_most)
-                    if match and (not needs_most or is_most(len(match.nodes), len(layout.rows))):
-                        found.append(_list_enrichments(layout, match, parents.build_link(target.parent)))
+                    if match and (not needs_most or self._existing.covers_most(match, len(layout.rows))):
+                        link = parents.build_link(target.parent)
+                        link = _spell_as_existing(link, parents, layout.rows) if self._creates else link
+                        found.append(self._start_entries(layout, match, link, creates=self._creates))
         return max(found, key=_count_rows, default=[])
 
-    async def _find_nested(self, layout: _Layout, hosts: Match, paired: Kind | None = None) -> list[EnrichingTable]:
+    async def _find_nested(self, layout: _Layout, hosts: Match, paired: Kind | None = None) -> list[DraftEntry]:
         """Return the enrichments by the items of each nested table."""
         enrichments = []
         for table in list_nested_tables(layout.table, layout.rows):
             items, row_indexes = list_items(layout.rows, table.for_each)
-            nested = _Layout(describe_export(self._inventory, table, items), items)
+            nested = _Layout(describe_file(self._inventory, table, items, self._added), items)
             parents = {item: hosts.nodes[row] for item, row in enumerate(row_indexes) if row in hosts.nodes}
             found = []
             for target in self._select_targets(nested, paired):
@@ -267,20 +269,22 @@ class EnrichmentFinder:
                     continue
                 if set(hosts.kinds).isdisjoint(self._schema.parsed.concrete_kinds(target.parent.peer)):
                     continue
-                link = _link_to_parent(hosts, target.parent, by_name=table.for_each == WHOLE_ROW or paired is not None)
+                is_by_name = not self._creates and (table.for_each == WHOLE_ROW or paired is not None)
+                link = _link_to_parent(hosts, target.parent, by_name=is_by_name)
                 for column in nested.keys:
                     if match := await self._match_within(nested, column, target, parents, needs_most=paired is None):
-                        found.append(_list_enrichments(nested, match, link))
+                        found.append(self._start_entries(nested, match, link, creates=self._creates))
             if found:
-                best = max(found, key=_count_rows)
-                enrichments += best
-            elif paired is None and table.for_each == VALUE_COLUMN:
+                enrichments += max(found, key=_count_rows)
+            elif self._creates and items and (entry := self._start_new_items(nested, hosts, paired)):
+                enrichments.append(entry)
+            elif paired is None and not self._creates and table.for_each == VALUE_COLUMN:
                 enrichments += await self._find_hosts_again(nested, hosts, parents)
         return enrichments
 
     async def _find_hosts_again(
         self, items: _Layout, hosts: Match, parents: Mapping[int, ObservedObject]
-    ) -> list[EnrichingTable]:
+    ) -> list[DraftEntry]:
         """Return the enrichments by items that describe their own host, as in ``{"sw1": [{"hostname": "sw1"}]}``.
 
         Only the name shows that. A host's only item could also be its power supply, or its neighbour.
@@ -288,8 +292,43 @@ class EnrichmentFinder:
         match = await self._identify(items, [hosts.target], needs_most=True)
         if match is None or any(parents.get(index) is not node for index, node in match.nodes.items()):
             return []
-        key = [_read_from_parent(hosts.build_field(), hosts.column)]
-        return [replace(enrichment, key=key) for enrichment in _list_enrichments(items, match)]
+        entries = self._start_entries(items, match, creates=False)
+        for entry in entries:
+            entry.fields[hosts.target.attribute.name] = _read_from_parent(hosts.build_field(), hosts.column)
+        return entries
+
+    def _start_new_items(self, items: _Layout, hosts: Match, paired: Kind | None) -> DraftEntry | None:
+        """Return the entry for items of which none exists, if their kind is identified within such a host."""
+        for kind in [paired] if paired else list_named_kinds(items.table, self._schema):
+            entry = DraftEntry(items.table, kind, items.rows)
+            for name, link in kind.relationships.items():
+                if name in entry.key_fields and hosts.kinds[0] in self._schema.parsed.concrete_kinds(link.peer):
+                    _add_identifier(entry, _link_to_parent(hosts, link, by_name=False))
+                    return entry
+        return None
+
+    def _start_entries(self, layout: _Layout, match: Match, *parent: Field, creates: bool) -> list[DraftEntry]:
+        """Return an entry for each kind that the rows match. If they may create, the most frequent kind does."""
+        rows_per_node = Counter(node.id for node in match.nodes.values())
+        entries = []
+        for kind in match.kinds:
+            entry = DraftEntry(layout.table, self._schema.parsed.kinds[kind], layout.rows, is_update_only=True)
+            for part in (*parent, match.build_field()):
+                _add_identifier(entry, part)
+            for index, node in match.nodes.items():
+                if node.kind == kind and rows_per_node[node.id] == 1:  # Two rows for one object write nothing.
+                    entry.rows_by_node[node.id] = layout.rows[index]
+            entries.append(entry)
+        if not creates:
+            return entries
+
+        main, key = max(entries, key=lambda entry: len(entry.rows_by_node)), match.build_field()
+        main.is_update_only = False
+        main.fields[key.name] = _spell_as_existing(key, match, layout.rows)
+        if others := [layout.rows[index] for index, node in match.nodes.items() if node.kind != main.kind.kind]:
+            names = list(dict.fromkeys(key.value.evaluate(others)))
+            main.add_filter(FilterTable(field=match.column.name, operation="not in", value=names))
+        return [main]
 
     async def _match_within(
         self,
@@ -301,6 +340,8 @@ class EnrichmentFinder:
         needs_most: bool,
     ) -> Match | None:
         keys = {index: (parents[index].id, *key) for index, key in layout.keys[column].items() if index in parents}
+        if not layout.allows(column, target.attribute.name):
+            return None
         if not _is_distinct(keys) or not is_most(len(keys), len(parents)):
             return None
         return await self._existing.match(column, target, keys, needs_most=needs_most)
@@ -311,7 +352,7 @@ def _is_distinct(keys: Keys) -> bool:
 
 
 def _is_among(column: Column, names: Sequence[str]) -> bool:
-    return stem(column.name) in map(stem, names)
+    return stem(column.only_field or column.name) in map(stem, names)
 
 
 def _is_host_name(column: Column) -> bool:
@@ -342,50 +383,30 @@ def _read_from_parent(field: Field, column: Column) -> Field:
     return replace(field, value=Expression(path, is_path=True), column=None)
 
 
-def _list_enrichments(layout: _Layout, match: Match, *parent: Field) -> list[EnrichingTable]:
-    enrichments = []
-    for kind in match.kinds:
-        node_ids = {index: node.id for index, node in match.nodes.items() if node.kind == kind}
-        enrichments.append(EnrichingTable(layout.table, layout.rows, kind, [*parent, match.build_field()], node_ids))
-    return enrichments
+def _add_identifier(entry: DraftEntry, field: Field) -> None:
+    entry.identifiers += (field.name,)
+    entry.fields[field.name] = field
 
 
-def _count_rows(enrichments: Sequence[EnrichingTable]) -> int:
-    return sum(len(enrichment.node_ids) for enrichment in enrichments)
+def _spell_as_existing(field: Field, match: Match, rows: Sequence[Row]) -> Field:
+    """Return an identifier for an entry that creates, and so compares exactly: ``Gi0/1`` must not be a second port."""
+    if match.rule is None:
+        return field
+    cells = field.value.evaluate(rows)
+    names = {cells[index]: node.attributes[match.target.attribute.name] for index, node in match.nodes.items()}
+    value = Expression(f"{names!r}.get({field.value}, {field.value})")
+    return replace(field, value=value, match=None, comments=["Existing objects keep the names that they have."])
 
 
-def keep_enrichments(
-    table: Table, inventory: Inventory, entries: Sequence[EntryTable], found: Sequence[EnrichingTable]
-) -> list[EnrichingTable]:
-    """Return the enrichments of a table whose ``entries`` only update, however many of its rows match today.
-
-    Each entry keeps its identifiers. The others that were ``found`` today are added, unless none confirms an entry.
-    """
-    new = {(item.table.for_each, item.kind): item for item in found}
-    kept = []
-    for entry in entries:
-        if len(entry.for_each) > 1:
-            continue
-        for_each = entry.for_each[0] if entry.for_each else ""
-        rows = inventory.read(table.endpoint)
-        if for_each:
-            rows, _ = list_items(rows, for_each)
-        described = describe_export(inventory, table.model_copy(update={"for_each": for_each}), rows)
-        today = new.pop((for_each, entry.name), None)
-        node_ids = today.node_ids if today else {}
-        kept.append(EnrichingTable(described, rows, entry.name, _read_key(entry, described), node_ids, entry))
-    is_confirmed = len(new) < len(found)
-    return [*kept, *new.values()] if is_confirmed else kept
+def _count_rows(entries: Sequence[DraftEntry]) -> int:
+    return sum(len(entry.rows_by_node) for entry in entries)
 
 
-def _read_key(entry: EntryTable, table: Table) -> list[Field]:
-    columns = {column.name: column for column in table.columns}
-    fields = {item.name: item for item in entry.fields}
-    key = []
-    for name in entry.identifiers or ():
-        item = fields.get(name)
-        if item is not None and item.mapping is not None:
-            value = Expression(item.mapping, is_path=True)
-            column = columns.get(item.mapping) or columns.get(item.mapping.removesuffix(".value"))
-            key.append(Field(name, value, column, item.reference, item.reference_by, match=item.match))
-    return key
+def list_named_kinds(table: Table, schema: Schema) -> list[Kind]:
+    """Return the kinds that a table may be named after, also loosely: ``ports`` can be physical interfaces."""
+    vocabulary = load_vocabulary()
+    nouns = list_nouns(table.name)
+    for noun, synonyms in (*vocabulary.kinds.items(), *vocabulary.loose_kinds.items()):
+        if stem(table.name) in map(stem, synonyms):
+            nouns += list_nouns(noun)
+    return [kind for noun in nouns for kind in schema.kinds if noun in schema.list_kind_names(kind)]

@@ -18,7 +18,7 @@ from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 from producers.scaffold.attributes import AttributeMapper
 from producers.scaffold.catalog import Table
 from producers.scaffold.draft import DraftEntry, UnmappableError, has_data
-from producers.scaffold.fits import ColumnSelection, draft_enrichment
+from producers.scaffold.fits import map_clear_fits, remove_prefixes
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.links import LinkMapper
 from producers.scaffold.pairing import Overrides, Pair, choose_pairs, list_candidates
@@ -112,7 +112,7 @@ class Trial:
     """Drafts entries to see whether their kinds fit. A pair is only tried again if the kinds of its peers change.
 
     A kind fits if its mandatory fields and its key can be filled. With ``can_extend``, it must also neither lose many
-    rows nor need a placeholder for most, because a new kind does neither.
+    rows nor need a placeholder for most, because a new kind does neither. A file gets none in any case.
 
     ``complete`` returns the schema and the pairs as they would be with the new kinds and keys that go with some pairs.
     """
@@ -134,7 +134,7 @@ class Trial:
         schema, pairs = self._complete(proposed)
         started = [_start_entry(self._inventory, pair, pairs) for pair in pairs]
         attributes = AttributeMapper(self._inventory, schema, self._can_extend)
-        links = LinkMapper(schema, started, by_name=not self._inventory.catalog.tables, can_extend=self._can_extend)
+        links = LinkMapper(schema, started, by_name=self._inventory.has_files, can_extend=self._can_extend)
         faults = []
         for pair, entry in zip(pairs, started, strict=True):
             if pair.is_settled:
@@ -151,17 +151,15 @@ class Trial:
         offered = len(entry.rows)
         try:
             derived = _fill_entry(entry, attributes, links)
-            _choose_identifiers(entry)
         except UnmappableError as reason:
             return str(reason)
-        if not self._can_extend:  # Any kind is better than none.
+        if not self._can_extend or self._inventory.has_files:  # Any kind is better than none.
             return ""
 
         lost = offered - _count_complete_rows(entry)
         if lost > offered * _MAX_LOST_SHARE:
             return f"{entry.kind.kind} cannot take {lost:,} of the {format_count(offered, 'row')}"
-        placeholders = derived if self._inventory.catalog.tables else []  # A file names its peers itself.
-        for name in _list_placeholder_fields(entry, placeholders):
+        for name in _list_placeholder_fields(entry, derived):
             made_up = sum(isinstance(peer, str) for peer in entry.evaluate(name))  # A real peer is a nested row.
             if made_up > offered / 2:
                 return f"{entry.kind.kind} would need a placeholder for {name}"
@@ -206,30 +204,24 @@ def _list_placeholder_fields(entry: DraftEntry, derived: Sequence[DraftEntry]) -
     ]
 
 
-def draft_entries(
-    inventory: Inventory,
-    pairs: Sequence[Pair],
-    selections: Sequence[ColumnSelection],
-    schema: Schema,
-    *,
-    can_extend: bool,
-) -> MappingDraft:
-    """Return the entries of the enrichments, and of all pairs that can be mapped, each after its derived peers."""
+def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *, can_extend: bool) -> MappingDraft:
+    """Return the entries of all pairs that can be mapped, each after its derived peers."""
     started = [_start_entry(inventory, pair, pairs) for pair in pairs]
     attributes = AttributeMapper(inventory, schema, can_extend)
-    entries = [draft_enrichment(selection, attributes) for selection in selections]
-    links = LinkMapper(schema, [*entries, *started], by_name=not inventory.catalog.tables, can_extend=can_extend)
+    links = LinkMapper(schema, started, by_name=inventory.has_files, can_extend=can_extend)
 
+    entries: list[DraftEntry] = []
     mappable: list[Pair] = []
     reasons: dict[str, list[str]] = {}
     for pair, entry in zip(pairs, started, strict=True):
         try:
             derived = _fill_entry(entry, attributes, links)
-            entry.identifiers = _choose_identifiers(entry)
         except UnmappableError as reason:
             reasons.setdefault(pair.table.endpoint, []).append(str(reason))
         else:
-            if inventory.has_repeated_ids(pair.table.endpoint):
+            if inventory.has_files:
+                map_clear_fits(entry, attributes)
+            if not pair.table.for_each and inventory.has_repeated_ids(pair.table.endpoint):
                 _replace_row_ids(entry, derived)
             entries += [*derived, entry]
             mappable.append(pair)
@@ -237,20 +229,24 @@ def draft_entries(
         return MappingDraft(entries, reasons, mappable)
 
     # The entries may refer to the kinds that failed, so start again without those.
-    retry = draft_entries(inventory, mappable, selections, schema, can_extend=can_extend)
+    retry = draft_entries(inventory, mappable, schema, can_extend=can_extend)
     for endpoint, further in retry.reasons.items():
         reasons.setdefault(endpoint, []).extend(further)
     return replace(retry, reasons=reasons)
 
 
 def _fill_entry(entry: DraftEntry, attributes: AttributeMapper, links: LinkMapper) -> list[DraftEntry]:
-    """Add an entry's fields, and return the entries of the peers that it derives."""
+    """Add the fields and identifiers with which an entry creates, and return the entries of its derived peers."""
+    if entry.is_update_only:
+        return []
     attributes.map_attributes(entry)
-    if not attributes.inventory.catalog.tables:  # A row of a file that is left out must make no peers.
+    if attributes.inventory.has_files:  # A row of a file that is left out must make no peers.
         attributes.fill_mandatory(entry)
-        return links.map_relationships(entry)
-    derived = links.map_relationships(entry)
-    attributes.fill_mandatory(entry)
+        derived = links.map_relationships(entry)
+    else:
+        derived = links.map_relationships(entry)
+        attributes.fill_mandatory(entry)
+    entry.identifiers = _choose_identifiers(entry)
     return derived
 
 
@@ -262,7 +258,14 @@ def _replace_row_ids(entry: DraftEntry, derived: Sequence[DraftEntry]) -> None:
 
 
 def _start_entry(inventory: Inventory, pair: Pair, pairs: Sequence[Pair]) -> DraftEntry:
+    if found := pair.found:  # Each draft changes its own copy.
+        fields = {name: replace(item) for name, item in found.fields.items()}
+        return replace(
+            found, kind=pair.kind, fields=fields, filters=[*found.filters], comments=[], doubts={**found.doubts}
+        )
     entry = DraftEntry(pair.table, pair.kind, inventory.read(pair.table.endpoint))
+    if inventory.has_files:
+        remove_prefixes(entry, inventory.catalog.prefix)
     for condition in _build_filters(pair, pairs):
         entry.add_filter(condition)
     if pair.guess:

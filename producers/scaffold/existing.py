@@ -6,7 +6,6 @@ of a device is one *target*. Compared with it as host names, the rows 0 and 1 ea
 
 from __future__ import annotations
 
-import ipaddress
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -69,8 +68,8 @@ class _KeyFields(NamedTuple):
 def _list_targets(schema: Schema, counts: Mapping[str, int]) -> list[Target]:
     """Return the ways to find the objects of the kinds that have any. In each, the largest kind comes first."""
     related: dict[tuple[str, _KeyFields], list[Kind]] = defaultdict(list)
-    for kind in sorted(schema.kinds, key=lambda kind: -counts[kind.kind]):
-        if not counts[kind.kind]:
+    for kind in sorted(schema.kinds, key=lambda kind: -counts.get(kind.kind, 0)):
+        if not counts.get(kind.kind):
             continue
         for key in dict.fromkeys(_list_keys(kind)):
             definer = schema.find_definer(kind, key.attribute)
@@ -140,22 +139,32 @@ class ExistingObjects:
         self.schema = schema
         self.reader = reader
         self.targets = _list_targets(schema, counts)
-        self._counts = counts
+        self.counts = counts
         self._objects: dict[tuple[str, _KeyFields], list[ObservedObject]] = {}
         self._indexes: dict[tuple[str, _KeyFields, MatchRule | None], SpellingIndex[ObservedObject]] = {}
 
     async def match(self, column: Column, target: Target, keys: Keys, *, needs_most: bool = True) -> Match | None:
-        """Return the match by the weakest rule that finds the most objects, or None if too few keys have one."""
-        if needs_most and not await self._is_promising(target, keys):
-            return None
+        """Return the match by the weakest rule that finds the most objects, if there is one.
+
+        With ``needs_most``, most keys must find an object, or most objects must be found, as after a pilot of one site.
+        """
+        objects = sum(self.counts[kind.kind] for kind in target.kinds)
+        if needs_most:  # The strongest rule finds what the others do, so it can rule a column out.
+            step = min(objects, len(keys)) // _SAMPLE_SIZE + 1
+            sample = dict(enumerate(set(list(keys.values())[::step])))
+            if not await self._find_nodes(target, target.rules[-1], sample):
+                return None
         best = Match(column, target, None, {})
         for rule in target.rules:
             nodes = await self._find_nodes(target, rule, keys)
             if len(nodes) > len(best.nodes):
                 best = Match(column, target, rule, nodes)
-        if needs_most and not is_most(len(best.nodes), len(keys)):
-            return None
-        return best if best.nodes else None
+        return best if best.nodes and (not needs_most or self.covers_most(best, len(keys))) else None
+
+    def covers_most(self, match: Match, rows: int) -> bool:
+        """Return whether a match has most of a number of rows, or most objects of its kinds."""
+        objects = sum(self.counts[kind] for kind in match.kinds)
+        return is_most(len(match.nodes), rows) or is_most(match.count_objects(), objects)
 
     async def match_peers(self, column: Column, peer: str, keys: Keys, *, needs_most: bool = True) -> Match | None:
         """Return the match of a column with the keys of a kind or a generic, as a reference spells them."""
@@ -168,19 +177,6 @@ class ExistingObjects:
             if match is not None:
                 return match
         return None
-
-    async def _is_promising(self, target: Target, keys: Keys) -> bool:
-        """Return whether most keys could match, without reading or comparing more than it takes to tell."""
-        objects = sum(self._counts[kind.kind] for kind in target.kinds)
-        if not is_most(objects, len(set(keys.values()))):
-            return False
-        step = len(keys) // _SAMPLE_SIZE + 1
-        sample = dict(list(keys.items())[::step])
-        if target.is_address and not any(_is_address(key[-1]) for key in sample.values()):
-            return False
-        # The strongest rule finds what the others do. A sample can be unlucky, so it need only come close.
-        found = await self._find_nodes(target, target.rules[-1], sample)
-        return is_most(len(found) * 2, len(sample))
 
     async def _find_nodes(self, target: Target, rule: MatchRule | None, keys: Keys) -> dict[int, ObservedObject]:
         """Return the object of each key that fits exactly one, in the first of the target's kinds that has it."""
@@ -261,11 +257,3 @@ def is_label(name: str) -> bool:
 def _is_key(kind: Kind, attribute: Attribute) -> bool:
     keys = get_candidate_keys(kind)
     return bool(keys) and [path.field for path in keys[0]] == [attribute.name]
-
-
-def _is_address(text: str) -> bool:
-    try:
-        ipaddress.ip_interface(text)
-    except ValueError:
-        return False
-    return True

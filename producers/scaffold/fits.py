@@ -1,4 +1,4 @@
-"""Choosing the columns that an entry with ``update_only`` maps: those that clearly fit the schema (ADR 0074).
+"""Choosing the columns of a file, whether it creates or only updates: those that clearly fit the schema (ADR 0095).
 
 A monitoring tool lists devices that NetBox has put in Infrahub:
 
@@ -24,30 +24,27 @@ import json
 import re
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Any
 
 from ledger.core.attribute_kinds import ValueType
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.core.schema import Attribute, Relationship
 from ledger.core.secret_names import is_community
-from ledger.core.text import escape_text, format_count, with_close_match
-from ledger.infrahub.nodes import FieldSelection, ObservedObject
+from ledger.core.text import format_count, with_close_match
+from ledger.infrahub.nodes import FieldSelection
 from ledger.plan.describe import looks_secret
 from ledger.plan.values import check_value, normal_form
 from producers.config.paths import KEY_COLUMN, PARENT_COLUMN, is_nested_name
 from producers.config.secret_names import is_secret
 from producers.config.spellings import MatchRule, read_spelling
-from producers.config.transforms import UNKNOWN_MARKERS, find_transform_paths, is_unknown
-from producers.planner.extract.cells import convert_value, parse_list_cell
-from producers.planner.extract.mapping import FieldMapping
+from producers.config.transforms import UNKNOWN_MARKERS, is_unknown
+from producers.planner.extract.cells import parse_list_cell
 from producers.scaffold.attributes import AttributeMapper
 from producers.scaffold.catalog import Column, find_synonyms, load_vocabulary, stem
-from producers.scaffold.conversions import Candidate, build_field
-from producers.scaffold.draft import DraftEntry, Expression, Field, UnmappableError, has_data
-from producers.scaffold.enrichment import EnrichingTable
+from producers.scaffold.conversions import Candidate, build_field, normalise
+from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, Row, UnmappableError, has_data
 from producers.scaffold.existing import ExistingObjects, is_most, read_text
-from producers.scaffold.inventory import Inventory
 from producers.scaffold.naming import make_plural, name_fields, split_words
 from producers.scaffold.schema import Schema, list_writable_relationships
 
@@ -57,264 +54,184 @@ ReadOwners = Callable[[Collection[str]], Awaitable[Mapping[str, Mapping[str, str
 _MAX_CORRECTIONS = 2
 """So few differences are taken for corrections, if most of the column's values fill empty fields."""
 
+_MAX_TEXT_LENGTH = 100
+"""A longer text is more likely a banner or a dump than something that people keep in an inventory."""
+
 _MAX_EXAMPLE_LENGTH = 50
 _SAMPLE_SIZE = 200
 _NEGATIVE_NUMBER = re.compile(r"-\d+([.,]\d+)?")
 _URL_WITH_SECRET = re.compile(r":\S*@|://\S+[/?]\S")  # A login, or a path that may be the key of a webhook.
 
 
-@dataclass(slots=True)
-class ColumnSelection:
-    """What becomes of the columns of an enrichment.
+async def compare_with_existing(entry: DraftEntry, existing: ExistingObjects, read_owners: ReadOwners) -> None:
+    """Give an entry the values that its objects have and, if it only updates, the links that clearly fit.
 
-    Attributes:
-        fields: The fields that are mapped, apart from the key.
-        added: The columns that the user has asked for, and that are not among the ``fields``.
-        taken: The fields that those cannot have.
-        others: The columns that are only comments.
-        doubts: Why a column that is named after a field is not mapped, as a clause, by the column's name.
+    Raises:
+        DestinationReadError: The destination cannot be read.
     """
+    kind = entry.kind
+    links = [link.name for link in list_writable_relationships(kind)]
+    candidates = _list_candidates(existing.schema, entry, [*_list_writable_attributes(entry), *links])
+    names = sorted({name for _, name in candidates})
+    attributes = [name for name in names if name in kind.attributes]
+    single = [name for name in names if name in links and kind.relationships[name].cardinality == "one"]
+    owners = await read_owners(entry.rows_by_node.keys())
 
-    enrichment: EnrichingTable
-    fields: list[Field] = field(default_factory=list)
-    added: list[Column] = field(default_factory=list)
-    taken: set[str] = field(default_factory=set)
-    others: list[Column] = field(default_factory=list)
-    doubts: dict[str, str] = field(default_factory=dict)
+    entry.present = {name: {} for name in names}
+    async for node in existing.reader.read(kind.kind, FieldSelection(attributes, one=single)):
+        for name, value in node.attributes.items():
+            is_unset = value == kind.attributes[name].default and name not in owners.get(node.id, {})
+            if has_data(value) and not is_unset:
+                entry.present[name][node.id] = normal_form(kind.attributes[name], value, kind="")
+        for name, peer in node.one.items():
+            if peer is not None:
+                entry.present[name][node.id] = peer.id
 
-    def count_values(self) -> int:
-        """Return the number of columns whose values it writes."""
-        return len(self.fields) + len(self.added)
+    for column, name in candidates:
+        if name not in links or not entry.is_update_only or name in entry.fields or entry.reads(column):
+            continue
+        try:
+            owner = next((fields[name] for fields in owners.values() if name in fields), None)
+            if owner and not column.is_added:
+                raise UnmappableError(f"{owner} owns the link {name}")
+            entry.fields[name] = await _fit_link(entry, column, kind.relationships[name], existing)
+        except UnmappableError as doubt:
+            entry.doubts.setdefault(column.name, str(doubt))
 
 
-class ColumnSelector:
-    """Compares the columns of one enrichment with the fields of its kind, and with the values of its objects."""
-
-    def __init__(
-        self, enrichment: EnrichingTable, inventory: Inventory, existing: ExistingObjects, read_owners: ReadOwners
-    ) -> None:
-        self._enrichment = enrichment
-        self._inventory = inventory
-        self._existing = existing
-        self._schema = existing.schema
-        self._read_owners = read_owners
-        self._kind = existing.schema.parsed.kinds[enrichment.kind]
-        self._entry = DraftEntry(enrichment.table, self._kind, enrichment.rows, is_update_only=True)
-        # Two rows that fit one object write nothing, so they are no evidence either.
-        rows_per_node = Counter(enrichment.node_ids.values())
-        self._rows = {}
-        for index, node_id in enrichment.node_ids.items():
-            if rows_per_node[node_id] == 1:
-                self._rows[node_id] = enrichment.rows[index]
-        self._objects: dict[str, ObservedObject] = {}
-        self._owners: Mapping[str, Mapping[str, str]] = {}
-
-    async def select(self, added: Collection[str]) -> ColumnSelection:
-        """Decide about each column. ``added`` has the names of those that the user has asked for.
-
-        Raises:
-            DestinationReadError: The destination cannot be read.
-        """
-        enrichment = self._enrichment
-        selection = ColumnSelection(enrichment, taken=self._entry.key_fields)  # It never renames.
-        selection.taken.update(part.name for part in enrichment.key)
-        mapped = {part.column.name for part in enrichment.key if part.column}
-        for name, read in _list_read_columns(enrichment).items():
-            if read.isdisjoint(added):
-                selection.taken.add(name)
-                mapped.update(read)
-
-        columns = _remove_prefixes(enrichment, self._inventory.catalog.prefix)
-        candidates = self._list_candidates(columns, selection)
-        await self._read_objects({target.name for _, target in candidates})
-        wanted = {target.name for column, target in candidates if column.name in added}
-        for column, target in candidates:
-            is_added = column.name in added
-            if column.name in mapped or target.name in selection.taken or (target.name in wanted and not is_added):
+async def drop_dangling_links(entries: Sequence[DraftEntry], existing: ExistingObjects) -> None:
+    """Remove the optional links of new objects to peers that neither exist nor come from the source."""
+    kinds = {name for entry in entries for name in (entry.kind.kind, *entry.kind.inherit_from)}
+    for entry in entries:
+        for name, link in entry.kind.relationships.items():
+            column = entry.fields[name].column if name in entry.fields else None
+            if entry.is_update_only or column is None or column.is_added or not link.optional or link.peer in kinds:
                 continue
             try:
-                if isinstance(target, Relationship):
-                    fit = await self._fit_link(column, target, is_added=is_added)
-                else:
-                    fit = self._fit_attribute(column, target)
+                await _fit_link(entry, column, link, existing)
             except UnmappableError as doubt:
-                selection.doubts.setdefault(column.name, str(doubt))
-                continue
-            selection.fields.append(fit)
-            selection.taken.add(target.name)
-            selection.doubts.pop(column.name, None)
-            mapped.add(column.name)
-        positions = {column.name: position for position, column in enumerate(columns)}
-        selection.fields.sort(key=lambda fit: positions[fit.column.name] if fit.column else 0)
+                entry.doubts[column.name] = str(doubt)
+                del entry.fields[name]
 
-        for column in columns:
-            if column.name in mapped:
-                continue
-            if column.name in added:
-                selection.added.append(column)
-            else:
-                selection.others.append(column)
-        return selection
 
-    def _list_candidates(
-        self, columns: Sequence[Column], selection: ColumnSelection
-    ) -> list[tuple[Column, Attribute | Relationship]]:
-        """Return each column with each free field that it is named after. Equal names come before synonyms."""
-        attributes = [item for item in self._kind.attributes.values() if not item.read_only and not item.is_secret]
-        targets: list[Attribute | Relationship] = [*attributes, *list_writable_relationships(self._kind)]
-        candidates = []
-        for target in targets:
-            names = self._schema.list_field_names(self._kind, target.name)
-            for column in columns:
-                if target.name not in selection.taken and not names.isdisjoint(column.list_names()):
-                    candidates.append((column, target))
-        return sorted(candidates, key=lambda pair: stem(pair[0].homes[0]) != stem(pair[1].name))
+async def _fit_link(entry: DraftEntry, column: Column, link: Relationship, existing: ExistingObjects) -> Field:
+    """Return the field that fills a relationship with existing peers, or raise ``UnmappableError`` with the doubt."""
+    cell = Expression.from_column(column)
+    names = []
+    for value in cell.evaluate(_list_filled_rows(entry, column, [])):
+        items = parse_list_cell(value.strip()) if link.cardinality == "many" and isinstance(value, str) else value
+        names += items if link.cardinality == "many" and isinstance(items, list) else [items]
+    keys = {index: (str(name).strip(),) for index, name in enumerate(names)}
+    peers = await existing.match_peers(column, link.peer, keys)
+    if peers is None or peers.rule is not None or len(peers.nodes) < len(keys):
+        raise UnmappableError(f"not all of its values name an existing {link.peer}")
+    if not column.is_added:
+        peer_ids = {str(names[index]): peer.id for index, peer in peers.nodes.items()}
+        _require_agreement(entry, link.name, cell, lambda value: peer_ids.get(str(value)))
+    return peers.build_link(link)
 
-    async def _read_objects(self, names: Collection[str]) -> None:
-        if not names or not self._rows:
-            return
-        links = [link for link in self._kind.relationships.values() if link.name in names]
-        fields = FieldSelection(
-            [name for name in self._kind.attributes if name in names],
-            one=[link.name for link in links if link.cardinality == "one"],
-        )
-        async for item in self._existing.reader.read(self._kind.kind, fields):
-            if item.id in self._rows:
-                self._objects[item.id] = item
-        self._owners = await self._read_owners(self._objects.keys())
 
-    def _evaluate(self, mapped: Field) -> dict[str, Any]:
-        """Return the value for each object whose row has one, by node id."""
-        values = mapped.value.evaluate(self._rows[node_id] for node_id in self._objects)
-        return {node_id: value for node_id, value in zip(self._objects, values, strict=True) if has_data(value)}
+def map_clear_fits(entry: DraftEntry, mapper: AttributeMapper) -> None:
+    """Add a field for each free attribute that a column clearly fits, or that the user has asked for."""
+    for column, name in _list_candidates(mapper.schema, entry, _list_writable_attributes(entry)):
+        is_held = any(mapped.column == column and not mapped.is_lossy for mapped in entry.fields.values())
+        if is_held or name in entry.fields:
+            continue
+        attribute = entry.kind.attributes[name]
+        can_add_choices = column.is_added and mapper.can_add_choices(entry, attribute)
+        try:
+            candidate = Candidate(mapper.inventory, mapper.schema, entry, column, attribute, can_add_choices)
+            entry.fields[name] = _fit_attribute(candidate)
+        except UnmappableError as doubt:
+            entry.doubts.setdefault(column.name, str(doubt))
 
-    # Attributes
 
-    def _fit_attribute(self, column: Column, attribute: Attribute) -> Field:
-        """Return the field that fills an attribute from a column, or raise ``UnmappableError`` with the doubt."""
-        if _has_words(column.name, load_vocabulary().poll_words):
-            raise UnmappableError("it changes with each poll")
-        if _is_count(column, attribute):
-            raise UnmappableError(f"it looks like a count, and {attribute.name} is a size")
-        if _repeats_name(self._enrichment, column) and len(self._enrichment.key) > 1:
-            raise UnmappableError("it only repeats the name")  # As SNMP's description of a port does.
-        mapped, values = self._convert(column, attribute)
+def _list_writable_attributes(entry: DraftEntry) -> list[str]:
+    return [name for name, item in entry.kind.attributes.items() if not item.read_only and not item.is_secret]
 
-        present = {}
-        for node_id in values:
-            value = self._objects[node_id].attributes[attribute.name]
-            is_unset = value == attribute.default and attribute.name not in self._owners.get(node_id, {})
-            if has_data(value) and not is_unset:
-                present[node_id] = normal_form(attribute, value, kind="")
-        agreeing = _require_agreement(attribute.name, values, present)
 
-        units = [unit.lower() for unit in self._schema.list_units(self._kind, attribute.name)]
-        if _is_measurement(attribute) and not agreeing and not _has_words(column.name, units):
-            raise UnmappableError(f"nothing shows that it has the unit of {attribute.name}")
+def _list_candidates(schema: Schema, entry: DraftEntry, fields: Sequence[str]) -> list[tuple[Column, str]]:
+    """Return each column with each field that it is named after, best first. No column may change a key."""
+    candidates = []
+    for column in entry.table.columns:
+        for name in fields:
+            if schema.is_named_after(column, entry.kind, name) and name not in entry.key_fields:
+                candidates.append((column, name))
+    return sorted(candidates, key=lambda pair: (not pair[0].is_added, stem(pair[0].homes[0]) != stem(pair[1])))
+
+
+def _list_filled_rows(entry: DraftEntry, column: Column, kept: Sequence[str]) -> list[Row]:
+    """Return the rows that would write a value of a column, or raise ``UnmappableError`` if none would."""
+    rows = list(entry.rows_by_node.values()) if entry.is_update_only else entry.rows
+    cells = Expression.from_column(column).evaluate(rows)
+    filled = [row for row, cell in zip(rows, cells, strict=True) if has_data(cell) and not is_unknown(cell, kept)]
+    if not filled and not column.is_added:
+        raise UnmappableError("it has no value to write")
+    return filled
+
+
+def _fit_attribute(candidate: Candidate) -> Field:
+    """Return the field that fills an attribute from a column, or raise ``UnmappableError`` with the doubt."""
+    entry, column, attribute = candidate.entry, candidate.column, candidate.attribute
+    if _is_count(column, attribute) and not column.only_field:
+        raise UnmappableError(f"it looks like a count, and {attribute.name} is a size")
+    kept = _list_kept_markers(candidate.schema, entry, column, attribute)
+    rows = _list_filled_rows(entry, column, kept)
+    sparse = column.model_copy(update={"sparse": True})  # A host that fails in a later poll will lack it.
+    try:
+        mapped = build_field(replace(candidate, entry=replace(entry, rows=rows), column=sparse))
+        is_suitable = column.is_added or _keeps_values(candidate, mapped, rows)
+    except (UnmappableError, ApplyLedgerError):
+        is_suitable = False
+    if not is_suitable:
+        raise UnmappableError(f"its values do not suit {attribute.name}")
+    mapped.column = column
+    if column.is_added:
         return mapped
 
-    def _convert(self, column: Column, attribute: Attribute) -> tuple[Field, dict[str, Any]]:
-        """Return a field whose values suit an attribute, and those values in their normal form."""
-        plain = Field(attribute.name, Expression.from_column(column), column)
-        kept = _list_kept_markers(self._schema, self._entry, column, attribute)
-        given = {node_id: value for node_id, value in self._evaluate(plain).items() if not is_unknown(value, kept)}
-        if not given:
-            raise UnmappableError("it has no value in the rows that match")
-        if values := self._normalise(given, attribute):
-            return plain, values
-        return self._transform(column, attribute, given, kept)
-
-    def _transform(
-        self, column: Column, attribute: Attribute, given: Mapping[str, Any], kept: Sequence[str]
-    ) -> tuple[Field, dict[str, Any]]:
-        unsuitable = UnmappableError(f"its values do not suit {attribute.name}")
-        cells = Expression.from_column(column).evaluate(self._entry.rows)
-        known_rows = [row for row, cell in zip(self._entry.rows, cells, strict=True) if not is_unknown(cell, kept)]
-        entry = replace(self._entry, rows=known_rows)
-        try:
-            converted = build_field(Candidate(self._inventory, self._schema, entry, column, attribute, False))
-        except (UnmappableError, ApplyLedgerError):
-            raise unsuitable from None
-        values = self._normalise(self._evaluate(_omit_markers(converted, column, kept)), attribute)
-        if not is_most(len(values), len(given)):
-            raise unsuitable
-        if attribute.choices is not None or attribute.enum:
-            # Another word is a guess. A device that is "online" to a poller need not be "active" in the inventory.
-            labels = self._schema.list_choice_labels(self._kind, attribute.name)
-            for node_id, choice in values.items():
-                if stem(str(given.get(node_id))) not in (stem(str(choice)), stem(labels.get(choice, ""))):
-                    raise unsuitable
-        return converted, values
-
-    def _normalise(self, values: Mapping[str, Any], attribute: Attribute) -> dict[str, Any]:
-        """Return the values as a sync would compare them, or none if the attribute refuses any."""
-        mapping = FieldMapping(attribute.name, attribute=attribute)
-        normal = {}
-        for node_id, value in values.items():
-            try:
-                converted = convert_value(value, mapping, is_cell=self._inventory.yields_text)
-                normal[node_id] = normal_form(attribute, converted, kind="")
-            except ApplyLedgerError:
-                return {}
-            if check_value(attribute, normal[node_id]):
-                return {}
-        return normal
-
-    # Links
-
-    async def _fit_link(self, column: Column, relationship: Relationship, *, is_added: bool) -> Field:
-        """Return the field that fills a relationship from a column, or raise ``UnmappableError`` with the doubt."""
-        name, is_single = relationship.name, relationship.cardinality == "one"
-        for owners in self._owners.values():
-            if name in owners and not is_added:
-                raise UnmappableError(f"{owners[name]} owns the link {name}")
-
-        cells = self._evaluate(Field(name, Expression.from_column(column)))
-        given = {node_id: cell for node_id, cell in cells.items() if not is_unknown(cell)}
-        if not given:
-            raise UnmappableError("it is empty in the rows that match")
-        keys = []
-        for value in given.values():
-            is_list_cell = not is_single and self._inventory.yields_text and isinstance(value, str)
-            names = parse_list_cell(value.strip()) if is_list_cell else value
-            for item in names if isinstance(names, list) and not is_single else [names]:
-                keys.append((str(item).strip(),))
-        peers = await self._existing.match_peers(column, relationship.peer, dict(enumerate(keys)))
-        if peers is None or peers.rule is not None or len(peers.nodes) < len(keys):
-            raise UnmappableError(f"not all of its values name an existing {relationship.peer}")
-
-        if is_single and not is_added:
-            wanted, present = {}, {}
-            for index, node_id in enumerate(given):
-                wanted[node_id] = peers.nodes[index].id
-                if peer := self._objects[node_id].one[name]:
-                    present[node_id] = peer.id
-            _require_agreement(name, wanted, present)
-        return peers.build_link(relationship)
+    if changes_with_each_poll(column):
+        raise UnmappableError("it changes with each poll")
+    if _is_child(entry) and _repeats_name(entry, column):
+        raise UnmappableError("it only repeats the name")  # As SNMP's description of a port does.
+    known = _omit_markers(mapped, column, kept).value
+    agreeing = _require_agreement(entry, attribute.name, known, lambda value: normalise(candidate, value))
+    is_long = any(isinstance(text, str) and len(text) > _MAX_TEXT_LENGTH for text in mapped.value.evaluate(rows))
+    if (is_long or column.type == "longtext") and not agreeing:
+        raise UnmappableError("it is long free text")
+    units = [unit.lower() for unit in candidate.schema.list_units(entry.kind, attribute.name)]
+    if _is_measurement(attribute) and not agreeing and not _has_words(column.name, units):
+        raise UnmappableError(f"nothing shows that it has the unit of {attribute.name}")
+    return mapped
 
 
-def _require_agreement(name: str, values: Mapping[str, Any], present: Mapping[str, Any]) -> int:
-    """Return how many of the ``present`` values a column repeats, or raise ``UnmappableError`` if most differ."""
-    differing = sum(1 for node_id, value in present.items() if values[node_id] != value)
-    are_corrections = differing <= _MAX_CORRECTIONS and not is_most(differing, len(values))
-    if is_most(differing, len(present)) and not are_corrections:
-        raise UnmappableError(f"it differs from {name} in {differing:,} of {format_count(len(present), 'object')}")
-    return len(present) - differing
+def _keeps_values(candidate: Candidate, mapped: Field, rows: Sequence[Row]) -> bool:
+    """Return whether each value arrives, and means the same. A poller's "online" need not be "active"."""
+    attribute = candidate.attribute
+    labels = candidate.schema.list_choice_labels(candidate.entry.kind, attribute.name)
+    cells = Expression.from_column(candidate.column).evaluate(rows)
+    for cell, value in zip(cells, mapped.value.evaluate(rows), strict=True):
+        if mapped.is_lossy or check_value(attribute, normalise(candidate, value)):
+            return False
+        is_choice = attribute.choices is not None or bool(attribute.enum)
+        if is_choice and stem(str(cell)) not in (stem(str(value)), stem(labels.get(value, ""))):
+            return False
+    return True
 
 
-def _list_read_columns(enrichment: EnrichingTable) -> dict[str, set[str]]:
-    """Return the columns that each field of an existing entry reads, directly or through transforms."""
-    if enrichment.written is None:
-        return {}
-    origins: dict[str, set[str]] = {}
-    for transform in enrichment.written.transforms:
-        origins[transform.field] = {".".join(path) for path in find_transform_paths(transform)}
-    columns = {}
-    for item in enrichment.written.fields:
-        mapping = item.mapping or ""
-        paths = origins.get(mapping, {mapping})
-        columns[item.name] = paths | {path.removesuffix(".value") for path in paths}
-    return columns
+def _require_agreement(entry: DraftEntry, name: str, value: Expression | Constant, read: Callable[[Any], Any]) -> int:
+    """Return how many of a field's present values a column repeats, or raise ``UnmappableError`` if most differ."""
+    given = compared = differing = 0
+    for node_id, cell in zip(entry.rows_by_node, value.evaluate(entry.rows_by_node.values()), strict=True):
+        if not has_data(cell) or read(cell) is None:
+            continue
+        given += 1
+        if node_id in entry.present.get(name, {}):
+            compared += 1
+            differing += read(cell) != entry.present[name][node_id]
+    are_corrections = differing <= _MAX_CORRECTIONS and not is_most(differing, given)
+    if is_most(differing, compared) and not are_corrections:
+        raise UnmappableError(f"it differs from {name} in {differing:,} of {format_count(compared, 'object')}")
+    return compared - differing
 
 
 # Markers for an unknown value
@@ -334,34 +251,6 @@ def _list_kept_markers(schema: Schema, entry: DraftEntry, column: Column, attrib
     return sorted(real_values & UNKNOWN_MARKERS)
 
 
-def _blank_markers(schema: Schema, entry: DraftEntry, columns: Sequence[Column]) -> list[dict[str, Any]]:
-    """Return a copy of an entry's rows with null for the markers in some columns, unless they may be real values."""
-    rows = [dict(row) for row in entry.rows]
-    for column in columns:
-        kept = ["-1"]  # It is a number like the others.
-        for attribute in entry.kind.attributes.values():
-            if schema.is_named_after(column, entry.kind, attribute.name):
-                kept += _list_kept_markers(schema, entry, column, attribute)
-        marked = [row for row in rows if is_unknown(row.get(column.name), kept)]
-        if len(marked) < len(rows):  # A column without any value would get no field.
-            for row in marked:
-                row[column.name] = None
-    return rows
-
-
-def omit_junk(schema: Schema, entry: DraftEntry) -> None:
-    """Make the fields of a file's entry trim their text and omit markers, except those that a create may need."""
-    for name, mapped in entry.fields.items():
-        attribute = entry.kind.attributes.get(name)
-        is_optional_value = attribute is not None and attribute.optional and not entry.is_derived
-        if name in entry.identifiers or mapped.column is None or not (entry.is_update_only or is_optional_value):
-            continue
-        kept = _list_kept_markers(schema, entry, mapped.column, attribute) if attribute else []
-        entry.fields[name] = _omit_markers(mapped, mapped.column, kept, attribute)
-        if _can_replace_column(mapped, mapped.column, entry):  # Then the field still names the user's column.
-            entry.fields[name].result_column = mapped.column.name
-
-
 def _omit_markers(mapped: Field, column: Column, kept: Sequence[str], attribute: Attribute | None = None) -> Field:
     """Return a field that is left alone in each row whose cell is a marker, unless that is ``kept``."""
     cell = replace(Expression.from_column(column), needs_lookup=True)
@@ -371,24 +260,19 @@ def _omit_markers(mapped: Field, column: Column, kept: Sequence[str], attribute:
             options.append(f"also={markers!r}")
     arguments = f"({', '.join(options)})" if options else ""
     trim = " | trim_text" if attribute and attribute.traits.type is ValueType.TEXT else ""
-    if mapped.value == Expression.from_column(column):
+    if mapped.value in (cell, Expression.from_column(column)):
         text = f"{cell}{trim} | omit_unknown{arguments}"
     else:  # The cell is tested first, because a conversion may turn a marker into null, or fail for it.
         text = f"omit if {cell} is unknown{arguments} else {mapped.value}{trim}"
-    new_choices = [choice for choice in mapped.new_choices if not is_unknown(choice.replace("_", " "), kept)]
-    return replace(mapped, value=Expression(text), new_choices=new_choices)
+    return replace(mapped, value=Expression(text))
 
 
 def _can_replace_column(mapped: Field, column: Column, entry: DraftEntry) -> bool:
     """Return whether a field maps a column of the row itself as it is, and no other field reads that column."""
-    cell = Expression.from_column(column)
-    if mapped.value != cell or cell.text != column.name or is_nested_name(column.name):
+    if isinstance(mapped.value, Constant) or mapped.value.text != column.name or is_nested_name(column.name):
         return False
-    for other in entry.fields.values():
-        if other.name != mapped.name and other.column is not None and other.column.name == column.name:
-            return False
-        if other.reference and not entry.is_update_only and column.name in str(other.value):
-            return False
+    if any(other.name != mapped.name and other.reads(column) for other in entry.fields.values()):
+        return False
     return any(column.name in row for row in entry.rows)
 
 
@@ -409,19 +293,24 @@ def _is_count(column: Column, attribute: Attribute) -> bool:
     return _is_measurement(attribute) and _has_words(column.name, plurals)
 
 
-def _is_keyed(enrichment: EnrichingTable) -> bool:
-    """Return whether the rows are those of a file that is keyed by host."""
-    table = enrichment.table
-    return not table.for_each and any(column.name == KEY_COLUMN for column in table.columns)
+def changes_with_each_poll(column: Column) -> bool:
+    """Return whether a column is named like a counter, or like the time of a poll."""
+    return _has_words(column.name, load_vocabulary().poll_words)
 
 
-def _repeats_name(enrichment: EnrichingTable, column: Column) -> bool:
+def _is_child(entry: DraftEntry) -> bool:
+    return len(entry.identifiers if entry.is_update_only else entry.key_fields) > 1
+
+
+def _repeats_name(entry: DraftEntry, column: Column) -> bool:
     """Return whether a column mostly has the value that identifies the row, in some spelling."""
-    if not enrichment.key or enrichment.key[-1].column is None:
+    keys = [entry.fields[name].column for name in entry.identifiers if name in entry.kind.attributes]
+    key = next(iter(keys or [other for other in entry.table.columns if other.is_name]), None)
+    if key is None:
         return False
-    rule: MatchRule = "interface" if len(enrichment.key) > 1 else "hostname"
-    rows = enrichment.rows[:_SAMPLE_SIZE]
-    names = enrichment.key[-1].value.evaluate(rows)
+    rule: MatchRule = "interface" if _is_child(entry) else "hostname"
+    rows = entry.rows[:_SAMPLE_SIZE]
+    names = Expression.from_column(key).evaluate(rows)
     same = filled = 0
     for name, value in zip(names, Expression.from_column(column).evaluate(rows), strict=True):
         if has_data(value):
@@ -430,19 +319,19 @@ def _repeats_name(enrichment: EnrichingTable, column: Column) -> bool:
     return is_most(same, filled)
 
 
-def _find_prefixes(enrichment: EnrichingTable) -> list[str]:
+def _find_prefixes(entry: DraftEntry) -> list[str]:
     """Return what a tool puts before the object's own columns, such as ``facts.`` or ``ansible_net_``, longest first.
 
     The object's name shows it: beside ``facts.hostname``, ``facts.serial`` is the host's own, unlike ``psu.serial``.
     """
-    columns = [column for column in enrichment.table.columns if column.name != KEY_COLUMN]
+    columns = [column for column in entry.table.columns if column.name != KEY_COLUMN and not column.derived]
     counts: Counter[str] = Counter()
     before_name = set()
     for column in columns:
         for separator in re.finditer(r"[._ ]", column.name):
             prefix, rest = column.name[: separator.end()], column.name[separator.end() :]
             counts[prefix] += 1
-            if stem(rest) in find_synonyms("name") and _repeats_name(enrichment, column):
+            if stem(rest) in find_synonyms("name") and _repeats_name(entry, column):
                 before_name.add(prefix)
 
     prefixes = []
@@ -454,119 +343,69 @@ def _find_prefixes(enrichment: EnrichingTable) -> list[str]:
     return sorted(prefixes, key=len, reverse=True)
 
 
-def _remove_prefixes(enrichment: EnrichingTable, source_prefix: str) -> list[Column]:
-    """Return the columns, each of which also answers to its name without the tool's prefix."""
-    prefixes = _find_prefixes(enrichment)
-    used_homes = {column.homes[0] for column in enrichment.table.columns}
+def remove_prefixes(entry: DraftEntry, source_prefix: str) -> None:
+    """Let each unmapped column of an entry also answer to its name without the tool's prefix."""
+    prefixes = _find_prefixes(entry)
+    used_homes = {column.homes[0] for column in entry.table.columns}
     columns = []
-    for column in enrichment.table.columns:
+    for column in entry.table.columns:
         prefix = next((prefix for prefix in prefixes if column.name.startswith(prefix)), "")
         short_name = column.name.removeprefix(prefix)
         homes = name_fields(short_name, source_prefix)
-        if not prefix or homes[0] in used_homes:
+        if not prefix or homes[0] in used_homes or column.only_field or entry.reads(column):
             columns.append(column)
             continue
         used_homes.add(homes[0])
         columns.append(column.model_copy(update={"homes": homes, "fields": tuple(sorted(find_synonyms(short_name)))}))
-    return columns
+    entry.table = entry.table.model_copy(update={"columns": tuple(columns)})
 
 
 # The entries
 
 
-def drop_idle(selections: Sequence[ColumnSelection], added: Collection[str]) -> list[ColumnSelection]:
-    """Return those selections of one file that write a value, that the user has already, or that others refer to."""
-    nested = _choose_nested(selections, added)
-    nested_paths = {selection.enrichment.table.for_each for selection in nested}
-    is_referred_to = any(_refers_to_parent(selection.enrichment) for selection in nested)
+def drop_idle(entries: Sequence[DraftEntry]) -> list[DraftEntry]:
+    """Return the entries that create objects or write a value, and those that their nested tables refer to.
 
-    outer = []
-    for selection in selections:
-        if selection.enrichment.table.for_each:
-            continue
-        if selection.enrichment.written or selection.count_values() or is_referred_to:
-            # A column that has an entry of its own needs no comment.
-            others = [column for column in selection.others if column.name not in nested_paths]
-            outer.append(replace(selection, others=others))
-    return [*outer, *nested]
-
-
-def _choose_nested(selections: Sequence[ColumnSelection], added: Collection[str]) -> list[ColumnSelection]:
-    """Return the nested tables that get an entry. Unless the user wants more, each kind gets only its richest one.
-
-    A second table with the same ports may describe something else, such as their neighbours.
+    A second nested table with the same ports may describe something else, such as their neighbours. Each kind only gets
+    its richest one, unless the user has asked for a column of another.
     """
-    nested = [selection for selection in selections if selection.enrichment.table.for_each]
-    nested.sort(key=ColumnSelection.count_values, reverse=True)
-    written = [selection for selection in nested if selection.enrichment.written]
-    new = [selection for selection in nested if not selection.enrichment.written]
-
-    chosen = []
-    columns_by_kind: dict[str, set[str]] = {}
-    for selection in (*written, *new):
-        enrichment = selection.enrichment
-        columns = {column.name for column in enrichment.table.columns}
-        further_columns = columns - columns_by_kind.get(enrichment.kind, set())
-        is_asked_for = not further_columns.isdisjoint(added)
-        is_richest = enrichment.kind not in columns_by_kind and selection.count_values() > 0
-        if enrichment.written or is_asked_for or is_richest:
-            chosen.append(selection)
-            columns_by_kind.setdefault(enrichment.kind, set()).update(columns)
-    return chosen
+    chosen: list[DraftEntry] = []
+    for entry in sorted(entries, key=lambda entry: (not entry.table.for_each, entry.is_derived, -len(entry.fields))):
+        siblings = [other for other in chosen if other.table.endpoint == entry.table.endpoint]
+        rivals = [other for other in siblings if other.kind is entry.kind and other.table.for_each]
+        is_useful = not entry.is_update_only or len(entry.fields) > len(entry.identifiers)
+        if not entry.table.for_each:
+            is_useful = is_useful or any(map(_refers_to_parent, siblings))
+        elif rivals and not entry.is_derived:
+            taken = {column.name for other in rivals for column in other.table.columns}
+            is_useful = any(column.is_added and column.name not in taken for column in entry.table.columns)
+        if is_useful:
+            chosen.append(entry)
+    return [entry for entry in entries if entry in chosen]
 
 
-def _refers_to_parent(enrichment: EnrichingTable) -> bool:
-    return any(part.value == Expression(PARENT_COLUMN, is_path=True) for part in enrichment.key)
+def _refers_to_parent(entry: DraftEntry) -> bool:
+    return any(part.value == Expression(PARENT_COLUMN, is_path=True) for part in entry.fields.values())
 
 
-def explain_idle(selections: Sequence[ColumnSelection]) -> str:
-    """Return the likely reason why the selections of a file write no value, as a clause."""
-    reasons = {}
-    unknown = {}
-    for selection in selections:
-        for column in selection.others:
-            if column.name in selection.doubts:
-                reasons[column.name] = f"{column.name} is doubtful, as {selection.doubts[column.name]}"
-            else:
-                unknown[column.name] = selection.enrichment.kind
-    clauses = list(reasons.values())
-    if unknown:
-        clauses.append(f"{' or '.join(sorted(set(unknown.values())))} has no field for {format_names(list(unknown))}")
-    if not clauses and _is_keyed(selections[0].enrichment):
-        return "too few of the items under each key match an object, unless --pair names their kind"
-    return escape_text("; ".join(clauses)) or "it has no column besides the identifier, apart from any secrets"
+def finish_entry(entry: DraftEntry, schema: Schema, nested_paths: Collection[str]) -> None:
+    """Let the fields omit markers, and make a comment of each column that has neither a field nor an entry."""
+    for name, mapped in entry.fields.items():
+        attribute = entry.kind.attributes.get(name)
+        can_omit = entry.is_update_only or (attribute is not None and attribute.optional)
+        if name in entry.identifiers or mapped.column is None or not can_omit:
+            continue
+        kept = _list_kept_markers(schema, entry, mapped.column, attribute) if attribute else []
+        entry.fields[name] = _omit_markers(mapped, mapped.column, kept, attribute)
+        if _can_replace_column(mapped, mapped.column, entry):  # Then the field still names the user's column.
+            entry.fields[name].result_column = mapped.column.name
 
-
-def format_names(names: Sequence[str], limit: int = 8) -> str:
-    """Return the first of some names, and the number of the others."""
-    more = f" and {len(names) - limit:,} more" if len(names) > limit else ""
-    return ", ".join(names[:limit]) + more
-
-
-def draft_enrichment(selection: ColumnSelection, attributes: AttributeMapper) -> DraftEntry:
-    """Return the entry of a selection. Its table has only the added columns, so no other one can extend the schema."""
-    enrichment = selection.enrichment
-    table = enrichment.table.model_copy(update={"columns": tuple(selection.added)})
-    entry = DraftEntry(table, attributes.schema.parsed.kinds[enrichment.kind], enrichment.rows, is_update_only=True)
-    entry.identifiers = tuple(part.name for part in enrichment.key)
-    entry.fields = {item.name: replace(item) for item in (*enrichment.key, *selection.fields)}
-
-    skipped = set(selection.taken)
-    for attribute in entry.kind.attributes.values():
-        for column in selection.added:
-            if _is_count(column, attribute) and attributes.schema.is_named_after(column, entry.kind, attribute.name):
-                skipped.add(attribute.name)
-    entry.rows = _blank_markers(attributes.schema, entry, selection.added)  # They say nothing about a column's type.
-    attributes.map_attributes(entry, skipped)
-    entry.rows = enrichment.rows
-
-    for column in selection.others:
-        example = _format_example(column, Expression.from_column(column).evaluate(enrichment.rows))
-        doubt = selection.doubts.get(column.name)
+    for column in entry.table.columns:
+        if entry.reads(column) or column.derived or column.name in nested_paths:
+            continue
+        example = _format_example(column, Expression.from_column(column).evaluate(entry.rows))
+        doubt = entry.doubts.get(column.name)
         entry.unmapped[column.name] = f"{example}  (doubtful: {doubt})" if doubt and example else example or "(empty)"
-    if not table.for_each and attributes.inventory.has_repeated_ids(table.endpoint):
-        entry.id_columns = tuple(part.column.name for part in enrichment.key if part.column)
-    return entry
 
 
 def _format_example(column: Column, values: Sequence[Any]) -> str:
@@ -587,33 +426,29 @@ def _format_example(column: Column, values: Sequence[Any]) -> str:
     return json.dumps(value, ensure_ascii=False, default=str)
 
 
-def require_known_columns(added: Collection[str], enrichments: Sequence[EnrichingTable]) -> None:
-    """Raise ``UsageError`` if the user has asked for a column that no enrichment has."""
-    known = {column.name for enrichment in enrichments for column in enrichment.table.columns}
-    for name in added:
-        if name not in known:
-            raise UsageError(
-                f"No table that only updates has the column {with_close_match(name, known)}.",
-                next_action="give --add a column that init lists in the file's comments; secrets are not among them",
-            )
-
-
 def list_added_fields(added: Collection[str], entries: Sequence[DraftEntry]) -> set[tuple[str, str]]:
     """Return the kind and the name of each field that the user has asked for.
 
     Raises:
+        UsageError: No entry has one of the columns.
         ConfigurationError: One of the columns has no field.
     """
+    columns = [(entry, column) for entry in entries for column in entry.table.columns]
     fields = set()
-    missing = set(added)
-    for entry in entries:
-        for mapped in entry.fields.values():
-            if entry.is_update_only and mapped.column is not None and mapped.column.name in added:
-                fields.add((entry.kind.kind, mapped.name))
-                missing.discard(mapped.column.name)
-    if missing:
-        raise ConfigurationError(
-            f"The column {min(missing)!r} fits no field, and is empty or may not extend the schema.",
-            next_action="add it once it has a value, to a sync that was written without --no-extension",
-        )
+    for name in added:
+        places = [(entry, column) for entry, column in columns if column.name == name and column.is_added]
+        if not places:
+            known = {column.name for _, column in columns} - {name}
+            raise UsageError(
+                f"No file has the column {with_close_match(name, known)}.",
+                next_action="give --add a column that init lists in the file's comments; secrets are not among them",
+            )
+        if not any(entry.reads(column) for entry, column in places):
+            reason = places[0][0].doubts.get(name, "it is empty, or its field is taken or may not be added")
+            raise ConfigurationError(
+                f"The column {name!r} cannot be mapped, because {reason}.",
+                next_action="name another field with --add COLUMN=FIELD; a new one needs a sync without --no-extension",
+            )
+        for entry, column in places:
+            fields.update((entry.kind.kind, mapped.name) for mapped in entry.fields.values() if mapped.reads(column))
     return fields

@@ -25,6 +25,7 @@ class Inventory:
         counts: The number of objects in each endpoint that the source lists, or 0 if the source cannot tell.
         unreadable: The error for each endpoint that could not be read, usually for lack of a permission.
         yields_text: Whether every value is text, as in a CSV file.
+        has_files: Whether the endpoints are files, of which nothing is known in advance.
 
     Raises:
         ConfigurationError: The source is not the product that the catalog describes.
@@ -35,6 +36,7 @@ class Inventory:
         self.counts: dict[str, int] = {}
         self.unreadable: dict[str, SourceUnreadableError] = {}
         self.yields_text: bool = getattr(source, "YIELDS_TEXT", False)
+        self.has_files = not catalog.tables
         self._source = source
         self._on_row = on_row
         self._lacks_description = False

@@ -106,6 +106,8 @@ class LinkMapper:
         """
         derived: list[DraftEntry] = []
         for relationship in list_writable_relationships(entry.kind):
+            if relationship.name in entry.identifiers:  # It was found among the existing objects.
+                continue
             links = self._find_links(entry, relationship)
             is_relaxed = self._should_relax(entry.kind, relationship, links)
             if links:
@@ -274,7 +276,8 @@ class LinkMapper:
 
     def _map_own_column(self, entry: DraftEntry, relationship: Relationship) -> None:
         """Map the column that has a relationship's name as it is."""
-        kind, columns = entry.kind, entry.table.columns
+        nested = {other.table.for_each for other in self._entries_by_endpoint[entry.table.endpoint]}
+        kind, columns = entry.kind, [column for column in entry.table.columns if column.name not in nested]
         named = [item for item in columns if self._schema.is_named_after(item, kind, relationship.name)]
         if not named:
             self._map_id_column(entry, relationship)

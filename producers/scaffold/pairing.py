@@ -31,6 +31,7 @@ from producers.scaffold.catalog import (
     load_vocabulary,
     stem,
 )
+from producers.scaffold.draft import DraftEntry
 from producers.scaffold.naming import name_kind, split_fallback_kind
 from producers.scaffold.schema import SYSTEM_RELATIONSHIPS, Schema, is_built_in
 
@@ -52,6 +53,7 @@ class Pair:
         doubt: Why the kind is probably about something else, as a clause.
         is_exclusive: Whether the kind must have no other exclusive table.
         is_settled: Whether the user chose the kind, or it was made for the table. Then no other kind is tried.
+        found: The start of its entry, if the rows of a file were recognised by the objects that Infrahub has.
     """
 
     table: Table
@@ -60,6 +62,7 @@ class Pair:
     doubt: str = ""
     is_exclusive: bool = True
     is_settled: bool = False
+    found: DraftEntry | None = None
 
 
 class Overrides:

@@ -1,10 +1,10 @@
 """The stages of scaffolding, in order.
 
 1. ``tables``: Which tables does the source have, and which columns?
-2. ``enrichment``: Which files describe objects that Infrahub already has? ``fits``: Which columns do they map?
+2. ``enrichment``: Which files describe objects that Infrahub already has?
 3. ``pairing``: Which kinds may each other table describe? ``entries`` tries them in turn.
 4. ``extension``: Which kinds, keys and fields does the schema lack?
-5. ``entries``: Which column fills each field? It asks ``attributes`` and ``links``.
+5. ``entries``: Which column fills each field? It asks ``attributes``, ``links`` and, for a file, ``fits``.
 6. ``spellings`` and ``twins``: How are made-up names spelt? What happens to rows that have the same key?
 7. ``render`` writes the files, and ``report`` tries them.
 """
@@ -27,9 +27,10 @@ from ledger.plan.keys import get_candidate_keys
 from producers.config.generated import KnownColumns
 from producers.config.model import EntryTable, SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
+from producers.scaffold import fits
 from producers.scaffold.catalog import Table
 from producers.scaffold.draft import DraftEntry
-from producers.scaffold.enrichment import EnrichmentFinder, keep_enrichments
+from producers.scaffold.enrichment import EnrichmentFinder
 from producers.scaffold.entries import MappingDraft, Trial, draft_entries, pair_tables
 from producers.scaffold.existing import ExistingObjects
 from producers.scaffold.extension import (
@@ -40,23 +41,13 @@ from producers.scaffold.extension import (
     propose_keys,
     propose_kinds,
 )
-from producers.scaffold.fits import (
-    ColumnSelection,
-    ColumnSelector,
-    ReadOwners,
-    drop_idle,
-    explain_idle,
-    list_added_fields,
-    omit_junk,
-    require_known_columns,
-)
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pairing import NEW_KIND, Overrides, Pair
 from producers.scaffold.render import render_configuration, render_extension
 from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import SYSTEM_GENERICS, Schema, apply_extension, is_built_in, list_writable_relationships
 from producers.scaffold.spellings import SpellingChooser
-from producers.scaffold.tables import describe_columns, list_tables, record_columns
+from producers.scaffold.tables import describe_columns, describe_file, list_tables, record_columns
 from producers.scaffold.twins import prepare_for_twins
 
 
@@ -67,7 +58,7 @@ class Ends:
     inventory: Inventory
     schema: Schema
     gateway: InfrahubGateway
-    read_owners: ReadOwners
+    read_owners: fits.ReadOwners
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +71,8 @@ class Choices:
         creates: Whether a file gets an ordinary entry even if most of its rows match existing objects.
         mapped: The update-only entries of each endpoint that is mapped already. Without any, it stays ordinary.
         written: The entries of the file that is being updated, whose made-up names must stay as they are.
-        added: The columns that entries which only update must map, besides those that clearly fit.
+        added: The columns of files to map besides those that clearly fit, each with its field or an empty text.
+        added_before: The same from earlier runs. These columns may be gone, and their fields removed.
     """
 
     can_extend: bool = True
@@ -88,7 +80,17 @@ class Choices:
     creates: bool = False
     mapped: Mapping[str, Sequence[EntryTable]] = field(default_factory=dict)
     written: Sequence[EntryTable] = ()
-    added: Sequence[str] = ()
+    added: Mapping[str, str] = field(default_factory=dict)
+    added_before: Mapping[str, str] = field(default_factory=dict)
+
+
+class NoFitError(ConfigurationError):
+    """No table gives a mapping that writes anything. ``entries`` has those that were drafted in vain."""
+
+    def __init__(self, reasons: Mapping[str, str], entries: Sequence[DraftEntry]) -> None:
+        details = "".join(f" For {endpoint}, {reason}." for endpoint, reason in reasons.items())
+        super().__init__(f"Nothing in the source fits the schema.{details}", next_action="name a kind with --pair")
+        self.entries = entries
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,8 +100,8 @@ class Scaffold:
     ``extension`` is None if none is needed. ``made_up`` has the constants that mandatory fields get, by ``Kind.field``.
     ``empty_fields`` has the schema's own fields that get no value in any object, for each kind that gets objects.
     ``pairs`` has the kind of each mapped table, and ``new_kinds`` those that the extension adds. ``rejected`` has the
-    schema's own kinds that were considered for the tables that have none of them. ``columns`` is for the lock. The
-    tables of ``selections`` are not among the ``pairs``. ``added_fields`` has the kinds and fields of ``--add``.
+    schema's own kinds that were considered for the tables that have none of them. ``columns`` is for the lock.
+    ``files`` has the entries of files, without derived ones. ``added_fields`` has the kinds and fields of ``--add``.
     """
 
     configuration: str
@@ -111,7 +113,7 @@ class Scaffold:
     new_kinds: Set[str]
     rejected: Sequence[Pair]
     columns: dict[str, KnownColumns]
-    selections: Sequence[ColumnSelection]
+    files: Sequence[DraftEntry]
     added_fields: Set[tuple[str, str]]
 
     @property
@@ -119,22 +121,14 @@ class Scaffold:
         """The kind of each table that is mapped, by endpoint and table."""
         kinds: dict[str, dict[str, str]] = {}
         for pair in self.pairs:
-            kinds.setdefault(pair.table.endpoint, {})[pair.table.name] = pair.kind.kind
-        for selection in self.selections:
-            enrichment = selection.enrichment
-            if not enrichment.table.for_each:
-                kinds.setdefault(enrichment.table.endpoint, {}).setdefault(enrichment.table.name, enrichment.kind)
+            if not pair.table.for_each:
+                kinds.setdefault(pair.table.endpoint, {}).setdefault(pair.table.name, pair.kind.kind)
         return kinds
 
     def list_mapped_columns(self) -> set[str]:
-        """Return the columns that entries which only update have gained, and that none has as a comment."""
-        mapped: set[str] = set()
-        for selection in self.selections:
-            mapped.update(column.name for column in selection.added)
-            mapped.update(item.column.name for item in selection.fields if item.column)
-        for selection in self.selections:
-            mapped.difference_update(column.name for column in selection.others)
-        return mapped
+        """Return the columns of files that no entry has as a comment."""
+        columns = {column.name for entry in self.files for column in entry.table.columns}
+        return columns.difference(*(entry.unmapped for entry in self.files))
 
 
 async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices) -> Scaffold:
@@ -147,25 +141,34 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
 
     Raises:
         UsageError: A pair names a table or a kind that does not exist, or an added column is unknown.
-        ConfigurationError: Nothing in the source fits the schema, or an added column does not.
+        NoFitError: Nothing in the source fits the schema, or every row of a file would fail.
+        ConfigurationError: An added column does not fit.
         ApplyLedgerError: One of the two cannot be read.
     """
     inventory, schema, gateway = ends.inventory, ends.schema, ends.gateway
     # Only a kind without objects gets a key, because existing objects might violate it.
     keyless = [kind.kind for kind in schema.kinds if not get_candidate_keys(kind)]
     reader = InfrahubReader(gateway, schema=schema.parsed)
-    counts = await reader.counts(keyless)
+    counts = await reader.counts([kind.kind for kind in schema.kinds] if inventory.has_files else keyless)
     keyable = {kind for kind in keyless if not counts[kind]}
+    existing = ExistingObjects(schema, reader, counts)
     tables, overrides = await asyncio.to_thread(_describe_tables, inventory, schema, choices)
-    selections, idle = await _select_enrichments(ends, reader, tables, overrides, choices)
-    tables = [table for table in tables if table.endpoint not in idle]
-    draft, extension = await asyncio.to_thread(
-        _draft, ends, tables, selections, overrides, keyable, can_extend=choices.can_extend
+    found = await _recognise_files(ends, existing, tables, overrides, choices) if inventory.has_files else []
+    draft, proposed = await asyncio.to_thread(
+        _draft, ends, tables, found, overrides, keyable, can_extend=choices.can_extend
     )
-    _require_entries(draft, idle)
-    added_fields = list_added_fields(choices.added, draft.entries)
-    extended_schema = _extend(schema, extension)
-    extended = extended_schema.parsed
+    drafted, with_proposal = draft.entries, _extend(schema, proposed)
+    added_fields = fits.list_added_fields(choices.added, drafted) if drafted else set()
+    if inventory.has_files:
+        await fits.drop_dangling_links(drafted, existing)
+        draft = await asyncio.to_thread(_finish_files, draft, with_proposal, choices)
+    mapped = {entry.table.endpoint for entry in draft.entries}
+    unpaired = "no kind has that name (see --pair)" if inventory.has_files else "the schema has no kind for them"
+    reasons = {name: unpaired for name in inventory.counts if name not in mapped} | _join_reasons(draft)
+    if not draft.entries:
+        raise NoFitError(reasons if inventory.has_files else _join_reasons(draft), drafted)
+    extension = complete_extension(proposed, draft.entries, with_proposal)
+    extended = _extend(schema, extension).parsed
 
     # Names do not decide which objects are read, so the draft serves before its twins are qualified.
     mapping = compile_mapping(_parse(render_configuration(header, draft.entries)), extended)
@@ -174,21 +177,22 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
     await asyncio.to_thread(chooser.respell, draft.entries)
     if inventory.catalog.tables:  # Twins in a file are more likely a mistake, so the report shows them instead.
         await asyncio.to_thread(prepare_for_twins, draft.entries, mapping, chooser)
-    else:
-        for entry in draft.entries:
-            omit_junk(extended_schema, entry)
 
     text = render_configuration(header, draft.entries)
     config = _parse(text)
-    mapped = {entry.table.endpoint for entry in draft.entries}
-    reasons = {name: "the schema has no kind for them" for name in inventory.counts if name not in mapped}
-    reasons |= _join_reasons(draft)
-    reasons |= {name: f"they would write no value ({reason})" for name, reason in idle.items()}
     report = await asyncio.to_thread(
         build_report, config, compile_mapping(config, extended), inventory, destination, reasons
     )
-    for selection in selections:  # The file has their other columns as comments.
-        report.delivery.unmapped.pop(selection.enrichment.table.endpoint, None)
+    files = [entry for entry in draft.entries if inventory.has_files and not entry.is_derived]
+    for entry in files:
+        report.delivery.unmapped.pop(entry.table.endpoint, None)  # They are comments.
+        is_new = entry.table.endpoint not in choices.mapped or bool(choices.added)
+        alike = [
+            index for index, other in enumerate(draft.entries) if other in files and other.row_set == entry.row_set
+        ]
+        if is_new and all(index in report.failed for index in alike):
+            problem = report.problems[0].message.removesuffix(".")
+            raise NoFitError({entry.row_set: f"every row would fail: {problem}"}, [entry])
     excluded = {table.endpoint for table in overrides.excluded} - mapped
     columns = await asyncio.to_thread(
         record_columns, inventory, schema, draft.entries, excluded, can_extend=choices.can_extend
@@ -203,7 +207,7 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
         new_kinds=extended.kinds.keys() - schema.parsed.kinds.keys(),
         rejected=draft.rejected,
         columns=columns,
-        selections=selections,
+        files=files,
         added_fields=added_fields,
     )
 
@@ -222,7 +226,7 @@ def _list_made_up(config: SyncConfiguration) -> dict[str, Any]:
 
 
 def _list_empty_fields(schema: Schema, pairs: Sequence[Pair], report: MappingReport) -> dict[str, list[str]]:
-    paired = {pair.kind.kind for pair in pairs}
+    paired = {pair.kind.kind for pair in pairs if pair.found is None}
     empty_fields = {}
     for kind in schema.kinds:
         if kind.kind not in paired or kind.kind not in report.filled_fields or is_built_in(kind):
@@ -242,59 +246,79 @@ def _describe_tables(inventory: Inventory, schema: Schema, choices: Choices) -> 
     if not listed and inventory.unreadable:
         raise next(iter(inventory.unreadable.values()))
     overrides = Overrides(choices.pairs, listed, schema, inventory.catalog, can_extend=choices.can_extend)
-    return [describe_columns(inventory, table) for table in overrides.exclude(listed)], overrides
+    if not inventory.has_files:
+        return [describe_columns(inventory, table) for table in overrides.exclude(listed)], overrides
+    tables = []
+    for table in overrides.exclude(listed):
+        rows, added = inventory.read(table.endpoint), {**choices.added_before, **choices.added}
+        if overrides.get(table) == NEW_KIND:  # It has no fields that a column could fit.
+            for column in describe_file(inventory, table, rows, {}).columns:
+                if not fits.changes_with_each_poll(column):
+                    added.setdefault(column.name, "")
+        tables.append(describe_file(inventory, table, rows, added))
+    return tables, overrides
 
 
-async def _select_enrichments(
-    ends: Ends, reader: InfrahubReader, tables: Sequence[Table], overrides: Overrides, choices: Choices
-) -> tuple[list[ColumnSelection], dict[str, str]]:
-    """Return what the files that only update map and, for each such file that would write no value, the reason."""
-    inventory, schema = ends.inventory, ends.schema
-    if inventory.catalog.tables:  # A NetBox or a Nautobot is an inventory, however much of it Infrahub has.
-        require_known_columns(choices.added, [])
-        return [], {}
-    existing = ExistingObjects(schema, reader, await reader.counts([kind.kind for kind in schema.kinds]))
-    finder = EnrichmentFinder(inventory, existing)
-    enrichments = []
+async def _recognise_files(
+    ends: Ends, existing: ExistingObjects, tables: Sequence[Table], overrides: Overrides, choices: Choices
+) -> list[Pair]:
+    """Return the pairs of the files that describe existing objects, and of their nested tables."""
+    added = {**choices.added_before, **choices.added}
+    finder = EnrichmentFinder(ends.inventory, existing, added, creates=choices.creates)
+    pairs = []
     for table in tables:
-        entries, choice = choices.mapped.get(table.endpoint), overrides.get(table)
-        paired = schema.parsed.node(choice) if choice else None
-        if entries:
-            enrichments += keep_enrichments(table, inventory, entries, await finder.find(table, paired))
-        elif entries is None and not choices.creates and choice != NEW_KIND:
-            enrichments += await finder.find(table, paired)
-    require_known_columns(choices.added, enrichments)
+        written, choice = choices.mapped.get(table.endpoint), overrides.get(table)
+        if choice == NEW_KIND or (written == [] and not choices.creates):
+            continue
+        paired = ends.schema.parsed.node(choice) if choice else None
+        entries = await finder.find(table, paired)
+        if written:  # It may gain nested tables, but no entry changes its sort.
+            kept = [finder.restore(table, item, entries) for item in written if len(item.for_each) <= 1]
+            known = [(entry.row_set, entry.kind) for entry in kept]
+            entries = kept + [entry for entry in entries if (entry.row_set, entry.kind) not in known]
+        if paired and existing.counts[paired.kind] and not entries and not choices.creates:
+            # The rows may be those very objects, under other names.
+            reason = f"no row matches an existing {paired.kind}, and only --create lets it create others"
+            raise NoFitError({table.endpoint: reason}, [DraftEntry(table, paired, ends.inventory.read(table.endpoint))])
+        for entry in entries:
+            fits.remove_prefixes(entry, ends.inventory.catalog.prefix)
+            await fits.compare_with_existing(entry, existing, ends.read_owners)
+            pairs.append(Pair(entry.table, entry.kind, is_settled=True, found=entry))
+    return pairs
 
-    by_endpoint: dict[str, list[ColumnSelection]] = {}
-    for enrichment in enrichments:
-        selection = await ColumnSelector(enrichment, inventory, existing, ends.read_owners).select(choices.added)
-        by_endpoint.setdefault(enrichment.table.endpoint, []).append(selection)
-    selections, idle = [], {}
-    for endpoint, candidates in by_endpoint.items():
-        if kept := drop_idle(candidates, choices.added):
-            selections += kept
-        else:
-            idle[endpoint] = explain_idle(candidates)
-    return selections, idle
+
+def _finish_files(draft: MappingDraft, schema: Schema, choices: Choices) -> MappingDraft:
+    """Return a draft without the entries that would write nothing, and with comments for the other columns."""
+    entries = fits.drop_idle(draft.entries) or [entry for entry in draft.entries if choices.mapped.get(entry.row_set)]
+    for entry in draft.entries:
+        paths = [other.table.for_each for other in entries if other.table.endpoint == entry.table.endpoint]
+        if not entry.is_derived:
+            fits.finish_entry(entry, schema, paths)
+        if not paths:
+            draft.reasons[entry.table.endpoint] = ["the rows match existing objects, but they would write no value"]
+    _require_one_sort_of_entry(entries)
+    kept = {(entry.table.endpoint, entry.table.for_each, entry.kind.kind) for entry in entries}
+    pairs = [pair for pair in draft.pairs if (pair.table.endpoint, pair.table.for_each, pair.kind.kind) in kept]
+    return replace(draft, entries=entries, pairs=pairs)
 
 
 def _draft(
     ends: Ends,
     described: Sequence[Table],
-    selections: Sequence[ColumnSelection],
+    found: Sequence[Pair],
     overrides: Overrides,
     keyable: set[str],
     *,
     can_extend: bool,
 ) -> tuple[MappingDraft, Extension]:
     inventory, schema = ends.inventory, ends.schema
-    enriching = {selection.enrichment.table.endpoint for selection in selections}
-    tables = [table for table in described if table.endpoint not in enriching]
+    recognised = {pair.table.endpoint for pair in found}
+    tables = [table for table in described if table.endpoint not in recognised]
 
     def add_kinds(pairs: Sequence[Pair]) -> tuple[Extension, Schema, list[Pair]]:
         """Return the new kinds and keys that go with some pairs, the schema with them, and the pairs of all tables."""
         if not can_extend:
-            return Extension(), schema, list(pairs)
+            return Extension(), schema, [*found, *pairs]
         homeless = _list_homeless(inventory, tables, pairs, overrides)
         proposed, kinds = propose_kinds(inventory, homeless, pairs, schema)
         proposed = propose_keys(proposed, pairs, schema, keyable, inventory.catalog.id_field)
@@ -302,10 +326,14 @@ def _draft(
         new = [Pair(table, with_kinds.parsed.kinds[kind], is_settled=True) for table, kind in kinds.items()]
         positions = {(table.endpoint, table.name): position for position, table in enumerate(tables)}
         ordered = sorted([*pairs, *new], key=lambda pair: positions[pair.table.endpoint, pair.table.name])
-        return proposed, with_kinds, _rebind(ordered, with_kinds)
+        return proposed, with_kinds, _rebind([*found, *ordered], with_kinds)
 
     def draft_own_entries(pairs: Sequence[Pair], extended: Schema) -> list[DraftEntry]:
-        draft = draft_entries(inventory, _rebind(pairs, extended), selections, extended, can_extend=True)
+        draft = draft_entries(inventory, _rebind(pairs, extended), extended, can_extend=True)
+        for entry in draft.entries:
+            if inventory.has_files:  # No other column may extend the schema.
+                added = tuple(column for column in entry.table.columns if column.is_added)
+                entry.table = entry.table.model_copy(update={"columns": added})
         return [entry for entry in draft.entries if not entry.is_derived]
 
     # A kind may only fit with the help of a new one: the schema's virtual machines can be in a new kind of cluster.
@@ -321,31 +349,14 @@ def _draft(
         proposed = propose_fields(proposed, entries, with_kinds)
 
     extended = _extend(schema, proposed)
-    draft = draft_entries(inventory, _rebind(pairs, extended), selections, extended, can_extend=can_extend)
-    draft = pairing.explain(draft)
-    _require_one_sort_of_entry(draft)
-    return draft, complete_extension(proposed, draft.entries, extended)
+    draft = draft_entries(inventory, _rebind(pairs, extended), extended, can_extend=can_extend)
+    return pairing.explain(draft), proposed
 
 
-def _require_entries(draft: MappingDraft, idle: Mapping[str, str]) -> None:
-    if idle and not draft.entries:
-        endpoint = min(idle)
-        raise ConfigurationError(
-            f"The rows of {endpoint!r} match existing objects, but would write no value: {idle[endpoint]}.",
-            next_action="take a column with --add COLUMN, or let the file create objects with --create",
-        )
-    if not draft.entries:
-        reasons = "".join(f" For {endpoint}, {reason}." for endpoint, reason in _join_reasons(draft).items())
-        raise ConfigurationError(
-            f"Nothing in the source fits a kind of the schema.{reasons}",
-            next_action="load a schema for this data, or name each file after its kind, as in devices.csv",
-        )
-
-
-def _require_one_sort_of_entry(draft: MappingDraft) -> None:
+def _require_one_sort_of_entry(entries: Sequence[DraftEntry]) -> None:
     """Refuse a source that would both create and only update the objects of one kind, which a sync does not allow."""
-    updating = {entry.kind.kind: entry.table.endpoint for entry in draft.entries if entry.is_update_only}
-    for entry in draft.entries:
+    updating = {entry.kind.kind: entry.table.endpoint for entry in entries if entry.is_update_only}
+    for entry in entries:
         kind = entry.kind.kind
         if kind in updating and not entry.is_update_only:
             raise ConfigurationError(
@@ -363,6 +374,8 @@ def _list_homeless(
     has_remainder = {table.endpoint for table in tables if table.is_remainder}
     homeless = []
     for table in tables:
+        if inventory.has_files and overrides.get(table) != NEW_KIND:
+            continue
         joins_remainder = table.endpoint in has_remainder and not table.is_remainder and overrides.get(table) is None
         is_open = (table.endpoint, table.name) not in paired and not joins_remainder
         if is_open and table.endpoint in inventory.counts and inventory.read_if_possible(table.endpoint):

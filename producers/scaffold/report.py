@@ -87,6 +87,7 @@ class MappingReport:
         matches: What becomes of the rows of ``update_only`` entries, by the name of their row set.
         enriched_fields: The fields for which those rows have a value, by node id.
         filled_fields: The fields that get a value in some object, by kind. A link fills both of its ends.
+        failed: The positions of the entries in which every row has a problem.
     """
 
     objects: Share
@@ -101,6 +102,7 @@ class MappingReport:
     matches: Mapping[str, MatchCount]
     enriched_fields: Mapping[str, Sequence[str]]
     filled_fields: Mapping[str, Collection[str]]
+    failed: Collection[int]
 
     @property
     def summary(self) -> str:
@@ -239,6 +241,7 @@ def build_report(
         matches=_count_matches(records, computed),
         enriched_fields=_list_enriched_fields(computed),
         filled_fields=_list_filled_fields(mapping, computed),
+        failed=_list_failed(computed),
     )
 
 
@@ -322,6 +325,16 @@ def _count_matches(records: Iterable[SourceRecord], computed: ComputedPlan) -> d
         else:
             counts[row_set].matched += 1
     return counts
+
+
+def _list_failed(computed: ComputedPlan) -> set[int]:
+    skipped, planned = set(), set()
+    for record in (*computed.matches.unidentified, *(row.record for row in computed.matches.rows)):
+        if computed.problems.is_skipped(record):
+            skipped.add(record.entry.index)
+        else:
+            planned.add(record.entry.index)
+    return skipped - planned
 
 
 def _list_enriched_fields(computed: ComputedPlan) -> dict[str, list[str]]:

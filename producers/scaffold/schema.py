@@ -56,6 +56,8 @@ class Schema:
 
     def is_named_after(self, column: Column, kind: Kind, field: str) -> bool:
         """Return whether a column has one of the names of a field."""
+        if column.only_field:
+            return column.only_field == field
         return not self.list_field_names(kind, field).isdisjoint(column.list_names())
 
     def list_choice_labels(self, kind: Kind, name: str) -> dict[str, str]:

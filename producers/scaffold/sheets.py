@@ -78,7 +78,7 @@ class Sheet:
             return []
         field = origin.fields[relationship.name] = self._build_link(relationship, options)
         field.comments += own.comments if own else []
-        self._mark_held_columns(options)
+        field.fallbacks = [column for option in options for column in option.columns]
         return [entry for option in options for entry in option.entries]
 
     # Which column names which kind
@@ -149,7 +149,7 @@ class Sheet:
             if any(stem(synonym) in self.schema.list_kind_names(other) for other in self.schema.kinds):
                 continue  # The column is about that kind.
             for column in table.columns:
-                if stem(column.name) == stem(synonym):
+                if stem(column.only_field or column.name) == stem(synonym):
                     return column
         return None
 
@@ -281,6 +281,9 @@ class Sheet:
     def _list_placeholders(self, peer: str, path: Sequence[Kind], *, is_constant: bool = False) -> list[_Peers]:
         """Return placeholders of a kind. Each site gets its own floor, for example, so that racks keep their site."""
         kind = self.schema.parsed.node(peer)
+        if kind is None and len(path) == 1:  # Of a generic's kinds, the widest place says the least about a row.
+            heirs = [other for other in self.schema.kinds if peer in other.inherit_from]
+            kind = max(heirs, key=lambda other: self._rank_place(other) or 0, default=None)
         if kind is None or kind in path:
             return []
         name = f"{PLACEHOLDER_PREFIX}{kind.kind.removeprefix(self.schema.get_namespace(kind)).lower()}"
@@ -390,25 +393,6 @@ class Sheet:
         return Field(
             relationship.name, self._choose(options), column, reference=reference, is_made_up=options[0].is_placeholder
         )
-
-    def _mark_held_columns(self, options: Sequence[_Peers]) -> None:
-        """Keep the extension from adding a field for a column whose values all arrive through the row's peer."""
-        held = {column.name: column for option in options for column in option.columns}
-        rows = self.origin.rows
-        for option in [*options, None]:
-            columns = option.columns if option else ()
-            taken = rows
-            if columns:
-                cells = list(zip(rows, self._read(columns[0]).evaluate(rows), strict=True))
-                taken = [row for row, cell in cells if cell]
-                rows = [row for row, cell in cells if not cell]
-            for name, column in list(held.items()):
-                if column not in columns and any(self._read(column).evaluate(taken)):
-                    del held[name]
-
-        table = self.origin.table
-        marked = [item.model_copy(update={"derived": True}) if item.name in held else item for item in table.columns]
-        self.origin.table = table.model_copy(update={"columns": tuple(marked)})
 
 
 def holds_plain_names(entry: DraftEntry, column: Column) -> bool:

@@ -28,7 +28,7 @@ from producers.scaffold.catalog import (
     load_vocabulary,
     stem,
 )
-from producers.scaffold.draft import DraftEntry, Expression, Field, Row, has_data, list_cells
+from producers.scaffold.draft import DraftEntry, Expression, Field, Row, has_data
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.naming import name_field_apart, name_fields, name_object, name_prefixed_fields, split_words
 from producers.scaffold.openapi import ColumnDescription
@@ -58,7 +58,7 @@ def list_tables(inventory: Inventory) -> list[Table]:
     known = {table.endpoint for table in tables}
     for endpoint, count in inventory.counts.items():
         if count and endpoint not in known:
-            guesses = () if inventory.catalog.tables else _guess_nouns(inventory, endpoint)
+            guesses = _guess_nouns(inventory, endpoint) if inventory.has_files else ()
             tables.append(Table(name=name_object(endpoint), endpoint=endpoint, guesses=guesses))
     return tables
 
@@ -91,14 +91,9 @@ def _split_locations(inventory: Inventory, table: Table) -> Iterator[Table]:
 
 
 def describe_columns(inventory: Inventory, table: Table) -> Table:
-    """Return a table with the columns that its rows can have: the known ones, the others, and the custom fields."""
-    if any(column.homes for column in table.columns):  # It is described already.
-        return table
+    """Return a server's table with the columns that its rows can have: known ones, others, and custom fields."""
     rows = inventory.read(table.endpoint)
-    if inventory.yields_text:
-        rows = [{".".join(path): cell for path, cell in list_cells(row)} for row in rows]
     values = _collect_values(rows)
-    has_repeated_ids = inventory.has_repeated_ids(table.endpoint)
     descriptions = inventory.description.describe(table.endpoint)
     known = {column.name: column for column in table.columns}
     catalog = inventory.catalog
@@ -110,8 +105,6 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
             is_computed = known[name].value not in ("", name)
             is_missing = rows and not is_computed and name not in values  # As in another version of the source.
             column = None if is_missing else _complete_column(known[name], observed)
-        elif name == "id" and has_repeated_ids:
-            column = observed
         elif name in ("", "custom_fields") or catalog.is_ignored(name):
             column = None
         else:
@@ -120,24 +113,30 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
             continue
         if not _is_reverse(inventory, table, column):
             homes = _name_homes(column, catalog.prefix, values)
-            fields = (*column.fields, *name_prefixed_fields(name)) if catalog.tables else column.fields
+            fields = (*column.fields, *name_prefixed_fields(name))
             columns.append(column.model_copy(update={"homes": homes, "fields": fields}))
 
     columns += _read_custom_fields(inventory, table.endpoint, {stem(column.name) for column in columns})
-    columns = _separate_homes(columns if catalog.tables else _mark_name_column(table, columns))
-    if rows and len(values.get("id", ())) == len(rows) and not has_repeated_ids:
-        name = catalog.id_field
-        columns.append(Column(name=name, value="id", type=_infer_type(values["id"]), derived=True, homes=(name,)))
-    return table.model_copy(update={"columns": tuple(columns)})
+    return table.model_copy(update={"columns": (*_separate_homes(columns), *_list_id_column(inventory, table))})
+
+
+def _list_id_column(inventory: Inventory, table: Table) -> list[Column]:
+    """Return the column of the row ids, which can be the key of a kind, if each row has its own."""
+    ids = [row.get("id") for row in inventory.read(table.endpoint)]
+    if table.for_each or not ids or not all(map(has_data, ids)) or inventory.has_repeated_ids(table.endpoint):
+        return []
+    name = inventory.catalog.id_field
+    return [Column(name=name, value="id", type=_infer_type(ids), derived=True, homes=(name,))]
 
 
 def _mark_name_column(table: Table, columns: Sequence[Column]) -> list[Column]:
-    """Return the columns of a file. Without ``name``, the name is ``_key`` or, in a file of devices, ``Device``."""
+    """Return the columns of a file. Without ``name``, the name is ``_key``, ``Device`` or an item's ``ifName``."""
     marked = list(columns)
     for position, column in enumerate(columns):
         noun = " ".join(split_words(column.name)).removesuffix(" name")
         is_device = noun == "device" and stem(noun) in table.guesses
-        if (is_device or column.name == KEY_COLUMN) and not any(item.is_name for item in marked):
+        is_item_name = bool(table.for_each) and stem(noun) in map(stem, load_vocabulary().child_names)
+        if (is_device or is_item_name or column.name == KEY_COLUMN) and not any(item.is_name for item in marked):
             marked[position] = column.model_copy(update={"fields": ("name",)})
     return marked
 
@@ -202,16 +201,34 @@ def _is_reverse(inventory: Inventory, table: Table, column: Column) -> bool:
     return False
 
 
-# The exports of other tools, whose rows are nested
+# Files
 
 
-def describe_export(inventory: Inventory, table: Table, rows: Sequence[Row]) -> Table:
-    """Return a table with the columns of some rows, including those in nested objects, such as ``facts.serial``."""
+def describe_file(inventory: Inventory, table: Table, rows: Sequence[Row], added: Mapping[str, str]) -> Table:
+    """Return a table with the columns of some rows, including those in nested objects, such as ``facts.serial``.
+
+    ``added`` has the columns that the user has asked for, each with the name of its field or an empty text.
+    """
     if _are_tables(rows) and KEY_COLUMN in rows[0]:
         rows = [{KEY_COLUMN: row.get(KEY_COLUMN)} for row in rows]
     columns = _list_nested_columns(inventory, rows, table.for_each or table.endpoint, ())
     columns.sort(key=lambda column: column.name != KEY_COLUMN)
-    return table.model_copy(update={"columns": tuple(_separate_homes(columns))})
+    if "id" not in added and (table.for_each or not inventory.has_repeated_ids(table.endpoint)):
+        columns = [column for column in columns if column.name != "id"]
+    columns = _separate_homes(_mark_name_column(table, _mark_added(columns, added)))
+    return table.model_copy(update={"columns": (*columns, *_list_id_column(inventory, table))})
+
+
+def _mark_added(columns: Sequence[Column], added: Mapping[str, str]) -> list[Column]:
+    named_fields = {stem(added[column.name]) for column in columns if added.get(column.name)}
+    marked = []
+    for column in columns:
+        field = added.get(column.name, "")
+        if not field and not named_fields.isdisjoint(column.list_names()):
+            field = column.homes[-1]  # The user has given the field of its name to another column.
+        changes = {"is_added": column.name in added, "only_field": field, "homes": (field,) if field else column.homes}
+        marked.append(column.model_copy(update=changes))
+    return marked
 
 
 def _list_nested_columns(inventory: Inventory, rows: Sequence[Row], holder: str, path: ColumnPath) -> list[Column]:
@@ -222,15 +239,16 @@ def _list_nested_columns(inventory: Inventory, rows: Sequence[Row], holder: str,
 
     columns = []
     for name, found in values.items():
-        if not name or inventory.catalog.is_ignored(name):
+        if not name or (path and inventory.catalog.is_ignored(name)):
             continue
         column = _observe_column(inventory, name, values, None, rows)
         full_name = ".".join([*path, name])
+        is_link = any(peer in inventory.counts for peer in column.peers)
         # The keys of an object can be the secrets, as in a table of SNMP communities.
-        if _are_groups(found) and len(path) < _MAX_DEPTH and not may_be_secret(name):
+        if _are_groups(found) and not is_link and len(path) < _MAX_DEPTH and not may_be_secret(name):
             columns += _list_nested_columns(inventory, found, name, (*path, name))
         elif not _holds_secret(name, column.type, values, holder) and not is_secret(full_name):
-            changes: dict[str, Any] = {"name": full_name, "sparse": True}  # A host that fails later will lack it.
+            changes: dict[str, Any] = {"name": full_name, "sparse": column.sparse or bool(path)}
             if column.value or name in wrapped:
                 changes["value"] = f"{full_name}.value"
             if path and name == "name":  # ``site.name`` is the site.
@@ -257,7 +275,7 @@ def _are_wrapped(cells: Sequence[Any]) -> bool:
 def _are_groups(values: Sequence[Any]) -> bool:
     """Return whether the values of a column are objects that hold further columns."""
     for value in values:
-        if not isinstance(value, Mapping) or _is_choice(value):
+        if not isinstance(value, Mapping) or _is_choice(value) or value.keys() == {"id"}:
             return False
     return bool(values) and not _are_tables(values)
 
@@ -316,13 +334,13 @@ def record_columns(
     empty: dict[str, dict[str, set[str]]] = defaultdict(dict)
     misfits: dict[str, dict[str, dict[str, str]]] = defaultdict(dict)
     for entry in entries:
-        if entry.is_derived or entry.is_update_only:
+        if entry.is_derived or entry.is_update_only or entry.table.for_each:
             continue
         endpoint = entry.table.endpoint
         if endpoint not in names:
             for row in inventory.read(endpoint):
                 names[endpoint].update(list_columns(row, is_text=inventory.yields_text))
-        described = {_get_path(column): column for column in entry.table.columns}
+        described = {_get_path(column): column for column in entry.table.columns if not inventory.has_files}
         names[endpoint].update(path for path, column in described.items() if not column.derived)
 
         waiting = names[endpoint] - _list_mapped_paths(entry)
@@ -330,7 +348,7 @@ def record_columns(
             cells = list_columns(row, is_text=inventory.yields_text)
             waiting -= {path for path in waiting if has_data(cells.get(path))}
         waiting = {path for path in waiting if _would_map(inventory, entry, path, described.get(path), excluded)}
-        if not can_extend or is_built_in(entry.kind):
+        if not can_extend or inventory.has_files or is_built_in(entry.kind):
             waiting = {path for path in waiting if _has_free_field(schema, entry, described.get(path), path)}
         elif tests := _build_misfit_tests(entry):
             misfits[endpoint].setdefault(entry.kind.kind, {}).update(tests)
@@ -340,7 +358,7 @@ def record_columns(
 
     columns = {}
     for endpoint, paths in names.items():
-        listed = [path for path in paths if path.startswith(CUSTOM_PREFIX) or not inventory.catalog.tables]
+        listed = [path for path in paths if path.startswith(CUSTOM_PREFIX) or inventory.has_files]
         by_kind = {kind: sorted(waiting) for kind, waiting in empty[endpoint].items() if waiting}
         columns[endpoint] = KnownColumns(names=sorted(listed), empty=by_kind, misfits=misfits[endpoint])
     return columns

@@ -105,6 +105,7 @@ class SourceContext:
         credentials: Those of the destinations and the ledger, which must not reach an adapter's process.
         heartbeat: Called regularly while an adapter runs. It shows progress, and raises if the plan was cancelled.
         further_fields: By endpoint, the fields that NetBox must send although the mapping does not read them.
+        only_file: The only file of its directory whose endpoints a file source lists. By default, it lists all.
     """
 
     environ: Mapping[str, str] = field(default_factory=dict, repr=False)
@@ -114,6 +115,7 @@ class SourceContext:
     needs_all_columns: bool = False
     heartbeat: Callable[[], None] = lambda: None
     further_fields: Mapping[str, Collection[str]] = field(default_factory=dict)
+    only_file: str = ""
 
     def find_paths(self, endpoint: str) -> set[tuple[str, ...]] | None:
         """Return the paths that the mapping reads from an endpoint's rows, or None if they cannot be determined."""

@@ -32,7 +32,7 @@ def init(trial: Trial, file_name: str, content: Any, *options: str, code: int = 
     path = trial.folder / "second" / file_name
     path.parent.mkdir(exist_ok=True)
     path.write_text(content if isinstance(content, str) else json.dumps(content), encoding="utf-8")
-    return trial.run("init", "--source", path.suffix[1:], "--source-setting", "directory=second", *options, code=code)
+    return trial.run("init", "second", *options, code=code)
 
 
 def list_updating_entries(trial: Trial) -> list[str]:

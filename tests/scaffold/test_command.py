@@ -190,7 +190,7 @@ def test_csv_is_matched_by_name_and_type(trial: Trial) -> None:
         "sw2": {"serial": "008", "site": "AMS"},
     }
     assert "invoices (1)" in output
-    assert "devices: mtu" in output
+    assert "mtu is not mapped" in output
 
 
 def test_json_lines_refer_to_each_other_by_id(trial: Trial) -> None:

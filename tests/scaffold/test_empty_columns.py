@@ -63,17 +63,17 @@ def test_column_is_watched_for_each_kind_of_an_endpoint(trial: Trial) -> None:
     assert read_advice(trial) == "mtu of dcim.interfaces"
 
 
-def test_columns_of_a_file_are_named_unless_they_are_secret_or_the_user_has_decided(trial: Trial) -> None:
+def test_columns_of_a_file_are_named_if_they_have_a_field_and_the_user_has_not_decided(trial: Trial) -> None:
     sheet = trial.folder / "devices.csv"
     sheet.write_text("name,serial,note,Cost centre,password\nsw1,A1,,,\n")
-    trial.serve_kinds(kind("Device", attribute("serial", optional=True), attribute("memo", optional=True)))
+    trial.serve_kinds(kind("Device", *(attribute(name, optional=True) for name in ("serial", "memo", "cost_centre"))))
     init(trial, *CSV)
     config = yaml.safe_load(trial.read())
     config["schema_mapping"][0]["fields"][1:] = [{"name": "memo", "mapping": "note"}]
     (trial.folder / "config.yml").write_text(yaml.safe_dump(config))
     sheet.write_text("name,serial,note,Cost centre,password,token,mgmt.host,spare\nsw1,a,b,c,d,e,f,\n")
 
-    assert read_advice(trial) == read_advice(trial, "doctor") == "Cost centre, mgmt.host of devices"
+    assert read_advice(trial) == read_advice(trial, "doctor") == "Cost centre of devices"
     init(trial, "--update")
     assert not read_advice(trial, "doctor")
 

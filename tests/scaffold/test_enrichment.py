@@ -100,7 +100,9 @@ def test_rows_are_recognised_by_what_identifies_them(
 ) -> None:
     if not entries:
         (trial.folder / "second").mkdir()
-        (trial.folder / "second/notes.csv").write_text("name\nfirst\n")  # Some of these files fit no kind at all.
+        (trial.folder / "second/manufacturers.csv").write_text(
+            "name\nfirst\n"
+        )  # Some of these files fit no kind at all.
     init(trial, file_name, add_description(content))
     assert list_updating_entries(trial) == entries
 

@@ -28,7 +28,7 @@ def test_column_of_any_name_is_converted_and_counted(trial: Trial) -> None:
     write_rows(trial, "devices", {"name": "sw1", **columns})
     trial.serve_kinds(kind("Device", dropdown("life_cycle", "in_use"), dropdown("none", "up"), dropdown("self", "up")))
 
-    assert "7 of 7 values" in init(trial, "jsonl")
+    assert "7 of 7 values" in init(trial, "jsonl", "--add=Serial No.", "--add=load.avg", "--add=row")
     assert trial.list_creates("AcmeDevice") == {
         "sw1": {"life_cycle": "in_use", "none": "up", "self": "up", "serial_no": "A1", "load_avg": "1.5", "row": "r"}
     }
@@ -38,7 +38,7 @@ def test_columns_that_ask_for_one_name_each_get_a_field(trial: Trial) -> None:
     text = "name,Rank,rank,Cost $,Cost €,名前,場所,Größe,\nsw1,a,b,c,d,e,f,g,\n"
     (trial.folder / "devices.csv").write_text(text, encoding="utf-8")
     trial.serve_kinds(kind("Device"))
-    init(trial, "csv")
+    init(trial, "csv", *(f"--add={column}" for column in text.split(",")[1:8]))
 
     fields = trial.list_creates("AcmeDevice")["sw1"]
     assert sorted(fields.values()) == list("abcdefg")
@@ -51,7 +51,7 @@ def test_csv_columns_with_dots_are_mapped_and_counted_one_by_one(trial: Trial) -
     (trial.folder / "devices.csv").write_text("name,site.name,mgmt.host,mgmt.password\nsw1,AMS,h1,x\nsw2,,,\n")
     trial.serve_kinds(kind("Site"), kind("Device", relationship("site", "AcmeSite")))
 
-    assert "not mapped:\n  devices: mgmt.password (1)\nCreated" in init(trial, "csv")
+    assert "5 of 6 values" in init(trial, "csv", "--add", "mgmt.host")
     assert trial.list_creates("AcmeDevice") == {"sw1": {"site": "AMS", "mgmt_host": "h1"}, "sw2": {}}
 
 
@@ -85,7 +85,7 @@ def test_id_that_repeats_is_a_value(trial: Trial) -> None:
     (trial.folder / "vlans.csv").write_text("id,name,site\n10,ams-users,AMS\n10,fra-users,FRA\n")
     trial.serve_kinds(kind("Site"), kind("Vlan", relationship("site", "AcmeSite")))
 
-    assert "2 of 2 objects" in init(trial, "csv")
+    assert "2 of 2 objects" in init(trial, "csv", "--add", "id")
     assert trial.list_creates("AcmeVlan") == {
         "ams-users": {"source_id": "10", "site": "AMS"},
         "fra-users": {"source_id": "10", "site": "FRA"},
@@ -114,13 +114,3 @@ def test_doctor_counts_a_nested_list_and_not_the_namesakes_of_its_columns(trial:
 
     assert "2 of 3 values (66%) and 1 of 1 link" in output
     assert "not mapped: devices: speed (1)." in output
-
-
-def test_file_whose_peers_get_a_new_kind_gets_one_too(trial: Trial) -> None:
-    write_rows(trial, "devices", {"id": 1, "name": "sw1"})
-    write_rows(trial, "ports", {"id": 1, "name": "eth0", "device": {"id": 1}})
-    device = kind("Device", attribute("enable", "Password"))
-    trial.serve_kinds(device, kind("Port", relationship("device", "AcmeDevice", optional=False)))
-
-    assert "2 of 2 objects" in init(trial, "jsonl")
-    assert "Nothing is new." in trial.run("init", "--update")

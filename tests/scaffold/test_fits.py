@@ -140,9 +140,9 @@ def test_entry_that_an_update_adds_has_its_own_comments(trial: Trial) -> None:
 def test_entry_without_a_value_is_an_error_with_the_reason(trial: Trial) -> None:
     output = " ".join(init(trial, "hosts.csv", "Hostname,Seriennr,Type\nsw1,A,x\nsw2,B,x\n", code=1).split())
 
-    assert "would write no value: Type is doubtful, as it differs from type" in output
-    assert "AcmeDevice has no field for Seriennr" in output
-    assert "--add COLUMN" in output
+    assert "would write no value" in output
+    assert "Type is not mapped, because it differs from type" in output
+    assert "next: apply-ledger init second --add Seriennr=serial" in output
     assert not (trial.folder / "config.yml").exists()
 
 

@@ -33,9 +33,8 @@ def list_peers(trial: Trial, kind_name: str, field: str) -> dict[str, str | None
 def test_export_gives_devices_with_their_peers_and_stores_nothing_twice(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     trial.serve_schema(load_library())
-    assert "3 of 3 objects will arrive (100%), with 19 of 19 values" in init(trial, EXPORT, name="netbox_devices (2)")
-    assert trial.read("schema-extension.yml").count("kind: Text") == 1  # For the column Location.
-    trial.load_extension()
+    assert "3 of 3 objects will arrive (100%), with 17 of 19 values" in init(trial, EXPORT, name="netbox_devices (2)")
+    assert "#   Location:" in trial.read()
 
     assert list_peers(trial, "DcimDevice", "location") == {"sw1": "Amsterdam/R1", "sw2": "Berlin/R1", "sw3": "Berlin"}
     assert list_peers(trial, "DcimDeviceType", "manufacturer") == {"X100": "Acme", "X200": "Acme"}
@@ -165,7 +164,7 @@ def test_two_sheets_make_the_same_site_although_only_one_names_its_region(trial:
 
 def test_capitalized_choice_that_no_row_had_arrives_without_an_update(trial: Trial) -> None:
     trial.serve_kinds(kind("Device", dropdown("status", "active", "provisioning", "maintenance")))
-    init(trial, "name,status\nsw1,Active\nsw2,Planned\n")
+    init(trial, "name,status\nsw1,Active\nsw2,Planned\n", "--add", "status")
     (trial.folder / "devices.csv").write_text("name,status\nsw1,Maintenance\nsw2,Planned\nsw3,\n")
 
     assert list_peers(trial, "AcmeDevice", "status") == {"sw1": "maintenance", "sw2": "provisioning", "sw3": None}
@@ -173,7 +172,7 @@ def test_capitalized_choice_that_no_row_had_arrives_without_an_update(trial: Tri
 
 def test_choice_that_no_row_had_arrives_although_another_value_is_dropped(trial: Trial) -> None:
     trial.serve_kinds(kind("Device", dropdown("status", "active", "maintenance")))
-    init(trial, "name,status\nsw1,Active\nsw2,Lent\n", "--no-extension")
+    init(trial, "name,status\nsw1,Active\nsw2,Lent\n", "--no-extension", "--add", "status")
     (trial.folder / "devices.csv").write_text("name,status\nsw1,Maintenance\nsw2,Lent\nsw3,\n")
 
     assert list_peers(trial, "AcmeDevice", "status") == {"sw1": "maintenance", "sw2": None, "sw3": None}

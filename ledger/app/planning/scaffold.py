@@ -18,6 +18,7 @@ from ledger.app.backend import get_backend
 from ledger.app.context import Context, ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, select_destination
 from ledger.app.planning import naming
+from ledger.app.planning.advice import advise, require_known_fields
 from ledger.core.binding import DestinationBinding
 from ledger.core.connection_settings import FILE_SETTINGS
 from ledger.core.errors import ConfigurationError, UsageError
@@ -35,13 +36,16 @@ from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.outdated import ColumnWatch
 from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.pipeline import Choices, Ends, Scaffold, build_scaffold
+from producers.scaffold.pipeline import Choices, Ends, NoFitError, Scaffold, build_scaffold
 from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema
 from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import SourceContext
+from producers.sources.files.directory import list_folder
 
 _OWNERSHIP_BATCH_SIZE = 5000
+_FORMATS = {".csv": "csv", ".json": "json", ".jsonl": "jsonl", ".xlsx": "xlsx", ".xlsm": "xlsx"}
+_FORMATS |= {".yaml": "yaml", ".yml": "yaml"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,7 +62,8 @@ class InitOptions:
         can_extend: Whether the configuration may depend on a schema extension.
         pairs: The kind, ``new`` or ``none`` for some tables, by their name or endpoint. The others are guessed.
         creates: Whether a file gets an ordinary entry even if most of its rows match existing objects.
-        added: The columns that entries which only update must map, besides those that clearly fit the schema.
+        added: The columns of files to map besides those that clearly fit, each with its field or an empty text.
+        file: The only file of the source's directory to read. By default, all are read.
     """
 
     source: str
@@ -70,7 +75,8 @@ class InitOptions:
     can_extend: bool = True
     pairs: Mapping[str, str] = field(default_factory=dict)
     creates: bool = False
-    added: Sequence[str] = ()
+    added: Mapping[str, str] = field(default_factory=dict)
+    file: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +96,31 @@ class InitResult:
     is_checked: bool
     scaffold: Scaffold
     owned: Mapping[str, Mapping[str, int]]
+
+
+def detect_format(path: Path) -> str:
+    """Return the source that reads a file, or the files of a folder, going by their suffixes.
+
+    Raises:
+        UsageError: No suffix is known, or the folder has several formats.
+    """
+    files = [path]
+    if path.is_dir():  # Without tables of its own, it may have folders with a file for each host.
+        files = [file for file in list_folder(path) if file.suffix in _FORMATS] or sorted(path.glob("[!.]*/*"))
+    formats = {_FORMATS[file.suffix] for file in files if file.suffix in _FORMATS}
+    if len(formats) > 1:
+        formats.discard("yaml")  # Beside other files, those are usually configurations.
+    if len(formats) > 1:
+        raise UsageError(
+            f"{path} has files of several formats: {', '.join(sorted(formats))}.",
+            next_action=f"name one file, or choose a format, as with --source {min(formats)}",
+        )
+    if not formats:
+        raise UsageError(
+            f"No suffix shows the format of {path}.",
+            next_action=f"save the data as one of {', '.join(_FORMATS)}; for a folder of hosts, add --source json",
+        )
+    return formats.pop()
 
 
 async def write_scaffold(context: Context, options: InitOptions, report_progress: ProgressCallback) -> InitResult:
@@ -116,7 +147,11 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
     choices = Choices(options.can_extend, options.pairs, options.creates, added=options.added)
     async with open_both_ends(source, options.source, infrahub, owners, report_progress) as ends:
         header = {"name": name, **_describe_ends(options, source, binding, config_file)}
-        scaffold = await build_scaffold(header, ends, choices)
+        require_known_fields(options.added, ends.schema)
+        try:
+            scaffold = await build_scaffold(header, ends, choices)
+        except NoFitError as error:
+            raise await advise(error, header, ends, choices) from None
         is_checked = False
         if scaffold.extension is not None:
             _require_no_other_extension(extension_file, scaffold.extension)
@@ -130,6 +165,8 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
         can_extend=options.can_extend,
         pairs=dict(options.pairs),
         creates=options.creates,
+        added=dict(options.added),
+        file=options.file,
         has_own_extension=extension_file.name != EXTENSION_FILE,
         kinds=scaffold.kinds,
         columns=scaffold.columns,
@@ -250,7 +287,7 @@ def _open_source(options: InitOptions) -> Source:
         settings=options.settings,
         base_directory=Path.cwd(),
         overridden=options.settings,
-        context=SourceContext(os.environ),
+        context=SourceContext(os.environ, only_file=options.file),
     )
 
 

@@ -16,6 +16,7 @@ import yaml
 
 from ledger.app.context import Context, ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, resolve_sync_destination
+from ledger.app.planning.advice import require_known_fields
 from ledger.app.planning.scaffold import InitOptions, OtherOwners, open_both_ends
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
@@ -86,13 +87,13 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
     _require_valid_extension(extension_file)
     earlier = read_lock(config_file)
     lock = earlier or InitLock(can_extend=options.can_extend)
-    lock = lock.model_copy(update={"pairs": {**lock.pairs, **options.pairs}})
+    lock = lock.model_copy(update={"pairs": {**lock.pairs, **options.pairs}, "added": {**lock.added, **options.added}})
 
     destination = resolve_sync_destination(context.settings, loaded.config, options.branch)
     token = resolve_file_token(loaded.config, environ=os.environ)
     infrahub = build_infrahub_settings(context.settings, destination, fallback=token)
     owners = OtherOwners(context, destination.binding, loaded.config.name)
-    source = _open_source(loaded)
+    source = _open_source(loaded, lock)
     async with open_both_ends(source, loaded.config.source.name, infrahub, owners, report_progress) as ends:
         scaffold, omissions = await _scaffold_again(ends, loaded.config, lock, options)
 
@@ -138,7 +139,7 @@ def _require_valid_extension(path: Path) -> None:
         )
 
 
-def _open_source(loaded: LoadedConfiguration) -> Source:
+def _open_source(loaded: LoadedConfiguration, lock: InitLock) -> Source:
     # A server would send only the columns that the entries read. A file source needs them to find the same rows.
     entries = () if loaded.config.source.name in KNOWN_SOURCES else loaded.config.schema_mapping
     return open_source(
@@ -146,7 +147,7 @@ def _open_source(loaded: LoadedConfiguration) -> Source:
         settings=expand_variables(loaded.config.source.settings, os.environ),
         base_directory=loaded.base_directory,
         overridden=loaded.source_settings,
-        context=SourceContext(os.environ, entries),
+        context=SourceContext(os.environ, entries, only_file=lock.file),
     )
 
 
@@ -154,6 +155,7 @@ async def _scaffold_again(
     ends: Ends, config: SyncConfiguration, lock: InitLock, options: InitOptions
 ) -> tuple[Scaffold, list[str]]:
     """Return what ``init`` would write today with the pairs that the file has, and what it has to leave out."""
+    require_known_fields(options.added, ends.schema)
     endpoints = [entry.mapping for entry in config.schema_mapping if entry.mapping]
     await asyncio.to_thread(ends.inventory.require_files, endpoints)
 
@@ -166,7 +168,7 @@ async def _scaffold_again(
     # An edit stays in any case, so the lock tells best which spellings init has chosen.
     written = SyncConfiguration.model_validate(yaml.safe_load(lock.configuration)) if lock.configuration else config
     update_only = _list_update_only_entries(ends.inventory, config)
-    choices = Choices(can_extend, pairs, creates, update_only, written.schema_mapping, options.added)
+    choices = Choices(can_extend, pairs, creates, update_only, written.schema_mapping, options.added, lock.added)
     scaffold = await build_scaffold(header, ends, choices)
 
     omissions = []
@@ -214,6 +216,7 @@ def _choose_pairs(
             entries.add((normalize_endpoint(entry.mapping), entry.name))
     generated = yaml.safe_load(lock.configuration)["schema_mapping"] if lock.configuration else ()
     own_entries = entries - {(normalize_endpoint(entry["mapping"]), entry["name"]) for entry in generated}
+    nested = {(entry.mapping, entry.name) for entry in config.schema_mapping if entry.for_each}
     tables = list_tables(inventory)
     tables_per_endpoint = Counter(table.endpoint for table in tables)
 
@@ -223,7 +226,10 @@ def _choose_pairs(
         recorded = lock.kinds.get(table.endpoint, {}).get(table.name)
         own_kinds = [kind for name, kind in own_entries if name == endpoint]
         kind: str | None
-        if (endpoint, recorded) in entries:
+        paired = lock.pairs.get(table.name) or lock.pairs.get(table.endpoint)
+        if (table.endpoint, paired) in nested:  # The rows themselves are only hosts.
+            kind = paired
+        elif (endpoint, recorded) in entries:
             kind = recorded
         elif len(own_kinds) == 1 and (recorded or is_only_table):
             kind = own_kinds[0]
@@ -236,7 +242,7 @@ def _choose_pairs(
                 f"The table {table.name!r} has been mapped before, so --pair cannot change its kind.",
                 next_action="edit, add or remove its entry in the file, and update again without that pair",
             )
-        if kind := kind or lock.pairs.get(table.name) or lock.pairs.get(table.endpoint):
+        if kind := kind or paired:
             pairs[table.endpoint if is_only_table else table.name] = kind
     return pairs
 

@@ -48,6 +48,7 @@ class FileSource(ABC):
         self, *, settings: Mapping[str, Any], base_directory: Path, context: SourceContext | None = None
     ) -> None:
         self._entries = context.entries if context else ()
+        self._only_file = context.only_file if context else ""
         directory = settings.get("directory")
         if not isinstance(directory, str) or not directory:
             raise ConfigurationError(
@@ -80,6 +81,8 @@ class FileSource(ABC):
 
     def list_endpoints(self) -> list[str]:
         """Return the names of the directory's files, without their suffix."""
+        if self._only_file:
+            return [Path(self._only_file).stem]
         return [path.stem for path in list_folder(self._directory) if path.suffix in self.SUFFIXES]
 
     def read_revision(self, endpoints: Sequence[str]) -> str:

@@ -37,6 +37,8 @@ class JsonSource(FileSource):
 
     def list_endpoints(self) -> list[str]:
         """Return the names of the files and of the folders of hosts. ``.`` replaces files that are hosts themselves."""
+        if self._only_file:
+            return super().list_endpoints()
         contents = dict(self._iter_readable(self._directory))
         settings = {path for path, content in contents.items() if _is_configuration(path, content)}
         files = [path for path in _list_data_files(self._directory) if path not in settings]

@@ -1,0 +1,226 @@
+"""Finding the options with which ``init`` succeeds, after nothing in a file has fitted (ADR 0095).
+
+Suppose that ``export.csv`` has the columns ``Box`` and ``Serial``. No kind is called "export", but a device has a field
+for one of them, and needs a name. So ``--pair export=DcimDevice --add Box=name`` is tried, and advised if it works.
+It is only advised, because it is a guess: the user sees the columns beside the fields, and decides.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from difflib import get_close_matches
+from itertools import islice
+from typing import Any
+
+from ledger.core.errors import ConfigurationError, UsageError
+from ledger.core.schema import Kind
+from ledger.core.text import find_close_match
+from producers.config.paths import KEY_COLUMN
+from producers.scaffold.catalog import Column, Table, load_vocabulary, stem
+from producers.scaffold.draft import DraftEntry, Expression, has_data
+from producers.scaffold.enrichment import list_named_kinds
+from producers.scaffold.fits import changes_with_each_poll
+from producers.scaffold.naming import name_fields, split_words
+from producers.scaffold.pairing import NEW_KIND, NO_KIND
+from producers.scaffold.pipeline import Choices, Ends, NoFitError, build_scaffold
+from producers.scaffold.schema import Schema, is_built_in, list_writable_relationships
+from producers.scaffold.tables import describe_file, list_items, list_nested_tables, list_tables
+
+_MAX_TABLES = 5
+_MAX_TRIALS = 8
+_MIN_SIMILARITY = 0.55
+
+
+class AdvisedError(ConfigurationError):
+    """Nothing fits. ``comparison`` has lines with the columns and the fields, and ``choices`` would work."""
+
+    def __init__(self, message: str, next_action: str, comparison: Sequence[str], choices: Choices | None) -> None:
+        super().__init__(message, next_action=next_action)
+        self.comparison = comparison
+        self.choices = choices
+
+
+def require_known_fields(added: Mapping[str, str], schema: Schema) -> None:
+    """Raise ``UsageError`` if ``--add COLUMN=FIELD`` has an invalid name, or seems to misspell a field."""
+    fields = {name for kind in schema.kinds for name in _list_fields(kind)}
+    nouns = {noun for kind in schema.kinds for noun in schema.list_kind_names(kind)}
+    for column, field in added.items():
+        if not field or field in fields or stem(field) in nouns:
+            continue
+        close = find_close_match(field, fields)
+        if close or name_fields(field, "source")[0] != field:
+            hint = f" (did you mean {close}?)" if close else ""
+            raise UsageError(
+                f"The schema has no field {field!r}{hint}.",
+                next_action=f"correct it, or give --add only {column!r} for a new field",
+            )
+
+
+async def advise(error: NoFitError, header: Mapping[str, Any], ends: Ends, choices: Choices) -> ConfigurationError:
+    """Return the error to show. It has the first of some likely choices with which ``init`` succeeds."""
+    if all(map(is_built_in, ends.schema.kinds)):
+        return ConfigurationError(error.message, next_action="load a schema, because Infrahub has none")
+    tables = [table for table in list_tables(ends.inventory) if _get_pair(choices, table) != NO_KIND]
+    if not ends.inventory.has_files or not tables:
+        return error
+
+    comparison: list[str] = []
+    working = None
+    for table in tables[:_MAX_TABLES]:
+        entries = [entry for entry in error.entries if entry.table.endpoint == table.endpoint and not entry.is_derived]
+        if error.entries and not entries:
+            continue
+        entries = entries or [_guess_entry(table, ends, choices)]
+        comparison += [line for entry in entries for line in _compare(entry)]
+        for proposal in islice(_propose_choices(table, entries, ends, working or choices), _MAX_TRIALS):
+            if table.endpoint in await _list_mapped_files(header, ends, proposal):
+                working = proposal
+                break
+        if working is None and await _list_mapped_files(header, ends, _pair(choices, table, NO_KIND)):
+            working = _pair(choices, table, NO_KIND)
+
+    advice = "name the kind with --pair TABLE=KIND, or a field with --add COLUMN=FIELD (--add COLUMN makes a new one)"
+    advice = f"{advice}. This guess works, but check it first" if working else f"correct the file, or {advice}"
+    return AdvisedError(error.message, advice, comparison, working)
+
+
+async def _list_mapped_files(header: Mapping[str, Any], ends: Ends, choices: Choices) -> set[str]:
+    try:
+        scaffold = await build_scaffold(header, ends, choices)
+    except (ConfigurationError, UsageError):
+        return set()
+    return {entry.table.endpoint for entry in scaffold.files}
+
+
+def _compare(entry: DraftEntry) -> Iterator[str]:
+    yield f"Columns of {entry.row_set}: {', '.join(item.name for item in entry.table.columns if not item.derived)}"
+    yield f"Fields of {entry.kind.kind}: {', '.join(_list_fields(entry.kind))}"
+    for column, doubt in entry.doubts.items():
+        yield f"  {column} is not mapped, because {doubt}."
+
+
+def _list_fields(kind: Kind) -> list[str]:
+    attributes = [name for name, attribute in kind.attributes.items() if not attribute.read_only]
+    return [*attributes, *(link.name for link in list_writable_relationships(kind))]
+
+
+def _guess_entry(table: Table, ends: Ends, choices: Choices) -> DraftEntry:
+    rows = ends.inventory.read(table.endpoint)
+    described = describe_file(ends.inventory, table, rows, choices.added)
+    paired = ends.schema.parsed.node(_get_pair(choices, table))
+    return DraftEntry(described, paired or _guess_kind(described, ends.schema), rows)
+
+
+def _find_named_kind(table: Table, schema: Schema) -> Kind | None:
+    for name in (table.name, *reversed(split_words(table.name))):
+        if named := list_named_kinds(table.model_copy(update={"name": name}), schema):
+            return named[0]
+    return None
+
+
+def _is_plausible(entry: DraftEntry, schema: Schema) -> bool:
+    """Return whether more speaks for a kind than the name, the parent and the description that any row may have."""
+    telling = set(_list_fields(entry.kind)) - entry.key_fields - {"description"}
+    for column in entry.table.columns:
+        is_host = stem(column.name) in map(stem, (*load_vocabulary().host_names, *load_vocabulary().places))
+        if (
+            is_host
+            or column.name == KEY_COLUMN
+            or any(schema.is_named_after(column, entry.kind, name) for name in telling)
+        ):
+            return True
+    return _find_named_kind(entry.table, schema) is not None
+
+
+def _guess_kind(table: Table, schema: Schema) -> Kind:
+    """Return the kind that a word of a table's name suggests, or else that with fields for most of its columns."""
+
+    def rank(kind: Kind) -> tuple[int, bool, bool]:
+        names = {name for field in _list_fields(kind) for name in schema.list_field_names(kind, field)}
+        fitting = [column for column in table.columns if not names.isdisjoint(column.list_names())]
+        kind_names = schema.list_kind_names(kind)
+        return len(fitting), stem("device") in kind_names, stem("physical interface") in kind_names
+
+    return _find_named_kind(table, schema) or max((kind for kind in schema.kinds if not is_built_in(kind)), key=rank)
+
+
+def _propose_choices(table: Table, entries: Sequence[DraftEntry], ends: Ends, choices: Choices) -> Iterator[Choices]:
+    """Yield other choices for a table. Those that only update, and leave the schema alone, come first."""
+    main = entries[0]
+    if not main.is_update_only:
+        key = _guess_key(main, ends.schema)
+        if not _get_pair(choices, table) and not _is_plausible(main, ends.schema):
+            name = {column: field for column, field in key.items() if field == "name"}
+            yield _add(_pair(choices, table, NEW_KIND), name)
+        paired = _pair(choices, table, main.kind.kind)
+        yield paired
+        yield _add(paired, key)
+        yield replace(_add(paired, key), creates=True)
+        return
+
+    for nested in list_nested_tables(main.table, main.rows) if len(entries) == 1 else ():
+        items, _ = list_items(main.rows, nested.for_each)
+        if items:
+            kind = _guess_kind(describe_file(ends.inventory, nested, items, {}), ends.schema)
+            yield _pair(choices, table, kind.kind)
+            if kind.kind != main.kind.kind:
+                yield replace(_pair(choices, table, kind.kind), creates=True)
+    yield from _propose_columns(entries, choices)
+
+
+def _propose_columns(entries: Sequence[DraftEntry], choices: Choices) -> Iterator[Choices]:
+    """Yield choices that give a value to the rows of a file that only updates."""
+    main = entries[0]
+    spare = []
+    for entry in entries:
+        free = [name for name in _list_fields(entry.kind) if name not in entry.fields]
+        for column in entry.table.columns:
+            if column.name not in entry.unmapped or entry.is_empty(column) or changes_with_each_poll(column):
+                continue
+            if column.name not in entry.doubts:
+                spare.append(column.name)
+                for field in get_close_matches(column.homes[0], free, n=1, cutoff=_MIN_SIMILARITY):
+                    yield _add(choices, {column.name: field})
+    if len(main.rows_by_node) < len(main.rows) and not spare:
+        yield replace(choices, creates=True)
+    for name in (*spare, *main.doubts):
+        yield _add(choices, {name: ""})
+
+
+def _guess_key(entry: DraftEntry, schema: Schema) -> dict[str, str]:
+    """Return a column for each field of a kind's key that lacks one. A port's parent takes the host's name first."""
+    host_names = set(map(stem, load_vocabulary().host_names))
+    parents = sorted(entry.key_fields.intersection(entry.kind.relationships))
+    columns = [column for column in entry.table.columns if column.type in ("text", "integer") and not column.derived]
+
+    def rank(column: Column, field: str) -> tuple[bool, ...]:
+        cells = Expression.from_column(column).evaluate(entry.rows)
+        is_host = stem(column.name) in host_names
+        is_similar = stem(field) in stem(column.name)
+        is_distinct = field in parents or bool(parents) or len(set(cells)) == len(cells)
+        suits_role = is_host == (field in parents or not parents)
+        return all(map(has_data, cells)), is_distinct, suits_role, is_similar, column.type == "text"
+
+    added = {}
+    for field in (*parents, *sorted(entry.key_fields.difference(parents))):
+        is_optional = field in parents and entry.kind.relationships[field].optional
+        if columns and not is_optional and not any(schema.is_named_after(item, entry.kind, field) for item in columns):
+            ranks = {column: rank(column, field) for column in columns}
+            best = max(ranks, key=ranks.__getitem__)
+            columns.remove(best)
+            added[best.name] = field
+    return added
+
+
+def _get_pair(choices: Choices, table: Table) -> str:
+    return choices.pairs.get(table.name) or choices.pairs.get(table.endpoint, "")
+
+
+def _pair(choices: Choices, table: Table, kind: str) -> Choices:
+    others = {name: other for name, other in choices.pairs.items() if name != table.name}
+    return replace(choices, pairs={**others, table.endpoint: kind})
+
+
+def _add(choices: Choices, added: Mapping[str, str]) -> Choices:
+    return replace(choices, added={**choices.added, **added})

@@ -1,0 +1,173 @@
+"""What ``init`` can be told about a file, and the commands that it advises if nothing fits."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.scaffold.conftest import Trial, dropdown, kind, load_library, read_values
+from tests.scaffold.second_source import add_inventory, init, list_fields
+from tests.support.plans.lab_schema import attribute, relationship
+from tests.support.servers.sandbox import RunningSandbox
+
+pytestmark = pytest.mark.slow
+
+PORTS = {f"Ethernet{number}": {"description": f"desk {number}", "mtu": 9000} for number in (1, 2)}
+
+
+def serve_devices(trial: Trial, *names: str) -> RunningSandbox:
+    fields = [attribute(name, optional=True) for name in ("serial", "description")]
+    fields += [attribute(name, "Number", optional=True) for name in ("vcpu", "uptime")]
+    tags = relationship("tags", "AcmeTag") | {"cardinality": "many"}
+    sandbox = trial.serve_kinds(kind("Tag"), kind("Device", *fields, dropdown("status", "active"), tags))
+    for name in names:
+        sandbox.store.create("AcmeDevice", {"name": name})
+    return sandbox
+
+
+def follow_advice(trial: Trial, output: str) -> str:
+    command = output.partition("next: apply-ledger ")[2].splitlines()[0]
+    assert not (trial.folder / "config.yml").exists()
+    trial.run(*shlex.split(command))
+    return command
+
+
+def assert_settled(trial: Trial) -> None:
+    assert not (trial.folder / "schema-extension.yml").exists()
+    assert "Nothing is new." in trial.run("init", "--update")
+
+
+def test_path_of_a_file_leaves_its_neighbours_alone(trial: Trial) -> None:
+    serve_devices(trial)
+    (trial.folder / "devices.csv").write_text("name\nsw1\n")
+    (trial.folder / "tags.csv").write_text("name\ngold\n")
+    (trial.folder / "notes.json").write_text("{}")
+    assert "several formats: csv, json" in trial.run("init", ".", code=64)
+    trial.run("init", "devices.csv")
+
+    assert_settled(trial)
+    assert [operation.kind for operation in trial.plan()] == ["AcmeDevice"]
+
+
+def test_init_without_a_source_names_both_ways(trial: Trial) -> None:
+    output = trial.run("init", code=64)
+    assert "apply-ledger init devices.csv" in output
+    assert "NETBOX_URL" in output
+
+
+@pytest.mark.parametrize("existing", [(), ("sw1", "sw2")], ids=["creates", "updates"])
+def test_only_clear_fits_are_mapped(trial: Trial, existing: tuple[str, ...]) -> None:
+    serve_devices(trial, *existing)
+    shared = {"description": "Acme OS, Version 4.2.1. " * 9, "uptime": 9, "tags": ["tin"], "icon": "a"}
+    rows = [
+        {"name": "sw1", "serial": "A", "cpu": 0, "status": "Active", **shared},
+        {"name": "sw2", "serial": "B", "cpu": 0.031, "status": "Lent", **shared},
+    ]
+    init(trial, "devices.json", rows)
+
+    assert list_fields(trial) == {"name": "name", "serial": "serial"}
+    assert all(f"#   {column}: " in trial.read() for column in (*shared, "cpu", "status"))
+    assert_settled(trial)
+
+
+@pytest.mark.parametrize("existing", [(), ("sw1", "sw2")], ids=["creates", "updates"])
+def test_add_names_the_field_and_displaces_its_namesake(trial: Trial, existing: tuple[str, ...]) -> None:
+    serve_devices(trial, *existing)
+    sheet = "name,box,serial,board,note\nsw2,sw1,1,A,x\nsw1,sw2,2,B,y\n"
+    assert "did you mean serial?" in init(trial, "devices.csv", sheet, "--add", "board=seriall", code=64)
+    init(trial, "devices.csv", sheet, "--add", "box=name")
+    trial.run("init", "--update", "--add", "board=serial", "--add", "note=description")
+
+    assert_settled(trial)
+    assert {"name": "sw1", "serial": "A", "description": "x"} in [operation.payload for operation in trial.plan()]
+
+
+def test_devices_without_a_site_get_a_placeholder(trial: Trial) -> None:
+    trial.serve_schema(load_library())
+    init(trial, "devices.json", [{"name": "sw1", "serial": "F1", "uptime": 900}])
+
+    assert trial.list_creates("DcimDevice") == {"sw1": {"serial_number": "F1", "location": "unassigned-site"}}
+    assert_settled(trial)
+
+
+def test_sheet_with_all_devices_of_a_pilot_only_updates_until_it_may_create(trial: Trial) -> None:
+    serve_devices(trial, *(f"sw{number}" for number in range(6)))
+    sheet = "\n".join(["Hostname,Serial", *(f"SW{number},F{number}" for number in range(46))])
+    assert "--create" in init(trial, "assets.csv", sheet)
+    assert [operation.action for operation in trial.plan()] == ["update"] * 6
+
+    (trial.folder / "config.yml").unlink()
+    init(trial, "assets.csv", sheet, "--create")
+    assert trial.list_creates("AcmeDevice").keys() == {f"SW{number}" for number in range(6, 46)}
+
+
+@pytest.mark.parametrize(
+    ("file_name", "content"),
+    [
+        ("interfaces.json", {"sw1": PORTS, "SW2.example": PORTS, "printer": PORTS}),
+        ("hosts.json", [{"host": host, "ports": [{"ifName": name} for name in PORTS]} for host in ("sw1", "sw2")]),
+    ],
+)
+def test_discovered_ports_arrive_on_existing_devices(
+    trial: Trial, cli_database: Path, file_name: str, content: Any
+) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    add_inventory(trial.serve_schema(load_library()))
+    assert follow_advice(trial, init(trial, file_name, content, code=1)).endswith("=InterfacePhysical --create")
+
+    assert [(operation.action, operation.kind) for operation in trial.plan()] == [("create", "InterfacePhysical")] * 4
+    trial.run("sync", "--yes")
+    assert_settled(trial)
+
+
+def test_port_that_exists_under_a_longer_name_is_not_created_again(trial: Trial) -> None:
+    add_inventory(trial.serve_schema(load_library()))
+    ports = {name: {"description": "a"} for name in ("Gi0/1", "Gi0/2", "Gi0/3", "Lo0")}
+    init(trial, "poll.json", {"sw1": ports, "sw2": ports}, "--create", "--pair", "poll=InterfacePhysical")
+    assert list(trial.list_creates("InterfacePhysical")) == ["Gi0/3"]
+
+
+def test_pair_does_not_fall_back_to_creating(trial: Trial) -> None:
+    serve_devices(trial, "sw1")
+    output = init(trial, "assets.csv", "name\nswitch one\n", "--pair", "assets=AcmeDevice", code=1)
+    assert follow_advice(trial, output).endswith("--create")
+
+
+def test_unknown_file_gets_no_kind_but_a_command_that_works(trial: Trial) -> None:
+    serve_devices(trial)
+    output = init(trial, "our kit.csv", "Box,Serial\nsw1,A\n", code=1)
+
+    assert "Columns of our kit: Box, Serial\nFields of AcmeDevice: name, serial," in output
+    assert "Load a schema" not in output
+    assert follow_advice(trial, output) == "init second --pair 'our kit=AcmeDevice' --add Box=name"
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"serial": "A"}}
+
+
+def test_new_kind_takes_all_columns_but_counters(trial: Trial) -> None:
+    trial.serve_kinds()
+    sheet = "name,seats,uptime\nL1,5,1\n"
+    assert "Load a schema" in init(trial, "licences.csv", sheet, code=1)
+    init(trial, "licences.csv", sheet, "--pair", "licences=new")
+    trial.load_extension()
+
+    assert trial.list_creates("InventoryLicence") == {"L1": {"seats": "5"}}
+    assert "Nothing is new." in trial.run("init", "--update")
+
+
+def test_mapping_that_fails_in_every_row_is_not_written(trial: Trial) -> None:
+    serve_devices(trial)
+    assert "every row would fail" in init(trial, "devices.csv", "name,serial\nsw1,A\nsw1,B\n", code=1)
+    assert not (trial.folder / "config.yml").exists()
+
+
+def test_inventory_that_loses_a_column_erases_nothing(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    sandbox = serve_devices(trial)
+    init(trial, "devices.csv", "name,serial\nsw1,A\nsw2,N/A\n")
+    trial.run("sync", "--yes")
+    (trial.folder / "second/devices.csv").write_text("name,icon\nsw1,a\nsw2,b\n")
+    trial.run("sync", "--yes")
+    assert read_values(sandbox, "AcmeDevice", "serial") == {"sw1": "A", "sw2": None}
