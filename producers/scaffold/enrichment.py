@@ -19,7 +19,7 @@ Suppose that Infrahub has the devices ``sw1`` and ``sw2`` in the site ``ams``, a
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from ledger.core.schema import Kind, Relationship
@@ -183,7 +183,10 @@ class EnrichmentFinder:
     async def _identify(self, layout: _Layout, targets: Sequence[Target], *, needs_most: bool) -> Match | None:
         """Return the match of the single column that identifies the rows."""
         own, others = [], []
+        needs_row_id = self._inventory.has_repeated_ids(layout.table.endpoint)
         for column in layout.distinct:
+            if needs_row_id and len(set(layout.keys[column].values())) < len(layout.keys[column]):
+                continue  # It would replace the column id, and a sync refuses a row id that repeats.
             for target in targets:
                 if target.parent is not None or not layout.allows(column, target.attribute.name):
                     continue
@@ -398,7 +401,7 @@ def _spell_as_existing(field: Field, match: Match, rows: Sequence[Row]) -> Field
     return replace(field, value=value, match=None, comments=["Existing objects keep the names that they have."])
 
 
-def _count_rows(entries: Sequence[DraftEntry]) -> int:
+def _count_rows(entries: Iterable[DraftEntry]) -> int:
     return sum(len(entry.rows_by_node) for entry in entries)
 
 

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -433,14 +433,17 @@ def list_added_fields(added: Collection[str], entries: Sequence[DraftEntry]) -> 
         UsageError: No entry has one of the columns.
         ConfigurationError: One of the columns has no field.
     """
-    columns = [(entry, column) for entry in entries for column in entry.table.columns]
-    fields = set()
+    columns = defaultdict(list)
+    for entry in entries:
+        for column in entry.table.columns:
+            for name in (column.name, f"{entry.table.endpoint}:{column.name}"):
+                columns[name].append((entry, column))
+    fields: set[tuple[str, str]] = set()
     for name in added:
-        places = [(entry, column) for entry, column in columns if column.name == name and column.is_added]
+        places = [(entry, column) for entry, column in columns.pop(name, ()) if column.is_added]
         if not places:
-            known = {column.name for _, column in columns} - {name}
             raise UsageError(
-                f"No file has the column {with_close_match(name, known)}.",
+                f"No file has the column {with_close_match(name, columns)}.",
                 next_action="give --add a column that init lists in the file's comments; secrets are not among them",
             )
         if not any(entry.reads(column) for entry, column in places):

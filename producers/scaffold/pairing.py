@@ -389,7 +389,7 @@ def _is_foreign(candidate: _Candidate, schema: Schema, subjects: Counter[str]) -
 
 def _explain_guess(candidate: _Candidate, schema: Schema, subjects: Counter[str]) -> str:
     if candidate.naming is _Naming.SUBSTITUTE:
-        return f"the schema has no kind for a {candidate.table.name}"
+        return f"the schema has no kind for a {candidate.table.name or 'host'}"
     has_same_name = candidate.naming is _Naming.SAME or candidate.is_named_as_new
     if has_same_name and not _is_foreign(candidate, schema, subjects):
         return ""

@@ -140,10 +140,13 @@ class Sheet:
                 return column
 
         vocabulary = load_vocabulary()
+        is_device = self._is_called(self.origin.kind, "device")
+        # Without a manufacturer beside it, a "Type" is more likely a class such as "switch".
+        has_maker = any(stem("manufacturer") in column.list_names() for column in table.columns)
         synonyms = []
         for noun in vocabulary.kinds:
             if self._is_called(kind, noun):
-                last_word = noun.removeprefix("device ") if self._is_called(self.origin.kind, "device") else noun
+                last_word = noun.removeprefix("device ") if is_device and (has_maker or noun != "device type") else noun
                 synonyms += [noun, *vocabulary.kinds[noun], *vocabulary.loose_kinds.get(noun, ()), last_word]
         for synonym in synonyms:
             if any(stem(synonym) in self.schema.list_kind_names(other) for other in self.schema.kinds):
@@ -281,7 +284,7 @@ class Sheet:
     def _list_placeholders(self, peer: str, path: Sequence[Kind], *, is_constant: bool = False) -> list[_Peers]:
         """Return placeholders of a kind. Each site gets its own floor, for example, so that racks keep their site."""
         kind = self.schema.parsed.node(peer)
-        if kind is None and len(path) == 1:  # Of a generic's kinds, the widest place says the least about a row.
+        if kind is None and (len(path) == 1 or is_constant):  # Of a generic's kinds, the widest place says the least.
             heirs = [other for other in self.schema.kinds if peer in other.inherit_from]
             kind = max(heirs, key=lambda other: self._rank_place(other) or 0, default=None)
         if kind is None or kind in path:

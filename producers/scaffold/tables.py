@@ -208,7 +208,9 @@ def describe_file(inventory: Inventory, table: Table, rows: Sequence[Row], added
     """Return a table with the columns of some rows, including those in nested objects, such as ``facts.serial``.
 
     ``added`` has the columns that the user has asked for, each with the name of its field or an empty text.
+    ``ports:host`` only means the column ``host`` of the file ``ports``.
     """
+    added = {name.removeprefix(f"{table.endpoint}:"): field for name, field in added.items()}
     if _are_tables(rows) and KEY_COLUMN in rows[0]:
         rows = [{KEY_COLUMN: row.get(KEY_COLUMN)} for row in rows]
     columns = _list_nested_columns(inventory, rows, table.for_each or table.endpoint, ())

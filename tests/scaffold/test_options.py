@@ -171,3 +171,21 @@ def test_inventory_that_loses_a_column_erases_nothing(trial: Trial, cli_database
     (trial.folder / "second/devices.csv").write_text("name,icon\nsw1,a\nsw2,b\n")
     trial.run("sync", "--yes")
     assert read_values(sandbox, "AcmeDevice", "serial") == {"sw1": "A", "sw2": None}
+
+
+def test_advice_covers_each_file_although_they_share_a_column(trial: Trial) -> None:
+    trial.serve_schema(load_library())
+    (trial.folder / "second").mkdir()
+    (trial.folder / "second/get_devices.csv").write_text("hostname,type\nsw1,network\n")
+    command = follow_advice(trial, init(trial, "get_ports.csv", "hostname,intName\nsw1,e1\nsw1,e2\n", code=1))
+
+    assert "--add get_ports:hostname=device" in command
+    assert trial.list_creates("DcimDevice") == {"sw1": {"location": "unassigned-site"}}
+    assert trial.list_creates("InterfacePhysical") == {"e1": {"device": "sw1"}, "e2": {"device": "sw1"}}
+    assert_settled(trial)
+
+
+def test_ports_whose_ids_repeat_are_not_taken_for_their_hosts(trial: Trial) -> None:
+    serve_devices(trial, "sw1", "sw2", "sw3")
+    sheet = "id,hostname,serial,intName\n1,sw1,A,e1\n1,sw1,A,e2\n2,sw2,B,e1\n3,sw3,C,e1\n"
+    assert "no kind has that name" in init(trial, "poll.csv", sheet, code=1)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from difflib import get_close_matches
+from functools import partial
 from itertools import islice
 from typing import Any
 
@@ -20,6 +21,7 @@ from producers.config.paths import KEY_COLUMN
 from producers.scaffold.catalog import Column, Table, load_vocabulary, stem
 from producers.scaffold.draft import DraftEntry, Expression, has_data
 from producers.scaffold.enrichment import list_named_kinds
+from producers.scaffold.existing import is_most
 from producers.scaffold.fits import changes_with_each_poll
 from producers.scaffold.naming import name_fields, split_words
 from producers.scaffold.pairing import NEW_KIND, NO_KIND
@@ -149,13 +151,14 @@ def _propose_choices(table: Table, entries: Sequence[DraftEntry], ends: Ends, ch
     """Yield other choices for a table. Those that only update, and leave the schema alone, come first."""
     main = entries[0]
     if not main.is_update_only:
-        key = _guess_key(main, ends.schema)
+        scope = f"{table.endpoint}:" if len(ends.inventory.counts) > 1 else ""  # Other files may have the same columns.
+        key = {scope + column: field for column, field in _guess_key(main, ends.schema).items()}
         if not _get_pair(choices, table) and not _is_plausible(main, ends.schema):
             name = {column: field for column, field in key.items() if field == "name"}
             yield _add(_pair(choices, table, NEW_KIND), name)
         paired = _pair(choices, table, main.kind.kind)
-        yield paired
         yield _add(paired, key)
+        yield paired
         yield replace(_add(paired, key), creates=True)
         return
 
@@ -195,20 +198,22 @@ def _guess_key(entry: DraftEntry, schema: Schema) -> dict[str, str]:
     columns = [column for column in entry.table.columns if column.type in ("text", "integer") and not column.derived]
 
     def rank(column: Column, field: str) -> tuple[bool, ...]:
-        cells = Expression.from_column(column).evaluate(entry.rows)
+        cells = [str(cell) for cell in Expression.from_column(column).evaluate(entry.rows) if has_data(cell)]
+        is_filled = is_most(len(cells), len(entry.rows))
+        has_names = field != "name" or all(any(map(str.isalpha, cell)) for cell in cells)  # Unlike IP addresses.
+        is_distinct = bool(parents) or len(set(cells)) == len(cells)
         is_host = stem(column.name) in host_names
-        is_similar = stem(field) in stem(column.name)
-        is_distinct = field in parents or bool(parents) or len(set(cells)) == len(cells)
         suits_role = is_host == (field in parents or not parents)
-        return all(map(has_data, cells)), is_distinct, suits_role, is_similar, column.type == "text"
+        is_named = schema.is_named_after(column, entry.kind, field)
+        return is_filled, is_named, suits_role, has_names, is_distinct, stem(field) in stem(column.name)
 
     added = {}
     for field in (*parents, *sorted(entry.key_fields.difference(parents))):
-        is_optional = field in parents and entry.kind.relationships[field].optional
-        if columns and not is_optional and not any(schema.is_named_after(item, entry.kind, field) for item in columns):
-            ranks = {column: rank(column, field) for column in columns}
-            best = max(ranks, key=ranks.__getitem__)
-            columns.remove(best)
+        if not columns or (field in parents and entry.kind.relationships[field].optional):
+            continue
+        best = max(columns, key=partial(rank, field=field))
+        columns.remove(best)
+        if not schema.is_named_after(best, entry.kind, field):
             added[best.name] = field
     return added
 
