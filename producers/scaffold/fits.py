@@ -229,7 +229,8 @@ def _require_agreement(entry: DraftEntry, name: str, value: Expression | Constan
             compared += 1
             differing += read(cell) != entry.present[name][node_id]
     are_corrections = differing <= _MAX_CORRECTIONS and not is_most(differing, given)
-    if is_most(differing, compared) and not are_corrections:
+    total = compared if entry.is_update_only else len(entry.rows)  # New objects contradict nothing.
+    if is_most(differing, total) and not are_corrections:
         raise UnmappableError(f"it differs from {name} in {differing:,} of {format_count(compared, 'object')}")
     return compared - differing
 

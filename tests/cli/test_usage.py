@@ -168,7 +168,7 @@ def test_system_error_is_one_line(offline: CommandLine, monkeypatch: pytest.Monk
         raise OSError(errno.ENOSPC, "No space left on device", "new.yml")
 
     monkeypatch.setattr("ledger.cli.setup.parse_source_settings", fail)
-    assert offline.expect(1, "init") == "error: No space left on device: new.yml.\n"
+    assert offline.expect(1, "init", "--source", "netbox") == "error: No space left on device: new.yml.\n"
 
 
 @pytest.mark.parametrize(("redirection", "code"), [("> /dev/full", 1), (">&- 2>&-", 0)])

@@ -55,13 +55,14 @@ def init(trial: Trial, directory: str, text: str, *options: str, code: int = 0) 
 @pytest.mark.slow
 def test_further_sync_gets_its_own_files_and_no_ledger_is_created(trial: Trial) -> None:
     trial.serve_kinds(kind("Tag"))
-    init(trial, "campus", "name,color\na,red\n")
+    init(trial, "campus", "name,color\na,red\n", "--add", "color")
     first = {name: trial.read(name) for name in ("config.yml", "schema-extension.yml", "config.init.lock")}
-    output = init(trial, "wan", "name,weight\nx,1\n")
+    output = init(trial, "wan", "name,weight\nx,1\n", "--add", "weight")
 
     assert "schema load wan.schema-extension.yml --wait 60\nnext: apply-ledger sync --config-file wan.yml\n" in output
     (trial.folder / "wan/tags.csv").write_text("name,weight,owner\nx,1,me\n")
-    assert "schema load wan.schema-extension.yml --wait 60" in trial.run("init", "--update", "--config-file", "wan.yml")
+    output = trial.run("init", "--update", "--config-file", "wan.yml", "--add", "owner")
+    assert "schema load wan.schema-extension.yml --wait 60" in output
     assert "owner" in trial.read("wan.schema-extension.yml")
     assert {name: trial.read(name) for name in first} == first
     assert not (trial.folder / "ledger").exists()

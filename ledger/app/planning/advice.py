@@ -14,7 +14,7 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
-from ledger.core.errors import ConfigurationError, UsageError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.core.schema import Kind
 from ledger.core.text import find_close_match
 from producers.config.paths import KEY_COLUMN
@@ -90,7 +90,7 @@ async def advise(error: NoFitError, header: Mapping[str, Any], ends: Ends, choic
 async def _list_mapped_files(header: Mapping[str, Any], ends: Ends, choices: Choices) -> set[str]:
     try:
         scaffold = await build_scaffold(header, ends, choices)
-    except (ConfigurationError, UsageError):
+    except ApplyLedgerError:
         return set()
     return {entry.table.endpoint for entry in scaffold.files}
 
