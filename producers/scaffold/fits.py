@@ -391,6 +391,8 @@ def _refers_to_parent(entry: DraftEntry) -> bool:
 
 def finish_entry(entry: DraftEntry, schema: Schema, nested_paths: Collection[str]) -> None:
     """Let the fields omit markers, and make a comment of each column that has neither a field nor an entry."""
+    positions: dict[Column | None, int] = {column: position for position, column in enumerate(entry.table.columns)}
+    entry.fields = dict(sorted(entry.fields.items(), key=lambda item: positions.get(item[1].column, 0)))
     for name, mapped in entry.fields.items():
         attribute = entry.kind.attributes.get(name)
         can_omit = entry.is_update_only or (attribute is not None and attribute.optional)

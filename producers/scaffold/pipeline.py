@@ -85,7 +85,7 @@ class Choices:
 
 
 class NoFitError(ConfigurationError):
-    """No table gives a mapping that writes anything. ``entries`` has those that were drafted in vain."""
+    """Nothing in the source gives a mapping that writes a value."""
 
     def __init__(self, reasons: Mapping[str, str], entries: Sequence[DraftEntry]) -> None:
         details = "".join(f" For {endpoint}, {reason}." for endpoint, reason in reasons.items())

@@ -108,7 +108,7 @@ def test_two_teams_with_files_alike_keep_their_objects(
     sandbox = trial.serve_kinds(kind("Tag", attribute("description", optional=True)))
     for team, own in {"campus": "abc", "wan": "xyz"}.items():
         text = "name,description\n" + "".join(f"{name},{team}\n" for name in ("core", "edge", "lab", "dmz", *own))
-        added = ["--add", "description"] if team == "wan" and not options else []  # It differs from the first team's.
+        added = ["--add", "description"] if team == "wan" else []  # It differs from the first team's.
         output = init(trial, f"{team}/data", text, "--config-file", f"{team}/config.yml", *options, *added)
         trial.run("sync", "--yes", "--prune", "--config-file", f"{team}/config.yml")
 

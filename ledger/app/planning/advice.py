@@ -35,7 +35,12 @@ _MIN_SIMILARITY = 0.55
 
 
 class AdvisedError(ConfigurationError):
-    """Nothing fits. ``comparison`` has lines with the columns and the fields, and ``choices`` would work."""
+    """Nothing in a file fits the schema, but other options of ``init`` may help.
+
+    Attributes:
+        comparison: Lines with the columns of each file, and the fields of its likely kind.
+        choices: Those that work, if any were found.
+    """
 
     def __init__(self, message: str, next_action: str, comparison: Sequence[str], choices: Choices | None) -> None:
         super().__init__(message, next_action=next_action)
