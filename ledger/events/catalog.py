@@ -461,6 +461,8 @@ class ApprovalRequested(Body):
         policy: The policy with which an approval queues the run.
         created_at, reverts, narrows: As in the manifest.
         choosers: The people who have chosen values that the plan takes over. They count as its committers.
+        offers_keep: A rejection keeps the manual edits, and lets the changes that only waited with them go on. Up to
+            version 0.6.0, it was a no to those changes too.
     """
 
     plan_checksum: str
@@ -474,6 +476,7 @@ class ApprovalRequested(Body):
     reverts: str | None = None
     narrows: str | None = None
     choosers: list[Principal] = Field(default_factory=list, exclude_if=lambda value: not value)
+    offers_keep: bool = Field(default=False, exclude_if=lambda value: not value)
 
     @property
     def reasons(self) -> list[str]:

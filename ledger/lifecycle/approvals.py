@@ -143,8 +143,8 @@ class Approval(BaseModel):
 
     @property
     def is_about_edits(self) -> bool:
-        """Whether the plan is held only because it undoes manual edits."""
-        return self.causes == {"manual_edit"}
+        """Whether the plan is held only because it undoes manual edits, and a rejection just keeps those."""
+        return self.request.offers_keep and self.causes == {"manual_edit"}
 
     @property
     def exceeded_limit(self) -> int | None:

@@ -140,6 +140,8 @@ class HeldChange:
             return DELETION in line.undone_edits
         if set(line.undone_edits).issuperset(line.differences):
             return True
+        if not self.approval.request.offers_keep:
+            return False
         # Its other fields were never in doubt, unless the recorded cause hides another one.
         hidden = self.approval.causes & {"mass_delete", "similar_key", "branch_agnostic"}
         return self.hold is not None and self.hold.cause == "manual_edit" and not hidden

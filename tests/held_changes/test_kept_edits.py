@@ -10,6 +10,7 @@ from ledger.app.reports.audit import verify
 from ledger.app.reports.drift import check_drift
 from ledger.app.sync.status import get_sync
 from ledger.core.exit_codes import ExitCode
+from ledger.events.catalog import ApprovalRequested
 from tests.support.harness.network import CABLE, Network, cli, get_request, net
 
 __all__ = ["cli", "net"]
@@ -88,6 +89,27 @@ async def test_changes_that_waited_with_kept_names_and_links_are_applied(net: Ne
     nodes = net.read()
     assert nodes["mine"] == {"note": "later", "tags": ["new", "spare"], "ports": ["sw1:1", "sw1:2"]}
     assert (nodes["ip"]["port"], nodes[CABLE]["ends"]) == (["sw3:1"], ["sw1:1", "sw4:1"])
+
+
+async def test_rejection_of_an_earlier_version_still_covers_all_of_its_changes(
+    net: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def build_early_request(*, offers_keep: bool, **fields: Any) -> ApprovalRequested:
+        return ApprovalRequested(**fields)
+
+    edit(net, "sw1", name="mine")
+    net.rows["sw1"]["note"] = "later"
+    net.add("ports", "sw1:2", device="sw1")
+    with monkeypatch.context() as patch:
+        patch.setattr("consumers.writer.admission.approval.ApprovalRequested", build_early_request)
+        await net.reject(await net.sync())
+    before = net.read()
+
+    for _ in range(2):
+        await net.sync()
+
+    assert net.read() == before
+    assert (await get_sync(net.context, "net")).state == "rejected"
 
 
 @pytest.mark.parametrize("has_source_moved", [False, True])

@@ -201,6 +201,7 @@ async def _build_request(admission: Admission, artifact: PlanArtifact, holds: li
         reverts=artifact.manifest.reverts,
         narrows=admission.approved.narrows if admission.approved else None,
         choosers=await _list_choosers(admission, artifact),
+        offers_keep=any(hold.cause == "manual_edit" for hold in holds),
     )
 
 
