@@ -225,7 +225,7 @@ def test_service_has_the_same_run_and_the_status_of_the_pass(remote: CommandLine
     assert remote.run("runs", "show", run["run_id"]).stdout == service.host.run("runs", "show", run["run_id"]).stdout
     [status] = [status for status in service.host.read(0, "syncs") if status["source"] == "faulty"]
     assert len(status["problems"]) == 1
-    assert [path.name for path in (service.host.folder / "runs").iterdir()] == [".receipts"]
+    assert {path.name for path in (service.host.folder / "runs").iterdir()} == {".dashboard-url", ".receipts"}
 
 
 def test_open_proposal_is_not_repeated(remote: CommandLine) -> None:
