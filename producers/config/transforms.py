@@ -230,7 +230,7 @@ def compile_transform(transform: TransformTable) -> CompiledTransform:
         template,
         looks_into_row=_only_looks_into_row(tree),
         columns=columns,
-        dotted_paths=frozenset(".".join(path) for path in paths),
+        dotted_paths=frozenset(".".join(path) for path in (*paths, *_list_nested_lookups(tree))),
         optional_paths=_list_optional_paths(tree),
     )
 
@@ -353,6 +353,15 @@ def _list_optional_paths(tree: nodes.Template) -> tuple[ColumnPath, ...]:
             _, column = lookup
             paths.append(split_path(column))
     return tuple(paths)
+
+
+def _list_nested_lookups(tree: nodes.Template) -> Iterator[ColumnPath]:
+    """Yield the path of each call such as ``_parent.get('site')``."""
+    for call in tree.find_all(nodes.Call):
+        match call:
+            case nodes.Call(node=nodes.Getattr(node=holder, attr="get"), args=[nodes.Const(value=str(key)), *_]):
+                if path := _get_path(holder):
+                    yield (*path, key)
 
 
 def find_transform_paths(transform: TransformTable) -> set[tuple[str, ...]]:

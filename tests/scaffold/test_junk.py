@@ -111,3 +111,20 @@ def test_broken_file_is_a_host_that_did_not_answer(
         assert "sw0.json: it is empty" in " ".join(output.split())
         assert read_column(sandbox) == ["F0", "NEW", *SERIALS[2:]]
         assert len(read_values(sandbox, "AcmePort", "name")) == 6
+
+
+@pytest.mark.parametrize("cell", ["_parent.serial", "_parent.get('serial')", "row.get('_parent.serial')"])
+def test_error_cell_of_a_parent_gets_no_default(trial: Trial, sandbox: RunningSandbox, cell: str) -> None:
+    entry = {
+        "name": "AcmeDevice",
+        "mapping": "stacks",
+        "for_each": "members",
+        "identifiers": ["name"],
+        "transforms": [{"field": "serial", "expression": f"{{{{ {cell} | default('spare', true) }}}}"}],
+        "fields": [{"name": "name", "mapping": "value"}, {"name": "serial", "mapping": "serial"}],
+    }
+    source = {"name": "csv", "settings": {"directory": "."}}
+    config = {"name": "stacks", "source": source, "destination": {"name": "infrahub"}, "schema_mapping": [entry]}
+    (trial.folder / "config.yml").write_text(json.dumps(config))
+    (trial.folder / "stacks.csv").write_text("members,serial\nsw1,#REF!\nsw2,\n")
+    assert trial.list_creates("AcmeDevice") == {"sw1": {}, "sw2": {"serial": "spare"}}

@@ -127,7 +127,7 @@ class RowSet:
         value = ABSENT if parent.missing_levels else _find_list(parent, path)
         self._searched_levels.add(level)
         if value is ABSENT or value is None:  # Many tools give null for what they could not collect.
-            columns = {PARENT_COLUMN: parent.columns}
+            columns = _add_parent({}, parent)
             yield SourceRow(columns, name, parent.number, parent.item_numbers, parent, parent.missing_levels + 1)
             return
         self._found_levels.add(level)
@@ -137,7 +137,7 @@ class RowSet:
         if items is None:
             raise _build_list_error(parent, path, "is not a list")
         for number, item in enumerate(items, start=1):
-            columns = {**item, PARENT_COLUMN: parent.columns}
+            columns = _add_parent(item, parent)
             yield SourceRow(columns, name, parent.number, (*parent.item_numbers, number), parent)
 
     def _require_new_ids(self, row: SourceRow) -> None:
@@ -154,6 +154,14 @@ class RowSet:
                     "if other columns identify a row, list them in the entry's id_column",
                 )
             seen.add(row_id)
+
+
+def _add_parent(item: Mapping[str, Any], parent: SourceRow) -> Mapping[str, Any]:
+    """Return the columns of a nested row. What is unknown in its parent is also unknown through ``_parent``."""
+    columns = {**item, PARENT_COLUMN: parent.columns}
+    if not isinstance(parent.columns, PartialRow):
+        return columns
+    return PartialRow(columns, [f"{PARENT_COLUMN}.{name}" for name in parent.columns.unknown_columns])
 
 
 def read_row_id(row: SourceRow, paths: Sequence[ColumnPath]) -> str | None:
