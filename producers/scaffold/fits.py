@@ -143,7 +143,8 @@ def map_clear_fits(entry: DraftEntry, mapper: AttributeMapper) -> None:
             candidate = Candidate(mapper.inventory, mapper.schema, entry, column, attribute, can_add_choices)
             entry.fields[name] = _fit_attribute(candidate)
         except UnmappableError as doubt:
-            entry.doubts.setdefault(column.name, str(doubt))
+            outcome = f", so new objects get {attribute.default!r}" if _would_get_default(entry, attribute) else ""
+            entry.doubts.setdefault(column.name, f"{doubt}{outcome}")
 
 
 def _list_writable_attributes(entry: DraftEntry) -> list[str]:
@@ -177,14 +178,10 @@ def _fit_attribute(candidate: Candidate) -> Field:
         raise UnmappableError(f"it looks like a count, and {attribute.name} is a size")
     kept = _list_kept_markers(candidate.schema, entry, column, attribute)
     rows = _list_filled_rows(entry, column, kept)
-    sparse = column.model_copy(update={"sparse": True})  # A host that fails in a later poll will lack it.
     try:
-        mapped = build_field(replace(candidate, entry=replace(entry, rows=rows), column=sparse))
-        is_suitable = column.is_added or _keeps_values(candidate, mapped, rows)
+        mapped = _convert_without_loss(candidate, rows)
     except (UnmappableError, ApplyLedgerError):
-        is_suitable = False
-    if not is_suitable:
-        raise UnmappableError(f"its values do not suit {attribute.name}")
+        raise UnmappableError(f"its values do not suit {attribute.name}") from None
     mapped.column = column
     if column.is_added:
         return mapped
@@ -204,18 +201,32 @@ def _fit_attribute(candidate: Candidate) -> Field:
     return mapped
 
 
-def _keeps_values(candidate: Candidate, mapped: Field, rows: Sequence[Row]) -> bool:
-    """Return whether each value arrives, and means the same. A poller's "online" need not be "active"."""
-    attribute = candidate.attribute
-    labels = candidate.schema.list_choice_labels(candidate.entry.kind, attribute.name)
-    cells = Expression.from_column(candidate.column).evaluate(rows)
-    for cell, value in zip(cells, mapped.value.evaluate(rows), strict=True):
-        if mapped.is_lossy or check_value(attribute, normalise(candidate, value)):
-            return False
-        is_choice = attribute.choices is not None or bool(attribute.enum)
-        if is_choice and stem(str(cell)) not in (stem(str(value)), stem(labels.get(value, ""))):
-            return False
-    return True
+def _convert_without_loss(candidate: Candidate, rows: Sequence[Row]) -> Field:
+    """Return a field whose values arrive and mean the same. A poller's "online" need not be "active"."""
+    entry, column, attribute = candidate.entry, candidate.column, candidate.attribute
+    sparse = column.model_copy(update={"sparse": True})  # A host that fails in a later poll will lack it.
+    mapped = build_field(replace(candidate, entry=replace(entry, rows=rows), column=sparse))
+    if column.is_added:
+        return mapped
+
+    labels = candidate.schema.list_choice_labels(entry.kind, attribute.name)
+    is_choice = attribute.choices is not None or bool(attribute.enum)
+    cells = Expression.from_column(column).evaluate(rows)
+    suitable = []
+    for row, cell, value in zip(rows, cells, mapped.value.evaluate(rows), strict=True):
+        is_reworded = is_choice and stem(str(cell)) not in (stem(str(value)), stem(labels.get(value, "")))
+        if not is_reworded and not check_value(attribute, normalise(candidate, value)):
+            suitable.append(row)
+    if len(suitable) == len(rows) and not mapped.is_lossy:
+        return mapped
+    # Without the column, a planned device would silently be active. It is better that the odd rows are problems.
+    if _would_get_default(entry, attribute) and len(suitable) < len(rows) and is_most(len(suitable), len(rows)):
+        return _convert_without_loss(candidate, suitable)
+    raise UnmappableError
+
+
+def _would_get_default(entry: DraftEntry, attribute: Attribute) -> bool:
+    return attribute.default is not None and not entry.is_update_only
 
 
 def _require_agreement(entry: DraftEntry, name: str, value: Expression | Constant, read: Callable[[Any], Any]) -> int:

@@ -189,3 +189,15 @@ def test_ports_whose_ids_repeat_are_not_taken_for_their_hosts(trial: Trial) -> N
     serve_devices(trial, "sw1", "sw2", "sw3")
     sheet = "id,hostname,serial,intName\n1,sw1,A,e1\n1,sw1,A,e2\n2,sw2,B,e1\n3,sw3,C,e1\n"
     assert "no kind has that name" in init(trial, "poll.csv", sheet, code=1)
+
+
+def test_odd_status_does_not_give_all_new_devices_the_default(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    sandbox = trial.serve_kinds(kind("Device", dropdown("status", "active", "planned") | {"default_value": "active"}))
+    assert "so new objects get 'active'" in init(trial, "devices.csv", "name,status\nsw1,Lent\n")
+    (trial.folder / "config.yml").unlink()
+
+    sheet = "name,status\nsw1,Active\nsw2,Planned\nsw3,Planned\nsw4,Lent\nsw5,Online\n"
+    assert "--continue-on-error" in init(trial, "devices.csv", sheet)
+    trial.run("sync", "--yes", "--continue-on-error")
+    assert read_values(sandbox, "AcmeDevice", "status") == {"sw1": "active", "sw2": "planned", "sw3": "planned"}
