@@ -41,7 +41,7 @@ from producers.config.spellings import MatchRule, read_spelling
 from producers.config.transforms import UNKNOWN_MARKERS, is_unknown
 from producers.planner.extract.cells import parse_list_cell
 from producers.scaffold.attributes import AttributeMapper
-from producers.scaffold.catalog import Column, find_synonyms, load_vocabulary, stem
+from producers.scaffold.catalog import Column, Templates, find_synonyms, load_vocabulary, stem
 from producers.scaffold.conversions import Candidate, build_field, normalise
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, Row, UnmappableError, has_data
 from producers.scaffold.existing import ExistingObjects, is_most, read_text
@@ -56,6 +56,9 @@ _MAX_CORRECTIONS = 2
 
 _MAX_TEXT_LENGTH = 100
 """A longer text is more likely a banner or a dump than something that people keep in an inventory."""
+
+_TRIMMED = Templates(current=("$name | trim_text",), former=("$name",))
+"""A stray space must not make a second object. Nor must its removal, if Infrahub has the name with the space."""
 
 _MAX_EXAMPLE_LENGTH = 50
 _SAMPLE_SIZE = 200
@@ -401,18 +404,22 @@ def _refers_to_parent(entry: DraftEntry) -> bool:
 
 
 def finish_entry(entry: DraftEntry, schema: Schema, nested_paths: Collection[str]) -> None:
-    """Let the fields omit markers, and make a comment of each column that has neither a field nor an entry."""
+    """Let the fields omit markers and spaces, and make a comment of each column without a field or an entry."""
     positions: dict[Column | None, int] = {column: position for position, column in enumerate(entry.table.columns)}
     entry.fields = dict(sorted(entry.fields.items(), key=lambda item: positions.get(item[1].column, 0)))
     for name, mapped in entry.fields.items():
         attribute = entry.kind.attributes.get(name)
-        can_omit = entry.is_update_only or (attribute is not None and attribute.optional)
-        if name in entry.identifiers or mapped.column is None or not can_omit:
+        if mapped.column is None:
             continue
-        kept = _list_kept_markers(schema, entry, mapped.column, attribute) if attribute else []
-        entry.fields[name] = _omit_markers(mapped, mapped.column, kept, attribute)
         if _can_replace_column(mapped, mapped.column, entry):  # Then the field still names the user's column.
-            entry.fields[name].result_column = mapped.column.name
+            mapped.result_column = mapped.column.name
+        # A link that reads several columns falls back by itself, as from a rack "-" to the site.
+        is_optional = (attribute or entry.kind.relationships[name]).optional and len(mapped.fallbacks) <= 1
+        if name not in entry.identifiers and (entry.is_update_only or is_optional):
+            kept = _list_kept_markers(schema, entry, mapped.column, attribute) if attribute else []
+            entry.fields[name] = _omit_markers(mapped, mapped.column, kept, attribute)
+        elif attribute and attribute.traits.is_free_text and not entry.is_update_only and not mapped.spellings:
+            mapped.spell(_TRIMMED, entry.rows)
 
     for column in entry.table.columns:
         if entry.reads(column) or column.derived or column.name in nested_paths:

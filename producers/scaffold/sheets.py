@@ -25,6 +25,7 @@ from ledger.core.schema import Attribute, Kind, Relationship
 from ledger.plan.keys import get_candidate_keys
 from producers.config.generated import PLACEHOLDER_PREFIX
 from producers.config.model import FilterTable
+from producers.config.transforms import is_unknown
 from producers.scaffold.catalog import Column, Table, find_synonyms, list_nouns, load_vocabulary, stem
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, has_data
 from producers.scaffold.schema import Schema, list_writable_relationships
@@ -363,19 +364,21 @@ class Sheet:
 
     # Cells
 
-    def _list_padded_cells(self, column: Column) -> set[str]:
+    def _list_junk(self, column: Column) -> list[str]:
+        """Return the cells that name no peer although they are not empty, such as ``N/A`` or a space."""
         cells = Expression.from_column(column).evaluate(self.origin.rows)
-        return {cell for cell in cells if isinstance(cell, str) and cell != cell.strip()}
+        texts = {cell for cell in cells if isinstance(cell, str)}
+        return sorted(text for text in texts if text.isspace() or is_unknown(text))
 
     def _read(self, column: Column) -> Expression:
         """Return the name in a column. A stray space must not make a second site."""
-        value = Expression.from_column(column)
-        return Expression(f"({value} or '') | trim") if self._list_padded_cells(column) else value
+        cell = Expression.from_column(column)
+        guard = f"none if {cell} is unknown else " if self._list_junk(column) else ""
+        return Expression(f"{guard}{cell} | trim_text")
 
     def _select_rows(self, column: Column, *, is_filled: bool) -> FilterTable:
-        spaces = sorted(cell for cell in self._list_padded_cells(column) if not has_data(cell))
-        if spaces:
-            return FilterTable(field=column.name, operation="not in" if is_filled else "in", value=[None, "", *spaces])
+        if junk := self._list_junk(column):
+            return FilterTable(field=column.name, operation="not in" if is_filled else "in", value=[None, "", *junk])
         return FilterTable(field=column.name, operation="is_not_empty" if is_filled else "is_empty")
 
     def _choose(self, options: Sequence[_Peers]) -> _Value:

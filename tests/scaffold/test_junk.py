@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.scaffold.conftest import Trial, kind, read_values
+from tests.scaffold.conftest import Trial, kind, load_library, read_values
 from tests.scaffold.second_source import init
 from tests.support.plans.lab_schema import attribute
 from tests.support.plans.sandbox_schema import relationship
@@ -128,3 +128,25 @@ def test_error_cell_of_a_parent_gets_no_default(trial: Trial, sandbox: RunningSa
     (trial.folder / "config.yml").write_text(json.dumps(config))
     (trial.folder / "stacks.csv").write_text("members,serial\nsw1,#REF!\nsw2,\n")
     assert trial.list_creates("AcmeDevice") == {"sw1": {}, "sw2": {"serial": "spare"}}
+
+
+def test_spaces_that_appear_later_make_no_second_object(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    trial.serve_schema(load_library())
+    init(trial, "devices.csv", "name,site,vendor,model,platform\nsw1,AMS,Acme,X1,ios\n")
+    trial.run("sync", "--yes")
+    (trial.folder / "second/devices.csv").write_text("name,site,vendor,model,platform\nsw1 ,AMS ,Acme , X1,ios \n")
+    assert not trial.plan()
+
+
+def test_name_that_infrahub_has_with_a_space_is_not_created_again(trial: Trial, sandbox: RunningSandbox) -> None:
+    sandbox.store.create("AcmeDevice", {"name": "sw1 "})
+    init(trial, "devices.csv", "name,serial\nsw1 ,A\nsw2,B\n", "--create")
+    assert list(trial.list_creates("AcmeDevice")) == ["sw2"]
+
+
+def test_marker_names_no_peer(trial: Trial) -> None:
+    trial.serve_schema(load_library())
+    init(trial, "devices.csv", "name,site,rack,platform\nsw1,AMS,-,ios\nsw2,N/A,-,unknown\n")
+    names = {operation.payload["name"] for operation in trial.plan()}
+    assert names == {"sw1", "sw2", "AMS", "unassigned-site", "ios"}
