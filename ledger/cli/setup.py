@@ -151,6 +151,8 @@ def init(
     _print_columns(result, options)
     _print_owned(result.owned)
     _print_made_up(result.scaffold.made_up)
+    if result.advised is not None:
+        _print_fresh_start(result, _build_init_command(path, source, options, result.advised))
     _print_next_steps(result, options)
     return ExitCode.DONE
 
@@ -378,6 +380,12 @@ def _print_made_up(values: Mapping[str, object]) -> None:
         print_line("Mandatory fields that the source lacks. Correct these guesses before the first sync:", "bold")
     for field, value in values.items():
         print_line(f"  {field}: {value}")
+
+
+def _print_fresh_start(result: InitResult, command: Sequence[str]) -> None:
+    created = [str(file) for file in (result.config_file, result.extension_file) if file is not None]
+    print_line("To map more of the files, start over. This guess works, but check it first:", "bold")
+    print_line(escape_text(f"  {shlex.join(['rm', *created])} && {shlex.join(command)}"), no_wrap=True)
 
 
 def _print_next_steps(result: InitResult, options: InitOptions) -> None:

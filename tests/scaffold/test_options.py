@@ -201,3 +201,13 @@ def test_odd_status_does_not_give_all_new_devices_the_default(trial: Trial, cli_
     assert "--continue-on-error" in init(trial, "devices.csv", sheet)
     trial.run("sync", "--yes", "--continue-on-error")
     assert read_values(sandbox, "AcmeDevice", "status") == {"sw1": "active", "sw2": "planned", "sw3": "planned"}
+
+
+def test_file_that_is_left_out_beside_one_that_fits_gets_a_command(trial: Trial) -> None:
+    serve_devices(trial)
+    (trial.folder / "second").mkdir()
+    (trial.folder / "second/tags.csv").write_text("name\ngold\n")
+    output = init(trial, "kit.csv", "Box,Serial\nsw1,A\n")
+    (trial.folder / "config.yml").unlink()
+    follow_advice(trial, output.replace("rm config.yml &&", "next:"))
+    assert {operation.kind for operation in trial.plan()} == {"AcmeTag", "AcmeDevice"}

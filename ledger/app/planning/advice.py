@@ -25,7 +25,7 @@ from producers.scaffold.existing import is_most
 from producers.scaffold.fits import changes_with_each_poll
 from producers.scaffold.naming import name_fields, split_words
 from producers.scaffold.pairing import NEW_KIND, NO_KIND
-from producers.scaffold.pipeline import Choices, Ends, NoFitError, build_scaffold
+from producers.scaffold.pipeline import Choices, Ends, NoFitError, Scaffold, build_scaffold
 from producers.scaffold.schema import Schema, is_built_in, list_writable_relationships
 from producers.scaffold.tables import describe_file, list_items, list_nested_tables, list_tables
 
@@ -80,16 +80,41 @@ async def advise(error: NoFitError, header: Mapping[str, Any], ends: Ends, choic
             continue
         entries = entries or [_guess_entry(table, ends, choices)]
         comparison += [line for entry in entries for line in _compare(entry)]
-        for proposal in islice(_propose_choices(table, entries, ends, working or choices), _MAX_TRIALS):
-            if table.endpoint in await _list_mapped_files(header, ends, proposal):
-                working = proposal
-                break
+        working = await _find_choices(table, entries, header, ends, working or choices) or working
         if working is None and await _list_mapped_files(header, ends, _pair(choices, table, NO_KIND)):
             working = _pair(choices, table, NO_KIND)
 
     advice = "name the kind with --pair TABLE=KIND, or a field with --add COLUMN=FIELD (--add COLUMN makes a new one)"
     advice = f"{advice}. This guess works, but check it first" if working else f"correct the file, or {advice}"
     return AdvisedError(error.message, advice, comparison, working)
+
+
+async def advise_on_left_out(
+    scaffold: Scaffold, header: Mapping[str, Any], ends: Ends, choices: Choices
+) -> Choices | None:
+    """Return choices that also map some of the files which a scaffold leaves out, if any are found."""
+    if not ends.inventory.has_files:
+        return None
+    mapped = {entry.table.endpoint for entry in scaffold.files}
+    left_out = [table for table in list_tables(ends.inventory) if table.endpoint not in mapped]
+    working = None
+    for table in left_out[:_MAX_TABLES]:
+        if _get_pair(choices, table) == NO_KIND:
+            continue
+        found = await _find_choices(table, [_guess_entry(table, ends, choices)], header, ends, working or choices)
+        if found and found.creates == choices.creates:  # That option would also change the files that fit.
+            working = found
+    return working
+
+
+async def _find_choices(
+    table: Table, entries: Sequence[DraftEntry], header: Mapping[str, Any], ends: Ends, choices: Choices
+) -> Choices | None:
+    """Return the first of some likely choices that maps a file."""
+    for proposal in islice(_propose_choices(table, entries, ends, choices), _MAX_TRIALS):
+        if table.endpoint in await _list_mapped_files(header, ends, proposal):
+            return proposal
+    return None
 
 
 async def _list_mapped_files(header: Mapping[str, Any], ends: Ends, choices: Choices) -> set[str]:

@@ -18,7 +18,7 @@ from ledger.app.backend import get_backend
 from ledger.app.context import Context, ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, select_destination
 from ledger.app.planning import naming
-from ledger.app.planning.advice import advise, require_known_fields
+from ledger.app.planning.advice import advise, advise_on_left_out, require_known_fields
 from ledger.core.binding import DestinationBinding
 from ledger.core.connection_settings import FILE_SETTINGS
 from ledger.core.errors import ConfigurationError, UsageError
@@ -87,6 +87,7 @@ class InitResult:
         extension_file: None if no extension is needed.
         is_checked: Whether Infrahub could check the extension.
         owned: For each ``Kind.field`` that an update-only entry maps, the number of values that other sources own.
+        advised: Choices that would also map files which are left out, if any were found.
     """
 
     name: str
@@ -96,6 +97,7 @@ class InitResult:
     is_checked: bool
     scaffold: Scaffold
     owned: Mapping[str, Mapping[str, int]]
+    advised: Choices | None
 
 
 def detect_format(path: Path) -> str:
@@ -152,6 +154,7 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
             scaffold = await build_scaffold(header, ends, choices)
         except NoFitError as error:
             raise await advise(error, header, ends, choices) from None
+        advised = await advise_on_left_out(scaffold, header, ends, choices)
         is_checked = False
         if scaffold.extension is not None:
             _require_no_other_extension(extension_file, scaffold.extension)
@@ -176,7 +179,7 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
     _write_file(get_lock_path(config_file), lock.render())
     _write_file(config_file, scaffold.configuration)
     written_extension = extension_file if scaffold.extension else None
-    return InitResult(name, binding, config_file, written_extension, is_checked, scaffold, owned)
+    return InitResult(name, binding, config_file, written_extension, is_checked, scaffold, owned, advised)
 
 
 async def _choose_name_and_file(
