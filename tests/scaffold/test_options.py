@@ -211,3 +211,20 @@ def test_file_that_is_left_out_beside_one_that_fits_gets_a_command(trial: Trial)
     (trial.folder / "config.yml").unlink()
     follow_advice(trial, output.replace("rm config.yml &&", "next:"))
     assert {operation.kind for operation in trial.plan()} == {"AcmeTag", "AcmeDevice"}
+
+
+@pytest.mark.parametrize("file_name", ["devices.json", "poll.json"])
+def test_number_is_no_name_and_class_is_no_model_beside_a_better_column(trial: Trial, file_name: str) -> None:
+    trial.serve_schema(load_library())
+    shared = {"vendor": "Acme", "deviceType": "physical", "serial": None}
+    rows = {number: {"BoxHostname": f"sw{number}", "boxModel": f"X{number}", **shared} for number in (1, 2)}
+    follow_advice(trial, init(trial, file_name, rows, code=1))
+    names = {operation.payload["name"] for operation in trial.plan()}
+    assert names == {"sw1", "sw2", "X1", "X2", "Acme", "unassigned-site"}
+    assert_settled(trial)
+
+
+def test_user_can_keep_the_column_that_has_a_rival(trial: Trial) -> None:
+    serve_devices(trial)
+    init(trial, "devices.csv", "hostname,sysName\n10.0.0.1,sw1\n", "--add", "hostname=name")
+    assert list(trial.list_creates("AcmeDevice")) == ["10.0.0.1"]

@@ -1,4 +1,4 @@
-"""Finding the options with which ``init`` succeeds, after nothing in a file has fitted (ADR 0095).
+"""Finding the options with which ``init`` succeeds, if a file does not clearly fit (ADR 0095).
 
 Suppose that ``export.csv`` has the columns ``Box`` and ``Serial``. No kind is called "export", but a device has a field
 for one of them, and needs a name. So ``--pair export=DcimDevice --add Box=name`` is tried, and advised if it works.
@@ -35,7 +35,7 @@ _MIN_SIMILARITY = 0.55
 
 
 class AdvisedError(ConfigurationError):
-    """Nothing in a file fits the schema, but other options of ``init`` may help.
+    """A file does not clearly fit the schema, but other options of ``init`` may help.
 
     Attributes:
         comparison: Lines with the columns of each file, and the fields of its likely kind.
@@ -81,7 +81,7 @@ async def advise(error: NoFitError, header: Mapping[str, Any], ends: Ends, choic
         entries = entries or [_guess_entry(table, ends, choices)]
         comparison += [line for entry in entries for line in _compare(entry)]
         working = await _find_choices(table, entries, header, ends, working or choices) or working
-        if working is None and await _list_mapped_files(header, ends, _pair(choices, table, NO_KIND)):
+        if working is None and await _try_choices(header, ends, _pair(choices, table, NO_KIND)):
             working = _pair(choices, table, NO_KIND)
 
     advice = "name the kind with --pair TABLE=KIND, or a field with --add COLUMN=FIELD (--add COLUMN makes a new one)"
@@ -112,17 +112,100 @@ async def _find_choices(
 ) -> Choices | None:
     """Return the first of some likely choices that maps a file."""
     for proposal in islice(_propose_choices(table, entries, ends, choices), _MAX_TRIALS):
-        if table.endpoint in await _list_mapped_files(header, ends, proposal):
-            return proposal
+        mapped = await _try_choices(header, ends, proposal)
+        if any(entry.table.endpoint == table.endpoint for entry in mapped):
+            return await _prefer_rivals(mapped, header, ends, proposal) or proposal
     return None
 
 
-async def _list_mapped_files(header: Mapping[str, Any], ends: Ends, choices: Choices) -> set[str]:
+async def _try_choices(header: Mapping[str, Any], ends: Ends, choices: Choices) -> Sequence[DraftEntry]:
+    """Return the entries that files get with some choices. There are none if ``init`` would fail."""
     try:
         scaffold = await build_scaffold(header, ends, choices)
     except ApplyLedgerError:
-        return set()
-    return {entry.table.endpoint for entry in scaffold.files}
+        return []
+    return scaffold.files
+
+
+# Two columns for one field
+
+
+async def require_no_rivals(scaffold: Scaffold, header: Mapping[str, Any], ends: Ends, choices: Choices) -> None:
+    """Raise ``AdvisedError`` if one column has the name of a field, but another seems to have its values."""
+    preferred = await _prefer_rivals(scaffold.files, header, ends, choices)
+    if preferred is None:
+        return
+    lines = []
+    for entry in scaffold.files:
+        for field, column, rival in _list_rivals(entry):
+            lines.append(f"In {entry.row_set}, {field} could come from {column.name} or from {rival.name}.")
+    advice = "choose one with --add COLUMN=FIELD. This guess works, but check it first"
+    raise AdvisedError("Two columns could fill one field.", advice, lines, preferred)
+
+
+async def _prefer_rivals(
+    entries: Sequence[DraftEntry], header: Mapping[str, Any], ends: Ends, choices: Choices
+) -> Choices | None:
+    """Return choices that give each rival its field, if there is any and that works."""
+    added = {}
+    for entry in entries:
+        for field, _, rival in _list_rivals(entry):
+            added[_format_column(entry.table, rival.name, ends)] = field
+    preferred = _add(choices, added)
+    return preferred if added and await _try_choices(header, ends, preferred) else None
+
+
+def _list_rivals(entry: DraftEntry) -> Iterator[tuple[str, Column, Column]]:
+    """Yield each field that an unmapped column may suit better, with its present column and that rival."""
+    if entry.is_update_only:  # Its columns have been compared with existing values.
+        return
+    spare = [column for column in entry.table.columns if column.name in entry.unmapped and column.type == "text"]
+    for field, mapped in entry.fields.items():
+        if mapped.column is None or mapped.column.is_added:
+            continue
+        for rival in spare:
+            if field == "name":
+                is_better = _is_better_name(entry, mapped.column, rival)
+            else:
+                is_better = _is_better_type(entry, field, mapped.column, rival)
+            if is_better:
+                yield field, mapped.column, rival
+                break
+
+
+def _is_better_name(entry: DraftEntry, column: Column, rival: Column) -> bool:
+    """Return whether new objects would be called "10" or "10.0.0.1", although each has a host name."""
+    is_host_name = stem(rival.name).endswith(tuple(map(stem, load_vocabulary().host_names)))
+    if not is_host_name or entry.rows_by_node or stem(column.name) == stem("name"):
+        return False
+    return _has_names(entry, rival) and not _has_names(entry, column)
+
+
+def _is_better_type(entry: DraftEntry, field: str, column: Column, rival: Column) -> bool:
+    """Return whether a "type" may only be a class such as "physical", because a "model" tells as many rows apart."""
+    nouns = load_vocabulary().loose_kinds.get(field.replace("_", " "), ())
+    endings = tuple(stem(noun + suffix) for noun in nouns for suffix in ("", " name"))
+    if not stem(column.name).endswith(stem("type")) or not stem(rival.name).endswith(endings):
+        return False
+    types, models = _collect_texts(entry, column), _collect_texts(entry, rival)
+    return models != types and len(models) >= len(types)
+
+
+def _has_names(entry: DraftEntry, column: Column) -> bool:
+    names = [text for text in _collect_texts(entry, column) if any(map(str.isalpha, text))]
+    return is_most(len(names), len(entry.rows))
+
+
+def _collect_texts(entry: DraftEntry, column: Column) -> set[str]:
+    return {str(cell) for cell in Expression.from_column(column).evaluate(entry.rows) if has_data(cell)}
+
+
+# Likely kinds and options
+
+
+def _format_column(table: Table, column: str, ends: Ends) -> str:
+    """Return a column as ``--add`` takes it. Other files may have one of the same name."""
+    return f"{table.endpoint}:{column}" if len(ends.inventory.counts) > 1 else column
 
 
 def _compare(entry: DraftEntry) -> Iterator[str]:
@@ -181,8 +264,7 @@ def _propose_choices(table: Table, entries: Sequence[DraftEntry], ends: Ends, ch
     """Yield other choices for a table. Those that only update, and leave the schema alone, come first."""
     main = entries[0]
     if not main.is_update_only:
-        scope = f"{table.endpoint}:" if len(ends.inventory.counts) > 1 else ""  # Other files may have the same columns.
-        key = {scope + column: field for column, field in _guess_key(main, ends.schema).items()}
+        key = {_format_column(table, column, ends): field for column, field in _guess_key(main, ends.schema).items()}
         if not _get_pair(choices, table) and not _is_plausible(main, ends.schema):
             name = {column: field for column, field in key.items() if field == "name"}
             yield _add(_pair(choices, table, NEW_KIND), name)

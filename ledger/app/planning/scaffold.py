@@ -18,7 +18,7 @@ from ledger.app.backend import get_backend
 from ledger.app.context import Context, ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, select_destination
 from ledger.app.planning import naming
-from ledger.app.planning.advice import advise, advise_on_left_out, require_known_fields
+from ledger.app.planning.advice import advise, advise_on_left_out, require_known_fields, require_no_rivals
 from ledger.core.binding import DestinationBinding
 from ledger.core.connection_settings import FILE_SETTINGS
 from ledger.core.errors import ConfigurationError, UsageError
@@ -154,6 +154,7 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
             scaffold = await build_scaffold(header, ends, choices)
         except NoFitError as error:
             raise await advise(error, header, ends, choices) from None
+        await require_no_rivals(scaffold, header, ends, choices)
         advised = await advise_on_left_out(scaffold, header, ends, choices)
         is_checked = False
         if scaffold.extension is not None:
