@@ -198,10 +198,16 @@ def _match_entries(entries: Sequence[_Item], others: Sequence[_Item]) -> dict[in
             for position, other in enumerate(others):
                 if not entry or index in matches or entry["name"] != other["name"] or position in matches.values():
                     continue
+                if _is_placeholder(entry) != _is_placeholder(other):
+                    continue
                 has_filters = all(item in (other.get("filters") or ()) for item in entry.get("filters") or ())
                 if _name_rows(entry) == _name_rows(other) and (has_filters or not needs_same_filters):
                     matches[index] = position
     return matches
+
+
+def _is_placeholder(entry: _Item) -> bool:
+    return all("static" in field for field in entry.get("fields") or ())
 
 
 def _name_rows(entry: _Item) -> tuple[str, ...]:

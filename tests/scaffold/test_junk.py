@@ -150,3 +150,11 @@ def test_marker_names_no_peer(trial: Trial) -> None:
     init(trial, "devices.csv", "name,site,rack,platform\nsw1,AMS,-,ios\nsw2,N/A,-,unknown\n")
     names = {operation.payload["name"] for operation in trial.plan()}
     assert names == {"sw1", "sw2", "AMS", "unassigned-site", "ios"}
+
+
+def test_update_does_not_turn_an_entry_into_its_placeholder(trial: Trial) -> None:
+    trial.serve_schema(load_library())
+    init(trial, "devices.csv", "name,site\nsw1,AMS\n")
+    (trial.folder / "second/devices.csv").write_text("name,site\nsw1,AMS\nsw2,N/A\n")
+    trial.run("init", "--update")
+    assert trial.read().count("One for each site") == 1
