@@ -228,3 +228,10 @@ def test_user_can_keep_the_column_that_has_a_rival(trial: Trial) -> None:
     serve_devices(trial)
     init(trial, "devices.csv", "hostname,sysName\n10.0.0.1,sw1\n", "--add", "hostname=name")
     assert list(trial.list_creates("AcmeDevice")) == ["10.0.0.1"]
+
+
+def test_advice_does_not_create_the_devices_that_another_column_names(trial: Trial) -> None:
+    add_inventory(trial.serve_schema(load_library()))
+    rows = {f"node-{number}": {"Caption": f"sw{number}", "interfaces": PORTS} for number in (1, 2)}
+    follow_advice(trial, init(trial, "poll.json", rows, code=1))
+    assert {operation.kind for operation in trial.plan()} == {"InterfacePhysical"}

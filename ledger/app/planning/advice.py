@@ -111,11 +111,40 @@ async def _find_choices(
     table: Table, entries: Sequence[DraftEntry], header: Mapping[str, Any], ends: Ends, choices: Choices
 ) -> Choices | None:
     """Return the first of some likely choices that maps a file."""
+    if not entries[0].is_update_only:
+        entries, choices = await _recognise_rows(table, entries, header, ends, choices)
     for proposal in islice(_propose_choices(table, entries, ends, choices), _MAX_TRIALS):
         mapped = await _try_choices(header, ends, proposal)
         if any(entry.table.endpoint == table.endpoint for entry in mapped):
             return await _prefer_rivals(mapped, header, ends, proposal) or proposal
     return None
+
+
+async def _recognise_rows(
+    table: Table, entries: Sequence[DraftEntry], header: Mapping[str, Any], ends: Ends, choices: Choices
+) -> tuple[Sequence[DraftEntry], Choices]:
+    """Return the entries and choices to go on with. They change if the rows match objects, but would write no value.
+
+    The column that matches must then stay the identifier, or ``--create`` would make each object again.
+    """
+    paired = _pair(choices, table, entries[0].kind.kind)
+    try:
+        await build_scaffold(header, ends, paired)
+    except ApplyLedgerError as error:
+        drafted = error.entries if isinstance(error, NoFitError) else ()
+        found = [entry for entry in drafted if entry.table.endpoint == table.endpoint]
+        if found and found[0].is_update_only:
+            return found, _add(paired, _name_identifiers(found[0], ends))
+    return entries, choices
+
+
+def _name_identifiers(entry: DraftEntry, ends: Ends) -> dict[str, str]:
+    added = {}
+    for field in entry.identifiers:
+        column = entry.fields[field].column
+        if column is not None and not ends.schema.is_named_after(column, entry.kind, field):
+            added[_format_column(entry.table, column.name, ends)] = field
+    return added
 
 
 async def _try_choices(header: Mapping[str, Any], ends: Ends, choices: Choices) -> Sequence[DraftEntry]:
