@@ -226,8 +226,10 @@ def test_number_is_no_name_and_class_is_no_model_beside_a_better_column(trial: T
 
 def test_user_can_keep_the_column_that_has_a_rival(trial: Trial) -> None:
     serve_devices(trial)
-    init(trial, "devices.csv", "hostname,sysName\n10.0.0.1,sw1\n", "--add", "hostname=name")
-    assert list(trial.list_creates("AcmeDevice")) == ["10.0.0.1"]
+    sheet = "hostname,sysName\n10.0.0.1,sw1\nsw2,sw2\nsw3,sw3\n"
+    assert "--add sysName=name" in init(trial, "devices.csv", sheet, code=1)
+    init(trial, "devices.csv", sheet, "--add", "hostname=name")
+    assert trial.list_creates("AcmeDevice").keys() == {"10.0.0.1", "sw2", "sw3"}
 
 
 def test_advice_does_not_create_the_devices_that_another_column_names(trial: Trial) -> None:

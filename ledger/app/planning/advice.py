@@ -7,7 +7,7 @@ It is only advised, because it is a guess: the user sees the columns beside the 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from difflib import get_close_matches
 from functools import partial
@@ -203,11 +203,13 @@ def _list_rivals(entry: DraftEntry) -> Iterator[tuple[str, Column, Column]]:
 
 
 def _is_better_name(entry: DraftEntry, column: Column, rival: Column) -> bool:
-    """Return whether new objects would be called "10" or "10.0.0.1", although each has a host name."""
+    """Return whether new objects would be called "10" or "10.0.0.1", although they have a host name."""
     is_host_name = stem(rival.name).endswith(tuple(map(stem, load_vocabulary().host_names)))
     if not is_host_name or entry.rows_by_node or stem(column.name) == stem("name"):
         return False
-    return _has_names(entry, rival) and not _has_names(entry, column)
+    texts = _collect_texts(entry, column)
+    names, rival_names = _count_names(texts), _count_names(_collect_texts(entry, rival))
+    return names < len(texts) and names < rival_names and is_most(rival_names, len(entry.rows))
 
 
 def _is_better_type(entry: DraftEntry, field: str, column: Column, rival: Column) -> bool:
@@ -220,9 +222,9 @@ def _is_better_type(entry: DraftEntry, field: str, column: Column, rival: Column
     return models != types and len(models) >= len(types)
 
 
-def _has_names(entry: DraftEntry, column: Column) -> bool:
-    names = [text for text in _collect_texts(entry, column) if any(map(str.isalpha, text))]
-    return is_most(len(names), len(entry.rows))
+def _count_names(texts: Iterable[str]) -> int:
+    """Count the texts that have a letter, unlike a row's number or an IPv4 address."""
+    return sum(any(map(str.isalpha, text)) for text in texts)
 
 
 def _collect_texts(entry: DraftEntry, column: Column) -> set[str]:
@@ -341,7 +343,7 @@ def _guess_key(entry: DraftEntry, schema: Schema) -> dict[str, str]:
     def rank(column: Column, field: str) -> tuple[bool, ...]:
         cells = [str(cell) for cell in Expression.from_column(column).evaluate(entry.rows) if has_data(cell)]
         is_filled = is_most(len(cells), len(entry.rows))
-        has_names = field != "name" or all(any(map(str.isalpha, cell)) for cell in cells)  # Unlike IP addresses.
+        has_names = field != "name" or _count_names(cells) == len(cells)
         is_distinct = bool(parents) or len(set(cells)) == len(cells)
         is_host = stem(column.name) in host_names
         suits_role = is_host == (field in parents or not parents)
