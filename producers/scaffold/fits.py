@@ -25,6 +25,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import replace
+from itertools import compress
 from typing import Any
 
 from ledger.core.attribute_kinds import ValueType
@@ -413,9 +414,12 @@ def finish_entry(entry: DraftEntry, schema: Schema, nested_paths: Collection[str
             continue
         if _can_replace_column(mapped, mapped.column, entry):  # Then the field still names the user's column.
             mapped.result_column = mapped.column.name
-        # A link that reads several columns falls back by itself, as from a rack "-" to the site.
-        is_optional = (attribute or entry.kind.relationships[name]).optional and len(mapped.fallbacks) <= 1
-        if name not in entry.identifiers and (entry.is_update_only or is_optional):
+        if attribute is not None:
+            can_omit = attribute.optional
+        else:  # A marker may lead to a peer, as the rack "-" does to the site.
+            cells = Expression.from_column(mapped.column).evaluate(entry.rows)
+            can_omit = not any(mapped.value.evaluate(compress(entry.rows, map(is_unknown, cells))))
+        if name not in entry.identifiers and (entry.is_update_only or can_omit):
             kept = _list_kept_markers(schema, entry, mapped.column, attribute) if attribute else []
             entry.fields[name] = _omit_markers(mapped, mapped.column, kept, attribute)
         elif attribute and attribute.traits.is_free_text and not entry.is_update_only and not mapped.spellings:

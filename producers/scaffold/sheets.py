@@ -368,12 +368,16 @@ class Sheet:
         """Return the cells that name no peer although they are not empty, such as ``N/A`` or a space."""
         cells = Expression.from_column(column).evaluate(self.origin.rows)
         texts = {cell for cell in cells if isinstance(cell, str)}
-        return sorted(text for text in texts if text.isspace() or is_unknown(text))
+        junk = {text for text in texts if text.isspace() or is_unknown(text)}
+        for other in self.files if junk else ():  # A file of sites may really have one that is called "Unknown".
+            for name in (item for item in other.table.columns if item.is_name and other is not self.origin):
+                junk -= set(map(str, Expression.from_column(name).evaluate(other.rows)))
+        return sorted(junk)
 
     def _read(self, column: Column) -> Expression:
         """Return the name in a column. A stray space must not make a second site."""
-        cell = Expression.from_column(column)
-        guard = f"none if {cell} is unknown else " if self._list_junk(column) else ""
+        cell, junk = Expression.from_column(column), self._list_junk(column)
+        guard = f"none if {cell} in {junk!r} else " if junk else ""
         return Expression(f"{guard}{cell} | trim_text")
 
     def _select_rows(self, column: Column, *, is_filled: bool) -> FilterTable:

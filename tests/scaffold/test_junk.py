@@ -158,3 +158,20 @@ def test_update_does_not_turn_an_entry_into_its_placeholder(trial: Trial) -> Non
     (trial.folder / "second/devices.csv").write_text("name,site\nsw1,AMS\nsw2,N/A\n")
     trial.run("init", "--update")
     assert trial.read().count("One for each site") == 1
+
+
+def test_marker_that_appears_later_replaces_no_peer(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    trial.serve_schema(load_library())
+    init(trial, "devices.csv", "name,site,platform\nsw1,AMS,ios\nsw2,AMS,ios\n")
+    trial.run("sync", "--yes")
+    (trial.folder / "second/devices.csv").write_text("name,site,platform\nsw1,N/A,unknown\nsw2,AMS,ios\n")
+    assert "DcimDevice" not in {operation.kind for operation in trial.plan()}
+
+
+def test_peer_with_a_row_of_its_own_is_no_marker(trial: Trial) -> None:
+    trial.serve_schema(load_library())
+    (trial.folder / "second").mkdir()
+    (trial.folder / "second/sites.csv").write_text("name\nUnknown\n")
+    init(trial, "devices.csv", "name,site\nsw1,Unknown\n")
+    assert trial.list_creates("DcimDevice") == {"sw1": {"location": "Unknown"}}
