@@ -148,7 +148,7 @@ def test_name_that_infrahub_has_with_a_space_is_not_created_again(trial: Trial, 
 def test_marker_names_no_peer(trial: Trial) -> None:
     trial.serve_schema(load_library())
     init(trial, "devices.csv", "name,site,rack,platform\nsw1,AMS,-,ios\nsw2,N/A,-,unknown\n")
-    names = {operation.payload["name"] for operation in trial.plan()}
+    names = {operation.payload["name"] for operation in trial.plan() if operation.payload}
     assert names == {"sw1", "sw2", "AMS", "unassigned-site", "ios"}
 
 

@@ -219,7 +219,7 @@ def test_number_is_no_name_and_class_is_no_model_beside_a_better_column(trial: T
     shared = {"vendor": "Acme", "deviceType": "physical", "serial": None}
     rows = {number: {"BoxHostname": f"sw{number}", "boxModel": f"X{number}", **shared} for number in (1, 2)}
     follow_advice(trial, init(trial, file_name, rows, code=1))
-    names = {operation.payload["name"] for operation in trial.plan()}
+    names = {operation.payload["name"] for operation in trial.plan() if operation.payload}
     assert names == {"sw1", "sw2", "X1", "X2", "Acme", "unassigned-site"}
     assert_settled(trial)
 
