@@ -138,9 +138,15 @@ class MonthWithProposals(Month):
             self._close_proposal(proposal)
             return
         held = [*proposal.held, *await self.list_held(proposal.source)]
+        held = [change for change in held if not self._is_accepted_rename(change)]
         approved = [change for change in self._approved if change.approval.run_id == proposal.run_id]
         writes = build_writes(proposal.source, before, self.servers.read_nodes(), held, approved)
         self._check_writes(replace(writes, is_complete=False, is_merge=True))
+
+    def _is_accepted_rename(self, change: Held) -> bool:
+        """Return whether the person has accepted this very rename. If its run has failed, a later one may make it."""
+        accepted = {(item.approval.run_id, item.target) for item in self._approved if item.is_doubted_rename}
+        return change.approval.state == "approved" and (change.approval.run_id, change.target) in accepted
 
     def _close_proposal(self, proposal: OpenedProposal) -> None:
         self._reviewer.close(proposal.change)
