@@ -87,9 +87,8 @@ class Choices:
 class NoFitError(ConfigurationError):
     """Nothing in the source gives a mapping that writes a value."""
 
-    def __init__(self, reasons: Mapping[str, str], entries: Sequence[DraftEntry]) -> None:
-        details = "".join(f" For {endpoint}, {reason}." for endpoint, reason in reasons.items())
-        super().__init__(f"Nothing in the source fits the schema.{details}", next_action="name a kind with --pair")
+    def __init__(self, message: str, entries: Sequence[DraftEntry] = (), *, next_action: str = "") -> None:
+        super().__init__(message, next_action=next_action or "name a kind with --pair")
         self.entries = entries
 
 
@@ -166,7 +165,9 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
     unpaired = "no kind has that name (see --pair)" if inventory.has_files else "the schema has no kind for them"
     reasons = {name: unpaired for name in inventory.counts if name not in mapped} | _join_reasons(draft)
     if not draft.entries:
-        raise NoFitError(reasons if inventory.has_files else _join_reasons(draft), drafted)
+        shown = reasons if inventory.has_files else _join_reasons(draft)
+        details = "".join(f" For {endpoint}, {reason}." for endpoint, reason in shown.items())
+        raise NoFitError(f"Nothing in the source fits the schema.{details}", drafted)
     extension = complete_extension(proposed, draft.entries, with_proposal)
     extended = _extend(schema, extension).parsed
 
@@ -192,7 +193,7 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
         ]
         if is_new and all(index in report.failed for index in alike):
             problem = report.problems[0].message.removesuffix(".")
-            raise NoFitError({entry.row_set: f"every row would fail: {problem}"}, [entry])
+            raise NoFitError(f"For {entry.row_set}, every row would fail: {problem}.", [entry])
     excluded = {table.endpoint for table in overrides.excluded} - mapped
     columns = await asyncio.to_thread(
         record_columns, inventory, schema, draft.entries, excluded, can_extend=choices.can_extend
@@ -278,8 +279,8 @@ async def _recognise_files(
             entries = kept + [entry for entry in entries if (entry.row_set, entry.kind) not in known]
         if paired and existing.counts[paired.kind] and not entries and not choices.creates:
             # The rows may be those very objects, under other names.
-            reason = f"no row matches an existing {paired.kind}, and only --create lets it create others"
-            raise NoFitError({table.endpoint: reason}, [DraftEntry(table, paired, ends.inventory.read(table.endpoint))])
+            message = f"For {table.endpoint}, no row matches an existing {paired.kind}, and only --create adds others."
+            raise NoFitError(message, [DraftEntry(table, paired, ends.inventory.read(table.endpoint))])
         for entry in entries:
             fits.remove_prefixes(entry, ends.inventory.catalog.prefix)
             await fits.compare_with_existing(entry, existing, ends.read_owners)

@@ -42,7 +42,9 @@ class AdvisedError(ConfigurationError):
         choices: Those that work, if any were found.
     """
 
-    def __init__(self, message: str, next_action: str, comparison: Sequence[str], choices: Choices | None) -> None:
+    def __init__(
+        self, message: str, next_action: str, comparison: Sequence[str] = (), choices: Choices | None = None
+    ) -> None:
         super().__init__(message, next_action=next_action)
         self.comparison = comparison
         self.choices = choices
