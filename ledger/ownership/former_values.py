@@ -21,14 +21,14 @@ class FormerValue(NamedTuple):
     Attributes:
         node_id: That of the ``RowName``.
         former_id: The other node, which may not exist any more.
-        kind, field: Their names at that time.
+        kind, field: Their names at that time. Without a field, this only says that the other node had the row.
         claim: Has only this field.
     """
 
     node_id: str
     former_id: str
     kind: str
-    field: str
+    field: str | None
     claim: Claim
 
 

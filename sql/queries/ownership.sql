@@ -142,13 +142,15 @@ cross join lateral (
 -- name: former_values
 -- For each node and name in $3, the last value of each field that the update_only rows of the sources $2 have stated
 -- under that name, if that was for another node. $1 has a binding, followed by its default branch if it has one.
+-- A result without a field says that the row itself was last that of another node.
 with life as materialized (
     select binding_id, start_position from ledger.present_life where binding_id = any($1::bigint[])
 ), wanted as materialized (
     select pair ->> 0 as node_id, pair -> 1 as name from jsonb_array_elements($3::text::jsonb) pair
 )
 select wanted.node_id, latest.node_id as former_id, latest.kind, latest.field,
-       json_build_object(latest.part, json_build_object(latest.field, latest.value)) as claim
+       case when latest.field is null then '{}'
+            else json_build_object(latest.part, json_build_object(latest.field, latest.value)) end as claim
 from wanted
 cross join lateral (
     select distinct on (o.kind, item.key) o.node_id, o.kind, part, item.key as field, item.value
@@ -161,14 +163,18 @@ cross join lateral (
     ) o
     join life on life.binding_id = o.binding_id and life.start_position <= o.from_position
     cross join lateral json_each(o.claims) claim
-    cross join unnest(array['values', 'links', 'peers']) part
-    cross join lateral json_each(claim.value -> part) item
+    cross join lateral (
+        select part, cell.key, cell.value
+        from unnest(array['values', 'links', 'peers']) part cross join lateral json_each(claim.value -> part) cell
+        union all
+        select 'row_keys', null, null where claim.value -> 'row_keys' is not null
+    ) item
     where claim.key = any($2::text[])
       -- Any source may have given the node its identity, but a row key must be the source's own.
       and (jsonb_typeof(wanted.name) = 'object' or (claim.value -> 'row_keys')::jsonb @> wanted.name)
       and not coalesce((claim.value -> 'unstated')::jsonb ? item.key, false)
       -- A value that has lost a conflict on the node has not arrived there. Lists have no owner.
-      and (o.node_id <> wanted.node_id or part = 'peers' or o.owners ->> item.key = claim.key)
+      and (o.node_id <> wanted.node_id or part in ('peers', 'row_keys') or o.owners ->> item.key = claim.key)
     order by o.kind, item.key, array_position($1::bigint[], o.binding_id), o.to_position desc nulls first,
              o.node_id = wanted.node_id desc, o.node_id
 ) latest

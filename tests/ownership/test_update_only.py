@@ -531,6 +531,20 @@ async def test_old_value_is_held_if_another_source_has_kept_it_off_the_new_devic
     assert list_held(await team.plan("sheet", [row], [HOSTS])) == [("LabHost", "reassigned_ids")]
 
 
+async def test_links_that_are_claimed_on_their_peers_are_held_once_the_old_device_is_deleted(team: AssetTeam) -> None:
+    await team.sync("ipam", [{"name": "ip1"}], [entry("LabLease", "hosts", ["name"], mapped("name"))])
+    leases = mapped("leases", reference="LabLease")
+    mapping = [HOSTS, enrich("LabPort", ["host", "name"], NESTED_HOST, PORT_NAME, leases, for_each="ports")]
+    row = {"name": "sw1", "ports": [{"name": "Gi0/1", "leases": ["ip1"]}]}
+    await team.sync_sheet(row, mapping=mapping)
+    await team.sync_netbox(*REPLACED)
+    store, branch = team.lab.pipeline.sandbox.store, team.lab.pipeline.branch
+    [old] = [node for node in store.branches[branch].iter_nodes("LabHost") if node.values["name"] == "sw1-old"]
+    store.delete(old.id, branch=branch)
+
+    assert list_held(await team.plan("sheet", [row], mapping)) == [("LabPort", "reassigned_ids")]
+
+
 async def test_history_is_read_only_for_the_first_value_of_a_row(team: AssetTeam) -> None:
     await team.sync_sheet({"name": "sw1", "serial": "F1"})
     look_up = mock.AsyncMock(return_value=[])

@@ -250,7 +250,8 @@ def _find_origins(
     kind_renames = history.find_kind_renames(schema)
     for value in former_values:
         draft = drafts[value.node_id]
-        kind, _, field = history.find_present_path(f"{value.kind}.{value.field}", schema, kind_renames).partition(".")
+        path = value.kind if value.field is None else f"{value.kind}.{value.field}"
+        kind, _, field = history.find_present_path(path, schema, kind_renames).partition(".")
         if value.node_id in origins or kind != draft.row.kind:
             continue
         state = context.claims.get(value.node_id)
@@ -258,10 +259,29 @@ def _find_origins(
             continue
         # Only its claim is compared, so it does not matter whether the node still exists.
         former = NodeRecord(kind, value.former_id, values={}, one={}, many={})
-        copied = memory.list_copied_fields(draft, former, value.claim.rename_fields({value.field: field}))
+        if value.field is not None:
+            copied = memory.list_copied_fields(draft, former, value.claim.rename_fields({value.field: field}))
+        elif value.former_id in context.destination.nodes:
+            copied = memory.list_copied_fields(draft, context.destination.nodes[value.former_id], value.claim)
+            copied = [name for name in copied if name in _list_fields_claimed_on_peers(context, draft)]
+        else:  # Such links are in no claim on the deleted node, so any of them may be a copy.
+            copied = _list_fields_claimed_on_peers(context, draft)
         if _find_first_fields(context, draft).intersection(copied):
             origins[value.node_id] = former
     return origins
+
+
+def _list_fields_claimed_on_peers(context: PlanningContext, draft: Draft) -> list[str]:
+    """Return the lists that an update fills with peers which hold the claim, as an address does for its port."""
+    names = []
+    for name in draft.list_changed_links():
+        own_end = (draft.desired.id, name)
+        for peer in draft.links[name]:
+            ends = context.find_single_ends(draft.row.kind, own_end, peer)
+            if ends and own_end not in ends:
+                names.append(name)
+                break
+    return names
 
 
 def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mapping[str, NodeRecord]) -> ComputedPlan:
