@@ -314,7 +314,10 @@ class _StateReader:
             if parts is not None:
                 known[node_id] = parts
         await self._identify_parents(known, at)
-        return {peer_id for parts in known.values() for peer_id in parts.peer_ids.values() if peer_id}
+        parent_ids: set[str] = set()
+        for parts in known.values():
+            parent_ids.update(peer_id for peer_id in parts.peer_ids.values() if peer_id)
+        return parent_ids
 
     async def _identify_parents(self, known: dict[str, NameParts], at: int) -> None:
         """Find the peers in names that no run has written and no source claims, as in an enriched object."""
@@ -443,9 +446,11 @@ def _add_reverse_write(state: ObjectState, name: str, reverse: ReverseWrite) -> 
     if write.confirmed:
         state.writes[name] = write
         # A write that was sent again has settled the doubt about its first attempt.
-        doubts = state.in_doubt.pop(name, [])
-        if remaining := [doubt for doubt in doubts if doubt.order > order or not (is_single or doubt.link)]:
-            state.in_doubt[name] = remaining
+        for doubt in state.in_doubt.pop(name, []):
+            is_later = doubt.order > order
+            is_about_whole_list = not is_single and not doubt.link
+            if is_later or is_about_whole_list:
+                state.in_doubt.setdefault(name, []).append(doubt)
     else:
         state.in_doubt.setdefault(name, []).append(write)
 

@@ -68,7 +68,8 @@ async def correct_peers(tx: Transaction, peers: Iterable[Peer]) -> None:
     holders = await read_nodes(tx.session, tx.binding_id, holder_ids, None, None)
     unmatched = []
     for peer in doubtful:
-        if holder := holders.get(peer.node_id or ""):
+        holder = holders.get(peer.node_id) if peer.node_id else None
+        if holder is not None:
             if _build_claimed_key(holder, peer.name.identity) == _build_key(peer):
                 continue
             if _has_other_parent(holder, peer):

@@ -242,7 +242,8 @@ def _choose_pairs(
                 f"The table {table.name!r} has been mapped before, so --pair cannot change its kind.",
                 next_action="edit, add or remove its entry in the file, and update again without that pair",
             )
-        if kind := kind or paired:
+        kind = kind or paired
+        if kind:
             pairs[table.endpoint if is_only_table else table.name] = kind
     return pairs
 
