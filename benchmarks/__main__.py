@@ -24,7 +24,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     results = []
     for case in selected:
         print(f"{case.name} …", file=sys.stderr, flush=True)
-        results.append(run_case(case, options.state, rounds=options.rounds, smoke=options.smoke))
+        result = run_case(case, options.state, rounds=options.rounds, smoke=options.smoke, baseline=options.baseline)
+        results.append(result)
     report_results(results, options.state, smoke=options.smoke, output=options.output)
     return 0
 
@@ -62,6 +63,7 @@ def _build_parser() -> argparse.ArgumentParser:
     parser.add_argument("--rounds", type=int, default=5, help="rounds per variant (default 5)")
     parser.add_argument("--smoke", action="store_true", help="use tiny inputs, only to check that the cases run")
     parser.add_argument("--state", type=Path, default=Path(".state/bench"), help="directory for the results")
+    parser.add_argument("--baseline", type=Path, help="passes: compare an edit with this apply-ledger executable")
     return parser
 
 

@@ -105,14 +105,19 @@ def build_environment(folder: Path, url: str) -> dict[str, str]:
 
 
 def run_command(
-    arguments: Sequence[str], folder: Path, environment: Mapping[str, str], *, expected: Container[int] = (0,)
+    arguments: Sequence[str],
+    folder: Path,
+    environment: Mapping[str, str],
+    *,
+    expected: Container[int] = (0,),
+    executable: Path = THIS_EXECUTABLE,
 ) -> tuple[Cost, str]:
     """Run apply-ledger in a folder, and return its cost and its standard output.
 
     Raises:
         RuntimeError: Its exit status is not among the ``expected`` ones.
     """
-    command = [str(THIS_EXECUTABLE), *arguments]
+    command = [str(executable), *arguments]
     output, errors = folder / "output.txt", folder / "errors.txt"
     with output.open("w") as stdout, errors.open("w") as stderr:
         process = subprocess.Popen(command, cwd=folder, env=environment, stdout=stdout, stderr=stderr)

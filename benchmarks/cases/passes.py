@@ -4,7 +4,8 @@ The pass that writes an edit changes Infrahub and the ledger, which the next pas
 costs four passes. They are measured in a quiet installation, and again while the deletes of a site wait for approval.
 
 Only the commands' processor time is counted. A real Infrahub takes time for each row, so rows are counted too.
-``BENCH_PASS_OBJECTS`` sets the size, which is rounded up to whole sites.
+``BENCH_PASS_OBJECTS`` sets the size, which is rounded up to whole sites. With ``--baseline``, two versions take
+turns at the quiet edit instead, each in its own installation.
 """
 
 from __future__ import annotations
@@ -13,8 +14,9 @@ import math
 import os
 from collections import defaultdict
 from collections.abc import Sequence
+from pathlib import Path
 
-from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio
+from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved
 from benchmarks.network.installation import Measurement, Network, open_network
 from benchmarks.network.inventory import OBJECTS_PER_SITE, SOURCES, Inventory, Shape
 
@@ -32,6 +34,8 @@ def measure(options: RunOptions) -> Sequence[Figure]:
     objects = int(os.environ.get("BENCH_PASS_OBJECTS", _DEFAULT_OBJECTS))
     shape = _SMOKE_SHAPE if options.smoke else Shape(sites=max(2, math.ceil(objects / OBJECTS_PER_SITE)))
     figures = [Figure("objects", Series("objects", "objects", (Inventory(shape).count_objects(),)))]
+    if options.baseline is not None:
+        return [*figures, _compare_versions(shape, options.baseline.absolute(), options.rounds)]
     with open_network(shape, in_process=options.smoke) as network:
         for source in SOURCES:  # Each claims its objects.
             network.sync(source)
@@ -52,6 +56,25 @@ def measure(options: RunOptions) -> Sequence[Figure]:
             raise RuntimeError("The deletes still wait after the approval.")
         figures.append(_build_figure("retired site: the three later passes", [later]))
     return figures
+
+
+def _compare_versions(shape: Shape, baseline: Path, rounds: int) -> Figure:
+    with (
+        open_network(shape, in_process=False) as ours,
+        open_network(shape, in_process=False, executable=baseline) as theirs,
+    ):
+        for network in (ours, theirs):
+            for source in SOURCES:
+                network.sync(source)
+            _sync_all(network)
+        samples = run_interleaved(rounds, {"ours": lambda: _time_edit(ours), "theirs": lambda: _time_edit(theirs)})
+    sides = Series("this version", "s", samples["ours"]), Series("the baseline", "s", samples["theirs"])
+    return compute_ratio("one edit, all four passes", *sides, Target("at most", 1.1))
+
+
+def _time_edit(network: Network) -> float:
+    passes = [network.sync_edit(), *_sync_all(network)]
+    return sum(measured.cost.seconds for measured in passes)
 
 
 def _sync_all(network: Network) -> list[Measurement]:

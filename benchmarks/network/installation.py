@@ -20,7 +20,7 @@ from unittest.mock import patch
 import psutil
 
 from benchmarks.destination import fetch_row_count, run_sandbox
-from benchmarks.installation import Cost, build_environment, run_command
+from benchmarks.installation import THIS_EXECUTABLE, Cost, build_environment, run_command
 from benchmarks.network.inventory import MAPPINGS, SOURCES, Inventory, Shape, fill_sandbox
 from ledger.cli.main import main
 from ledger.core.exit_codes import ExitCode
@@ -50,7 +50,8 @@ class Network:
     With ``in_process``, the commands run in this process. That suits a smoke test, whose time would go to imports.
     """
 
-    def __init__(self, folder: Path, url: str, shape: Shape, *, in_process: bool) -> None:
+    def __init__(self, folder: Path, url: str, shape: Shape, *, in_process: bool, executable: Path) -> None:
+        self._executable = executable
         self._folder = folder
         self._url = url
         self._shape = shape
@@ -103,7 +104,9 @@ class Network:
     def run(self, *arguments: str) -> tuple[Cost, str]:
         """Run a command, and return its cost and its output."""
         if not self._in_process:
-            return run_command(arguments, self._folder, self._environment, expected=_EXPECTED_CODES)
+            return run_command(
+                arguments, self._folder, self._environment, expected=_EXPECTED_CODES, executable=self._executable
+            )
         output, started = io.StringIO(), time.process_time()
         with chdir(self._folder), patch.dict(os.environ, self._environment, clear=True), redirect_stdout(output):
             code = main(arguments)
@@ -119,7 +122,7 @@ class Network:
 
 
 @contextmanager
-def open_network(shape: Shape, *, in_process: bool) -> Iterator[Network]:
+def open_network(shape: Shape, *, in_process: bool, executable: Path = THIS_EXECUTABLE) -> Iterator[Network]:
     """Yield an installation whose sandbox has all objects, and whose sources have not synced yet."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
@@ -128,7 +131,7 @@ def open_network(shape: Shape, *, in_process: bool) -> Iterator[Network]:
         schema.write_bytes(lzma.decompress(_SCHEMA.read_bytes()))
         with run_sandbox(schema=schema, fill=partial(fill_sandbox, shape), count_rows=True) as url:
             (folder / "apply-ledger.toml").write_text(_SETTINGS.format(url=url))
-            network = Network(folder, url, shape, in_process=in_process)
+            network = Network(folder, url, shape, in_process=in_process, executable=executable)
             network.write_sources()
             try:
                 yield network
