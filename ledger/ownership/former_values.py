@@ -9,10 +9,14 @@ from ledger.plan.claims import Claim
 
 
 class RowName(NamedTuple):
-    """A name of the row that now describes a node: one of its row keys, or the identity of that node."""
+    """A name of the row that now describes a node: one of its row keys, or the identity of that node.
+
+    ``members`` has the field and the id of each list member that holds the claim on its link, as an address does.
+    """
 
     node_id: str
     name: str | dict[str, Any]
+    members: list[tuple[str, str]]
 
 
 class FormerValue(NamedTuple):
@@ -21,14 +25,14 @@ class FormerValue(NamedTuple):
     Attributes:
         node_id: That of the ``RowName``.
         former_id: The other node, which may not exist any more.
-        kind, field: Their names at that time. Without a field, this only says that the other node had the row.
+        kind, field: Their names at that time.
         claim: Has only this field.
     """
 
     node_id: str
     former_id: str
     kind: str
-    field: str | None
+    field: str
     claim: Claim
 
 

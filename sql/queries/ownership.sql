@@ -142,41 +142,58 @@ cross join lateral (
 -- name: former_values
 -- For each node and name in $3, the last value of each field that the update_only rows of the sources $2 have stated
 -- under that name, if that was for another node. $1 has a binding, followed by its default branch if it has one.
--- A result without a field says that the row itself was last that of another node.
+-- A name comes with the list members that hold their own links, as addresses do. Each counts as a value of its own.
 with life as materialized (
     select binding_id, start_position from ledger.present_life where binding_id = any($1::bigint[])
 ), wanted as materialized (
-    select pair ->> 0 as node_id, pair -> 1 as name from jsonb_array_elements($3::text::jsonb) pair
+    select item ->> 0 as node_id, item -> 1 as name, item -> 2 as members
+    from jsonb_array_elements($3::text::jsonb) item
 )
 select wanted.node_id, latest.node_id as former_id, latest.kind, latest.field,
-       case when latest.field is null then '{}'
-            else json_build_object(latest.part, json_build_object(latest.field, latest.value)) end as claim
+       json_build_object(latest.part, json_build_object(latest.field, latest.value)) as claim
 from wanted
 cross join lateral (
-    select distinct on (o.kind, item.key) o.node_id, o.kind, part, item.key as field, item.value
-    from (
-        select * from ledger.ownership
-        where claims::text like '%"row_keys":%'
-          and jsonb_path_query_array(claims::jsonb, '$.*.row_keys[*]')
-              || jsonb_path_query_array(claims::jsonb, '$.*.identity') @> jsonb_build_array(wanted.name)
-        offset 0  -- This keeps the lookup on ownership_by_row_name.
-    ) o
-    join life on life.binding_id = o.binding_id and life.start_position <= o.from_position
-    cross join lateral json_each(o.claims) claim
-    cross join lateral (
-        select part, cell.key, cell.value
-        from unnest(array['values', 'links', 'peers']) part cross join lateral json_each(claim.value -> part) cell
+    with named as materialized (
+        select o.binding_id, o.to_position, o.node_id, o.kind, o.owners, claim.key as source, claim.value as claim
+        from (
+            select * from ledger.ownership
+            where claims::text like '%"row_keys":%'
+              and jsonb_path_query_array(claims::jsonb, '$.*.row_keys[*]')
+                  || jsonb_path_query_array(claims::jsonb, '$.*.identity') @> jsonb_build_array(wanted.name)
+            offset 0  -- This keeps the lookup on ownership_by_row_name.
+        ) o
+        join life on life.binding_id = o.binding_id and life.start_position <= o.from_position
+        cross join lateral json_each(o.claims) claim
+        where claim.key = any($2::text[])
+          -- Any source may have given the node its identity, but a row key must be the source's own.
+          and (jsonb_typeof(wanted.name) = 'object' or (claim.value -> 'row_keys')::jsonb @> wanted.name)
+    ), stated as (
+        select binding_id, to_position, node_id, kind, part, cell.key as field, null as member_id, cell.value,
+               part = 'peers' or owners ->> cell.key = source as has_arrived  -- Lists have no owner.
+        from named
+        cross join unnest(array['values', 'links', 'peers']) part
+        cross join lateral json_each(claim -> part) cell
+        where not coalesce((claim -> 'unstated')::jsonb ? cell.key, false)
         union all
-        select 'row_keys', null, null where claim.value -> 'row_keys' is not null
-    ) item
-    where claim.key = any($2::text[])
-      -- Any source may have given the node its identity, but a row key must be the source's own.
-      and (jsonb_typeof(wanted.name) = 'object' or (claim.value -> 'row_keys')::jsonb @> wanted.name)
-      and not coalesce((claim.value -> 'unstated')::jsonb ? item.key, false)
-      -- A value that has lost a conflict on the node has not arrived there. Lists have no owner.
-      and (o.node_id <> wanted.node_id or part in ('peers', 'row_keys') or o.owners ->> item.key = claim.key)
-    order by o.kind, item.key, array_position($1::bigint[], o.binding_id), o.to_position desc nulls first,
-             o.node_id = wanted.node_id desc, o.node_id
+        select peer.binding_id, peer.to_position, node.node_id, node.kind, 'peers', member ->> 0, peer.node_id,
+               json_build_array(peer.node_id), peer.owners ->> link.key = claim.key
+        from jsonb_array_elements(wanted.members) member
+        cross join life
+        cross join lateral (
+            select * from ledger.ownership
+            where binding_id = life.binding_id and node_id = member ->> 1 and from_position >= life.start_position
+            offset 0  -- This keeps the lookup on the primary key.
+        ) peer
+        cross join lateral json_each(peer.claims) claim
+        cross join lateral json_each_text(claim.value -> 'links') link
+        join (select distinct node_id, kind from named) node on node.node_id = link.value
+        where claim.key = any($2::text[])
+    )
+    select distinct on (kind, field, member_id) node_id, kind, part, field, value
+    from stated
+    where node_id <> wanted.node_id or has_arrived  -- A value that has lost a conflict on the node does not count.
+    order by kind, field, member_id, array_position($1::bigint[], binding_id), to_position desc nulls first,
+             node_id = wanted.node_id desc, node_id
 ) latest
 where latest.node_id <> wanted.node_id
 order by wanted.node_id, latest.node_id, latest.field;

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from ledger import load_settings
+from ledger.app.context import Context
 from ledger.app.sync.passes import SyncResult
 from ledger.core.exit_codes import ExitCode
 from producers.planner.request import PlanOptions
@@ -87,3 +89,28 @@ async def test_unchanged_row_is_held_after_a_person_has_replaced_its_object(
     assert site.read() == {"a": None, "b": "F2", "c": "F4"}
     assert request is not None
     assert (await sync_sheet(site, a="F1", b="F2", c="F4")).outcome == "duplicate"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_rejected", [False, True])
+async def test_value_that_was_never_applied_is_held_for_the_next_object_too(
+    site: Installation, is_rejected: bool
+) -> None:
+    store, branch = site.cli.sandbox.store, site.cli.branch
+    for name in "ab":
+        store.create("BuiltinTag", {"name": name}, branch=branch)
+    site.cli.declare("require_approval = { more_than = 1 }")
+    async with Context.open(load_settings()) as context:
+        site = Installation(context, site.cli)
+        request = (await sync_sheet(site, a="F1", b="F2")).held_run
+        assert request is not None
+        if is_rejected:
+            token = site.cli.expect(ExitCode.DONE, "token", "create", "grace", "--role", "approver").split()[0]
+            site.cli.variables["APPLY_LEDGER_APPROVER_TOKEN"] = token
+            site.cli.expect(ExitCode.DONE, "reject", request.run_id, "--reason", "Wrong serials.")
+        store.delete(site.find("a"), branch=branch)
+        store.create("BuiltinTag", {"name": "a"}, branch=branch)
+
+        for _ in range(2):
+            await sync_sheet(site, a="F1")
+            assert site.read()["a"] is None

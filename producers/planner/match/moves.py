@@ -16,6 +16,7 @@ Once the writes are known, :func:`hold_copies` finds those that copy an unchange
 That claim may be gone by then: sw1-old is deleted, another row has taken it, or the row has moved while its serial was
 blank. So a row's *first* value in each field of a node is also compared with the last one that the source has stated
 under the same name, whatever has become of that node. The ledger looks those up in the history of ownership.
+A value that waits or was rejected is in no such history, and comes from its request.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from typing import Any
 
 from ledger.core.text import format_count
 from ledger.ownership.former_values import FormerValue, RowName
+from ledger.plan.changes import Change
 from ledger.plan.claims import Claim
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
@@ -82,12 +84,21 @@ class RowMemory:
     def __init__(self, context: PlanningContext) -> None:
         self._context = context
         # A value that waits or was rejected is in no recorded claim, but it is not new either.
-        self._unapplied: dict[str, list[Claim]] = {}
+        self._unapplied: dict[tuple[str, str], list[tuple[Change, Claim]]] = {}  # By kind and row key.
         ledger = context.ledger
         for held in [*ledger.waiting, *ledger.rejected, *ledger.proposed]:
             claim = held.change.claim.claim if held.change.claim else None
-            if claim is not None and claim.row_keys:
-                self._unapplied.setdefault(held.target, []).append(claim)
+            if claim is None:
+                continue
+            for key in claim.row_keys:
+                self._unapplied.setdefault((held.change.kind, key), []).append((held.change, claim))
+
+    def list_unapplied(self, record: SourceRecord) -> list[tuple[Change, Claim]]:
+        """Return the changes of a row that wait or were rejected, on any node, each with its claim."""
+        unapplied = []
+        for key in record.row_keys:
+            unapplied += self._unapplied.get((record.kind, key.text), [])
+        return unapplied
 
     def has_described(self, record: SourceRecord, node: NodeRecord) -> bool:
         """Return whether the source has given a node any field of a row. Another table can have the same row key."""
@@ -151,8 +162,8 @@ class RowMemory:
             state = index.get(node.id)
             recorded = state.get_supplied(self._context.source) if state else Claim()
         claims = [recorded]
-        for claim in self._unapplied.get(node.id, ()):
-            if any(key.text in claim.row_keys for key in record.row_keys):
+        for change, claim in self.list_unapplied(record):
+            if change.target == node.id:
                 claims.append(claim)
         if mapped.attribute is not None:
             return [claim.values.get(name) for claim in claims]
@@ -204,8 +215,11 @@ async def hold_copies(context: PlanningContext, computed: ComputedPlan, reporter
 
 
 def _find_first_fields(context: PlanningContext, draft: Draft) -> set[str]:
-    """Return the fields that an update writes, and in which its node has no value of this row yet."""
+    """Return the fields that a row writes to the node of its name, and in which that has no value of the row yet."""
     record = draft.record
+    # A row that finds its node by a serial number describes the same hardware, whichever node that is.
+    if not record.entry.update_only or list_hardware_keys(context, record):
+        return set()
     fields = {mapped.name for mapped in list_data_fields(record) if mapped.name in draft.changed}
     state = context.claims.get(draft.desired.id)
     if state is None or context.source not in state.claims:
@@ -214,24 +228,34 @@ def _find_first_fields(context: PlanningContext, draft: Draft) -> set[str]:
     if any(key.text not in claim.row_keys for key in record.row_keys):  # The claim is that of another row.
         return fields
     owned = [name for name in claim.fields if state.owners.get(name) == context.source]
-    return fields.difference(owned, claim.peers)
+    return fields.difference(owned, claim.peers, _list_supplied_lists(context, draft))
+
+
+def _list_supplied_lists(context: PlanningContext, draft: Draft) -> list[str]:
+    """Return the changed lists in which the source has claimed a present member on that member's end."""
+    node = draft.node
+    if node is None:
+        return []
+    names = []
+    for name in draft.list_changed_links():
+        if any(context.claims.has_own_link(node, name, peer) for peer in node.many.get(name, ())):
+            names.append(name)
+    return names
 
 
 def _list_names_to_look_up(context: PlanningContext, drafts: Sequence[Draft]) -> list[RowName]:
     names = []
     for draft in drafts:
         record, node_id = draft.record, draft.desired.id
-        # A row that finds its node by a serial number describes the same hardware, whichever node that is.
-        if not record.entry.update_only or list_hardware_keys(context, record):
-            continue
         if not _find_first_fields(context, draft):
             continue
-        names += [RowName(node_id, key.text) for key in record.row_keys]
+        members = _list_claiming_members(context, draft)
+        names += [RowName(node_id, key.text, members) for key in record.row_keys]
         # The row may have had another spelling, so the names that sources give to the node count too.
         state = context.claims.get(node_id)
         for claim in state.claims.values() if state else ():
             if claim.identity:
-                names.append(RowName(node_id, claim.identity))
+                names.append(RowName(node_id, claim.identity, members))
     return names
 
 
@@ -250,7 +274,7 @@ def _find_origins(
     kind_renames = history.find_kind_renames(schema)
     for value in former_values:
         draft = drafts[value.node_id]
-        path = value.kind if value.field is None else f"{value.kind}.{value.field}"
+        path = f"{value.kind}.{value.field}"
         kind, _, field = history.find_present_path(path, schema, kind_renames).partition(".")
         if value.node_id in origins or kind != draft.row.kind:
             continue
@@ -259,29 +283,41 @@ def _find_origins(
             continue
         # Only its claim is compared, so it does not matter whether the node still exists.
         former = NodeRecord(kind, value.former_id, values={}, one={}, many={})
-        if value.field is not None:
-            copied = memory.list_copied_fields(draft, former, value.claim.rename_fields({value.field: field}))
-        elif value.former_id in context.destination.nodes:
-            copied = memory.list_copied_fields(draft, context.destination.nodes[value.former_id], value.claim)
-            copied = [name for name in copied if name in _list_fields_claimed_on_peers(context, draft)]
-        else:  # Such links are in no claim on the deleted node, so any of them may be a copy.
-            copied = _list_fields_claimed_on_peers(context, draft)
+        copied = memory.list_copied_fields(draft, former, value.claim.rename_fields({value.field: field}))
         if _find_first_fields(context, draft).intersection(copied):
             origins[value.node_id] = former
+
+    for node_id, draft in drafts.items():
+        origin = _find_unapplied_origin(context, memory, draft)
+        if origin is not None:
+            origins.setdefault(node_id, origin)
     return origins
 
 
-def _list_fields_claimed_on_peers(context: PlanningContext, draft: Draft) -> list[str]:
-    """Return the lists that an update fills with peers which hold the claim, as an address does for its port."""
-    names = []
+def _find_unapplied_origin(context: PlanningContext, memory: RowMemory, draft: Draft) -> NodeRecord | None:
+    """Return another node for which a row has asked in vain for a value that it now gives to this one."""
+    for change, claim in memory.list_unapplied(draft.record):
+        if change.target == draft.desired.id:
+            continue
+        former = NodeRecord(change.kind, change.target, values={}, one={}, many={})
+        copied = memory.list_copied_fields(draft, former, claim)
+        # The claim lacks these members, so any of them may be one that the row has asked for.
+        copied += [name for name, _ in _list_claiming_members(context, draft) if name in change.observed]
+        if _find_first_fields(context, draft).intersection(copied):
+            return former
+    return None
+
+
+def _list_claiming_members(context: PlanningContext, draft: Draft) -> list[tuple[str, str]]:
+    """Return the field and the id of each list member that holds the claim on its link, as an address does."""
+    members = []
     for name in draft.list_changed_links():
         own_end = (draft.desired.id, name)
         for peer in draft.links[name]:
             ends = context.find_single_ends(draft.row.kind, own_end, peer)
             if ends and own_end not in ends:
-                names.append(name)
-                break
-    return names
+                members.append((name, peer.id))
+    return members
 
 
 def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mapping[str, NodeRecord]) -> ComputedPlan:
