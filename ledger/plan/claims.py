@@ -41,7 +41,7 @@ class Claim(StrictModel):
         update_only: Whether the source only enriches the object. Such a claim has no identity, and blocks no delete.
         row_keys: The canonical JSON of the identifiers by which each ``update_only`` row has found the object.
         unstated: The sorted fields that the source is silent about. They have what it said before.
-        unmapped: For each field that has left the mapping, the :func:`hash_value` of its last value or single link.
+        unmapped: For each field that the source has let go of, the :func:`hash_value` of its last value or link.
             It asserts nothing, and only shows whether a value is new when the field is mapped again.
         unwritten: Ignored. Plans of version 0.3.0 can have it.
     """

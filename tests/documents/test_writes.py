@@ -194,6 +194,19 @@ async def test_document_yields_to_the_owner_of_a_field(lab: DocumentLab) -> None
     assert lab.list_names("Host") == ["b"]
 
 
+@pytest.mark.slow
+async def test_losing_value_is_not_new_after_a_document_has_omitted_it(lab: DocumentLab) -> None:
+    await lab.sync("sheet", {"Host": {"a": {"note": "x"}, "b": {"note": "x"}}})
+    await lab.converge(upsert("Host", a={"note": "typo"}))
+    await lab.converge(upsert("Host", a={}))
+    await lab.sync("sheet", {"Host": {"a": {}, "b": {"note": "x"}}})
+
+    await lab.converge(upsert("Host", a={"note": "typo"}))
+    assert lab.find("a").read("note") == "x"
+    await lab.converge(upsert("Host", a={"note": "y"}))
+    assert lab.find("a").read("note") == "y"
+
+
 async def test_address_without_namespace_is_in_the_default_one(tmp_path: Path) -> None:
     with RunningSandbox(ROOT / "examples/data/schema-api.json", token="document-token") as sandbox:
         lab = DocumentLab(Pipeline(tmp_path, sandbox, "main"))

@@ -432,6 +432,19 @@ async def test_renamed_column_is_held_even_if_it_was_only_half_filled(team: Asse
     assert (await team.get_state("sw1")).owners["serial"] == "sheet"
 
 
+async def test_losing_value_is_not_new_when_its_entry_returns(team: AssetTeam) -> None:
+    await team.sync("scanner", [{"name": "sw1", "serial": "F1"}], [HOSTS])
+    await team.sync_sheet({"name": "sw1", "serial": "typo"}, {"name": "sw2", "serial": "F2"})
+    await team.sync_sheet(mapping=[enrich("LabTag", ["name"], mapped("name"))])
+    assert "sheet" not in (await team.get_state("sw2")).claims
+    await team.sync("scanner", [{"name": "sw1"}], [HOSTS])
+
+    await team.sync_sheet({"name": "sw1", "serial": "typo"})
+    assert team.read("serial")["sw1"] == "F1"
+    await team.sync_sheet({"name": "sw1", "serial": "F9"})
+    assert team.read("serial")["sw1"] == "F9"
+
+
 # Deletes
 
 
@@ -531,18 +544,27 @@ async def test_old_value_is_held_if_another_source_has_kept_it_off_the_new_devic
     assert list_held(await team.plan("sheet", [row], [HOSTS])) == [("LabHost", "reassigned_ids")]
 
 
-async def test_links_that_are_claimed_on_their_peers_are_held_once_the_old_device_is_deleted(team: AssetTeam) -> None:
-    await team.sync("ipam", [{"name": "ip1"}], [entry("LabLease", "hosts", ["name"], mapped("name"))])
+@pytest.mark.parametrize("moves_without_them", [False, True])
+async def test_links_that_are_claimed_on_their_peers_are_held_once_the_old_device_is_deleted(
+    team: AssetTeam, moves_without_them: bool
+) -> None:
+    def build_row(*addresses: str) -> dict[str, Any]:
+        return {"name": "sw1", "ports": [{"name": "Gi0/1", "leases": list(addresses)}]}
+
+    await team.sync("ipam", [{"name": "ip1"}, {"name": "ip2"}], [entry("LabLease", "hosts", ["name"], mapped("name"))])
     leases = mapped("leases", reference="LabLease")
     mapping = [HOSTS, enrich("LabPort", ["host", "name"], NESTED_HOST, PORT_NAME, leases, for_each="ports")]
-    row = {"name": "sw1", "ports": [{"name": "Gi0/1", "leases": ["ip1"]}]}
-    await team.sync_sheet(row, mapping=mapping)
+    await team.sync_sheet(build_row("ip1"), mapping=mapping)
     await team.sync_netbox(*REPLACED)
+    if moves_without_them:
+        await team.sync_sheet(build_row(), mapping=mapping)
     store, branch = team.lab.pipeline.sandbox.store, team.lab.pipeline.branch
     [old] = [node for node in store.branches[branch].iter_nodes("LabHost") if node.values["name"] == "sw1-old"]
     store.delete(old.id, branch=branch)
 
-    assert list_held(await team.plan("sheet", [row], mapping)) == [("LabPort", "reassigned_ids")]
+    assert list_held(await team.plan("sheet", [build_row("ip1")], mapping)) == [("LabPort", "reassigned_ids")]
+    await team.sync_sheet(build_row("ip2"), mapping=mapping)
+    assert team.lab.get_peers("ip2", "port") == {"GigabitEthernet0/1"}
 
 
 async def test_history_is_read_only_for_the_first_value_of_a_row(team: AssetTeam) -> None:

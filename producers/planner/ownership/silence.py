@@ -24,6 +24,7 @@ from functools import cached_property
 
 from ledger.core.text import format_count
 from ledger.infrahub.nodes import PeerPointer
+from ledger.lifecycle.scopes import Scope
 from ledger.ownership.releases import select_standing, subtract_values
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.changes import Change, PlanContent
@@ -87,36 +88,57 @@ class SilenceFinder:
         return claim.with_unstated([*claim.unstated, *silent])
 
     def remember_unmapped(self, node_id: str, claim: Claim | None) -> Claim | None:
-        """Return the new claim on a node, with what the source last said in the fields that have left its mapping.
+        """Return the new claim on a node, with what the source last said in the fields that it has let go of.
 
         Otherwise a value that has lost would return as a new one, and win while the owner is silent.
         """
-        node = self._nodes.get(node_id)
+        state = self._claims.get(node_id)
         previous = self._get_previous_claim(node_id, claim)
-        if node is None or claim is None or previous is None or not self._context.is_sync:
+        if state is None or previous is None:
             return claim
+        was_ordinary = previous.identity is not None or node_id in self._claims.dropped
+        is_dropped = was_ordinary and (claim is None or not claim.has_row)  # The ledger remembers such a row itself.
+        is_deleted = node_id not in self._nodes and state.kind in self._context.mapping.kinds
+        if is_deleted or (is_dropped and claim is None):
+            return claim
+
+        claimed = claim.fields if claim else []
         hashes = dict(previous.unmapped)
-        if claim.has_row:  # The ledger remembers a dropped row as a whole.
-            hashes.update(self._hash_omitted_fields(node, previous, claim))
+        for name in sorted(set(previous.fields).difference(claimed)):
+            if not is_dropped and not self._is_mapped_on_peer(node_id, previous, name):
+                hashes[name] = hash_value(previous.get(name))
 
         unmapped = {}
         for name, value_hash in hashes.items():
-            if name not in claim.fields and not self._has_cell(node_id, name):
+            if name not in claimed and not self._has_cell(node_id, name):
                 unmapped[name] = value_hash
+        if claim is None:
+            return self._remember_disputed(state, unmapped)
         return claim if unmapped == claim.unmapped else claim.model_copy(update={"unmapped": unmapped})
 
-    def _hash_omitted_fields(self, node: NodeRecord, previous: Claim, claim: Claim) -> dict[str, str]:
-        names = set(previous.fields).difference(claim.fields)
-        if not names:
-            return {}
-        omitted = previous.select(names)
-        hashes = {name: hash_value(value) for name, value in omitted.values.items()}
-        for name, peer in self._list_links(omitted):
-            reverse = self._claims.find_reverse_name(node, name, peer)
-            is_mapped_on_peer = reverse is not None and self._context.mapping.has_field(peer.kind, reverse)
-            if not is_mapped_on_peer:
-                hashes[name] = hash_value(peer.id)
-        return hashes
+    def _remember_disputed(self, state: ObjectOwnership, hashes: Mapping[str, str]) -> Claim | None:
+        """Return what remains of a claim that asserts nothing any more: the fields in which a rival disagrees."""
+        disputed = {}
+        for name, value_hash in hashes.items():
+            for rival in state.claims.values():
+                if rival.get(name) is not None and hash_value(rival.get(name)) != value_hash:
+                    disputed[name] = value_hash
+        if not disputed or state.kind not in self._claimable_kinds:
+            return None
+        return Claim(update_only=True, unmapped=disputed)
+
+    @cached_property
+    def _claimable_kinds(self) -> set[str]:
+        context = self._context
+        scope = Scope(context.source, context.ledger.scopes, context.schema)
+        return set(context.schema.kinds).difference(scope.forbidden)
+
+    def _is_mapped_on_peer(self, node_id: str, previous: Claim, name: str) -> bool:
+        node, peer = self._nodes.get(node_id), self._nodes.get(previous.links.get(name, ""))
+        if node is None or peer is None:
+            return False
+        reverse = self._claims.find_reverse_name(node, name, PeerPointer(peer.kind, peer.id))
+        return reverse is not None and self._context.mapping.has_field(peer.kind, reverse)
 
     def _get_previous_claim(self, node_id: str, claim: Claim | None) -> Claim | None:
         has_ordinary_row = claim is not None and claim.identity is not None
