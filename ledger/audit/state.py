@@ -292,13 +292,15 @@ class _StateReader:
     async def read_names(self, node_ids: Iterable[str], at: int) -> NodeNames:
         """Return the names at a position, after adding those of some nodes and of the peers in their names."""
         names = self.names[at]
-        pending = set(node_ids)
-        while pending := {node_id for node_id in pending if node_id not in names}:
+        pending = {node_id for node_id in node_ids if node_id not in names}
+        while pending:
             batch = sorted(pending)[:_NODES_PER_QUERY]
             nodes = await self.ledger.list_nodes([self.binding_id], batch)
             for unknown_id in set(batch).difference(node.key for node in nodes):
                 names.add(unknown_id, None)
-            pending |= await self._add_names(await self._read_own_writes(nodes, at), at)
+            states = await self._read_own_writes(nodes, at)
+            peer_ids = await self._add_names(states, at)
+            pending = {node_id for node_id in pending | peer_ids if node_id not in names}
         return names
 
     async def _add_names(self, states: Sequence[ObjectState], at: int) -> set[str]:

@@ -488,9 +488,10 @@ def _format_time(time: datetime) -> str:
 def _withdraw_field(edits: Iterable[SourceEdit], name: str, *, since: str) -> list[SourceEdit]:
     kept = []
     for edit in edits:
+        others = [field for field in edit.fields if field != name]
         if edit.time < since:
             kept.append(edit)
-        elif others := [field for field in edit.fields if field != name]:
+        elif others:
             kept.append(edit.model_copy(update={"fields": others}))
     return kept
 
