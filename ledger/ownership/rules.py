@@ -656,7 +656,7 @@ class ObjectOwnership(BaseModel):
         for field, owner in list(self.owners.items()):
             if self.claims[owner].get(field) is None:
                 self._hand_over(field, self.claims[owner], precedence)
-        self.claims = {source: claim for source, claim in self.claims.items() if claim.unmapped or not claim.is_empty}
+        self.claims = {source: claim for source, claim in self.claims.items() if claim.is_worth_keeping}
         for field, choice in self.choices.items():
             is_peer_removed = isinstance(choice.value, str) and choice.value in removed
             self._set_choice(field, None if is_peer_removed else choice)

@@ -85,6 +85,11 @@ class Claim(StrictModel):
         """Whether the claim says nothing about its object."""
         return self == Claim(update_only=self.update_only, unstated=self.unstated, unmapped=self.unmapped)
 
+    @property
+    def is_worth_keeping(self) -> bool:
+        """Whether the claim says something, or has ``unmapped`` hashes and blocks no delete."""
+        return not self.is_empty or (self.update_only and bool(self.unmapped))
+
     def get(self, field: str) -> Any:
         """Return the asserted value or peer of a field, or None."""
         return self.values.get(field, self.links.get(field))
@@ -163,9 +168,10 @@ def merge_claims(*, base: Claim, preferred: Claim, other: Claim) -> Claim:
     row_claim = _choose_row_claim(base, preferred, other, has_values=not unstated.issuperset(values))
     links = _merge_fields(base.links, preferred.links, other.links)
     peers = _merge_peers(base.peers, preferred.peers, other.peers)
+    unmapped = _merge_fields(base.unmapped, preferred.unmapped, other.unmapped)
     update_only = row_claim.update_only
-    if not row_claim.has_row:  # Only links and unstated values are left, if anything.
-        update_only = bool(links or peers or unstated) and (preferred.update_only or other.update_only)
+    if not row_claim.has_row:  # Only links, unstated values and hashes are left, if anything.
+        update_only = bool(links or peers or unstated or unmapped) and (preferred.update_only or other.update_only)
     merged = Claim(
         identity=row_claim.identity,
         row_keys=row_claim.row_keys,
@@ -175,7 +181,7 @@ def merge_claims(*, base: Claim, preferred: Claim, other: Claim) -> Claim:
         values=values,
         links=links,
         peers=peers,
-        unmapped=_merge_fields(base.unmapped, preferred.unmapped, other.unmapped),
+        unmapped=unmapped,
     )
     return merged.with_unstated(unstated)
 

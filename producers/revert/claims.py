@@ -212,7 +212,7 @@ def _build_change(
     return ClaimChange(
         kind=node.kind,
         node=TargetId(target),
-        claim=None if claim.is_empty else claim,
+        claim=claim if claim.is_worth_keeping else None,
         forced=forced,
         contested=contested,
         restore=restoration,

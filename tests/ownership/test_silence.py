@@ -10,7 +10,7 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import Precedence
 from ledger.ownership.rules import ObjectOwnership
-from ledger.plan.claims import Claim, merge_claims
+from ledger.plan.claims import Claim, hash_value, merge_claims
 from ledger.plan.errors import OwnershipConflictError
 from producers.planner.result import Plan
 from tests.support.harness.lab import Inventory, Lab, is_settled
@@ -278,3 +278,21 @@ def test_merge_keeps_the_silence_and_the_new_values_of_both_sides() -> None:
     merged = merge_claims(base=base, preferred=changed, other=base.with_unstated(["note", "mtu"]))
 
     assert merged == changed.with_unstated(["mtu"])
+
+
+def test_merge_that_leaves_only_hashes_blocks_no_delete() -> None:
+    base = Claim(update_only=True, row_keys=["sw1"], values={"note": "typo", "mtu": 1500})
+    remembered = Claim(update_only=True, unmapped={"note": hash_value("typo")})
+
+    assert merge_claims(base=base, preferred=remembered, other=base.omit(["mtu"])) == remembered
+
+
+@pytest.mark.parametrize("update_only", [False, True])
+def test_hashes_outlast_the_last_link_of_a_claim_only_if_it_blocks_no_delete(update_only: bool) -> None:
+    state = ObjectOwnership(kind="LabHost")
+    claim = Claim(update_only=update_only, links={"place": "ams"}, unmapped={"note": hash_value("typo")})
+    state.set_claim("git", claim, Precedence())
+
+    state.unlink(["ams"], Precedence())
+
+    assert ("git" in state.claims) == update_only

@@ -92,3 +92,15 @@ async def test_links_to_peers_that_a_revert_creates_again_are_protected(lab: Rev
     assert (await lab.plan("netbox", build_inventory(h=BLANK))).counts["update"] == 0
     await lab.load("sheet", {"Host": {"g": BLANK}}, entries=ENRICHES)
     assert (await lab.plan("netbox", build_inventory(h=BLANK))).counts["update"] == 0
+
+
+async def test_losing_value_is_not_new_after_the_return_of_its_entry_is_reverted(lab: RevertLab) -> None:
+    mistyped: Inventory = {"Host": {"h": {"note": "typo"}, "g": {"note": "x"}}}
+    await lab.load("netbox", build_inventory(h=FILLED))
+    await lab.load("sheet", {"Host": {"h": {"note": "typo"}}}, entries=ENRICHES)
+    await lab.load("sheet", {"Tag": {"red": {}}})
+
+    await lab.revert(await lab.load("sheet", mistyped, entries=ENRICHES))
+
+    await lab.load("netbox", build_inventory(h={}))
+    assert (await lab.plan("sheet", mistyped, entries=ENRICHES)).conflicts == {"open": 1}

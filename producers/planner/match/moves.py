@@ -215,7 +215,7 @@ async def hold_copies(context: PlanningContext, computed: ComputedPlan, reporter
 
 
 def _find_first_fields(context: PlanningContext, draft: Draft) -> set[str]:
-    """Return the fields that a row writes to the node of its name, and in which that has no value of the row yet."""
+    """Return the fields in which an ``update_only`` row gives its node a value for the first time."""
     record = draft.record
     # A row that finds its node by a serial number describes the same hardware, whichever node that is.
     if not record.entry.update_only or list_hardware_keys(context, record):
@@ -295,13 +295,13 @@ def _find_origins(
 
 
 def _find_unapplied_origin(context: PlanningContext, memory: RowMemory, draft: Draft) -> NodeRecord | None:
-    """Return another node for which a row has asked in vain for a value that it now gives to this one."""
+    """Return another node whose waiting or rejected change has a value that the row now gives to this one."""
     for change, claim in memory.list_unapplied(draft.record):
         if change.target == draft.desired.id:
             continue
         former = NodeRecord(change.kind, change.target, values={}, one={}, many={})
         copied = memory.list_copied_fields(draft, former, claim)
-        # The claim lacks these members, so any of them may be one that the row has asked for.
+        # A port's claim does not name its addresses. If the request changed that list, any of them may be a copy.
         copied += [name for name, _ in _list_claiming_members(context, draft) if name in change.observed]
         if _find_first_fields(context, draft).intersection(copied):
             return former

@@ -96,11 +96,14 @@ class SilenceFinder:
         previous = self._get_previous_claim(node_id, claim)
         if state is None or previous is None:
             return claim
-        was_ordinary = previous.identity is not None or node_id in self._claims.dropped
-        is_dropped = was_ordinary and (claim is None or not claim.has_row)  # The ledger remembers such a row itself.
         is_deleted = node_id not in self._nodes and state.kind in self._context.mapping.kinds
-        if is_deleted or (is_dropped and claim is None):
+        if is_deleted:
             return claim
+        # The ledger remembers a dropped ordinary row as a whole, so its values need no hashes.
+        was_ordinary = previous.identity is not None or node_id in self._claims.dropped
+        is_dropped = was_ordinary and (claim is None or not claim.has_row)
+        if is_dropped and claim is None:
+            return None
 
         claimed = claim.fields if claim else []
         hashes = dict(previous.unmapped)
@@ -110,7 +113,8 @@ class SilenceFinder:
 
         unmapped = {}
         for name, value_hash in hashes.items():
-            if name not in claimed and not self._has_cell(node_id, name):
+            is_mentioned = name in claimed or self._has_cell(node_id, name)  # Even a blank is a newer statement.
+            if not is_mentioned:
                 unmapped[name] = value_hash
         if claim is None:
             return self._remember_disputed(state, unmapped)
@@ -121,7 +125,8 @@ class SilenceFinder:
         disputed = {}
         for name, value_hash in hashes.items():
             for rival in state.claims.values():
-                if rival.get(name) is not None and hash_value(rival.get(name)) != value_hash:
+                rival_value = rival.get(name)
+                if rival_value is not None and hash_value(rival_value) != value_hash:
                     disputed[name] = value_hash
         if not disputed or state.kind not in self._claimable_kinds:
             return None
@@ -129,6 +134,7 @@ class SilenceFinder:
 
     @cached_property
     def _claimable_kinds(self) -> set[str]:
+        """The kinds in the source's scope. For any other, the writer accepts only a complete release."""
         context = self._context
         scope = Scope(context.source, context.ledger.scopes, context.schema)
         return set(context.schema.kinds).difference(scope.forbidden)
