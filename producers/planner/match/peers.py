@@ -169,6 +169,6 @@ def format_unique_id(mapping: CompiledMapping, kind: str, identity: Identity) ->
 
 
 def _format_part(mapping: CompiledMapping, part: Any) -> str:
-    if is_reference(part):
+    if not isinstance(part, str) and is_reference(part):  # Most parts are text, which is much quicker to tell.
         return format_unique_id(mapping, part["peer_kind"], part["identity"])
     return str(part)

@@ -151,10 +151,13 @@ class _ChangeBuilder:
         previous = context.claims.get_own_claim(object_id)
         claim = stated = self._planned.build_claim(object_id)
         asserted = stated.fields if stated else []  # Only the planned rows can take over a field.
-        if previous is not None and self._untouched:
-            claim = _carry_over(context, object_id, previous, stated, self._untouched)
-        claim = self._silence.keep_unstated(object_id, claim, stated)
-        claim = self._silence.remember_unmapped(object_id, claim)
+        is_repeated = _is_same(stated, previous)  # Nearly all claims are, and then nothing is missing from them.
+        if not is_repeated:
+            if previous is not None and self._untouched:
+                claim = _carry_over(context, object_id, previous, stated, self._untouched)
+            claim = self._silence.keep_unstated(object_id, claim, stated)
+            claim = self._silence.remember_unmapped(object_id, claim)
+            is_repeated = _is_same(claim, previous)
 
         # A field changes its owner only when a claim is recorded, so a takeover records even an unchanged claim.
         state, node = context.claims.get(object_id), context.destination.nodes.get(object_id)
@@ -162,7 +165,7 @@ class _ChangeBuilder:
         kept_out = state.list_kept_out(context.source, stated, context.claims.precedence) if state else []
         has_free_field = state is not None and bool(set(asserted).difference(state.owners, kept_out))
         takes_over = bool(forced) or has_free_field or _outranks_an_owner(context, object_id, asserted)
-        is_changed = takes_over or not _is_same(claim, previous)
+        is_changed = takes_over or not is_repeated
 
         replaced, vacated = [], []
         if state is not None and is_changed:
