@@ -91,10 +91,15 @@ class HeldChange:
         return self.approval.rejection is not None
 
     @property
+    def row_keys(self) -> list[str]:
+        """The keys of the ``update_only`` rows that have asked for the change, if any."""
+        claim = self.change.claim.claim if self.change.claim else None
+        return claim.row_keys if claim else []
+
+    @property
     def is_doubted_rename(self) -> bool:
         """Whether the change was held because its row id seems to have been reassigned."""
-        claim = self.change.claim.claim if self.change.claim else None
-        if claim is not None and claim.row_keys:  # The move of an ``update_only`` row is rejected like any update.
+        if self.row_keys:  # The move of an ``update_only`` row is rejected like any update.
             return False
         return self.change.action == "update" and self.hold is not None and self.hold.cause == "reassigned_ids"
 

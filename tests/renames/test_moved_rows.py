@@ -114,3 +114,7 @@ async def test_value_that_was_never_applied_is_held_for_the_next_object_too(
         for _ in range(2):
             await sync_sheet(site, a="F1")
             assert site.read()["a"] is None
+
+        await sync_sheet(site, b="F3")  # A gap must not end the request, which alone remembers the value.
+        await sync_sheet(site, a="F1", b="F3")
+        assert site.read()["a"] is None
