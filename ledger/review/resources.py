@@ -265,7 +265,7 @@ def _describe_origin(resource: Resource) -> str:
 
 def _format_filter(item: Mapping[str, Any]) -> str:
     condition = f"{escape_name(str(item.get('field')))} {escape_name(str(item.get('operation')))}"
-    if "value" not in item or item.get("operation") in ("is_empty", "is_not_empty"):
+    if "value" not in item or item.get("operation") in ("is_empty", "is_not_empty", "has_value", "has_no_value"):
         return condition
     return f"{condition} {format_field('', str(item.get('field')), item['value'])}"
 

@@ -2,7 +2,8 @@
 
 Filters see the raw source row, before transforms, and a row must match all of them. Each operation behaves as in
 infrahub-sync, so that existing configurations select the same rows: 0 and false count as empty, ``contains`` and ``not
-contains`` both fail on an empty field, and ``regex`` is anchored only at the start.
+contains`` both fail on an empty field, and ``regex`` is anchored only at the start. Only ``has_value`` and
+``has_no_value`` are our own: to them, a marker such as ``N/A`` is as empty as a blank.
 
 A path such as ``tags.slug`` may also lead through a list. A row then matches if any item does, and matches a negation
 such as ``not contains`` if no item is the value. An empty list therefore passes ``not contains`` there.
@@ -22,6 +23,7 @@ from ledger.core.errors import ConfigurationError
 from ledger.plan.values import is_blank
 from producers.config.model import FilterTable
 from producers.config.paths import PathValues, follow_path, split_path
+from producers.config.transforms import is_unknown
 from producers.errors import InvalidRowError
 
 _Predicate = Callable[[Any, Any], Any]
@@ -29,10 +31,17 @@ _Predicate = Callable[[Any, Any], Any]
 
 _Converter = Callable[[str, "CompiledFilter"], Any]
 
-_ITEM_OPERATIONS = {"contains": "==", "not contains": "==", "!=": "==", "not in": "in", "is_empty": "is_not_empty"}
+_ITEM_OPERATIONS = {
+    "contains": "==",
+    "not contains": "==",
+    "!=": "==",
+    "not in": "in",
+    "is_empty": "is_not_empty",
+    "has_no_value": "has_value",
+}
 """What these operations ask of each item, if the path leads through a list. The others ask the same as of a value."""
 
-_NEGATIONS = frozenset({"not contains", "!=", "not in", "is_empty"})
+_NEGATIONS = frozenset({"not contains", "!=", "not in", "is_empty", "has_no_value"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +110,7 @@ def compile_filter(condition: FilterTable) -> CompiledFilter:
     has_several = condition.operation in ("in", "not in", "is_ip_within") and isinstance(condition.value, list | dict)
     operands = tuple(condition.value) if has_several else (condition.value,)
     filled = [operand for operand in operands if not is_blank(operand) and operand not in ([], {})]
-    asks_if_empty = not filled or condition.operation in ("is_empty", "is_not_empty")
+    asks_if_empty = not filled or condition.operation in ("is_empty", "is_not_empty", "has_value", "has_no_value")
     takes_collections = any(isinstance(operand, list | dict) for operand in filled)
     return CompiledFilter(
         text=str(condition),
@@ -172,6 +181,11 @@ def _is_within(field: Any, value: Any) -> bool:
     return any(is_ip_within(field, network) for network in same_family)
 
 
+def _has_value(field: Any, kept_markers: Any) -> bool:
+    is_empty = is_blank(field) or field in ([], {})
+    return not is_empty and not is_unknown(field, keep=kept_markers or ())
+
+
 _PREDICATES: dict[str, _Predicate] = {
     "==": lambda field, value: field == value,
     "!=": lambda field, value: field != value,
@@ -185,6 +199,8 @@ _PREDICATES: dict[str, _Predicate] = {
     "not contains": lambda field, value: field and value not in field,
     "is_empty": lambda field, _: not field,
     "is_not_empty": lambda field, _: bool(field),
+    "has_value": _has_value,
+    "has_no_value": lambda field, value: not _has_value(field, value),
     "regex": lambda field, value: re.match(value, field),
     "is_ip_within": _is_within,
 }

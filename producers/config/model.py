@@ -34,6 +34,8 @@ FilterOperation = Literal[
     "not contains",
     "is_empty",
     "is_not_empty",
+    "has_value",
+    "has_no_value",
     "regex",
     "is_ip_within",
 ]

@@ -158,6 +158,7 @@ class Field:
         is_made_up: Whether its expression only stands in for a value that the source lacks, as a constant does.
         spellings: The ways to spell ``value``, or a part of it. It is drafted with the first.
         result_column: The column that its transform replaces. By default, the result is a new column.
+        marker_test: Jinja that is true if a cell which names its peer is a marker, such as ``N/A``.
     """
 
     name: str
@@ -176,6 +177,7 @@ class Field:
     is_made_up: bool = False
     spellings: Sequence[Spelling] = ()
     result_column: str | None = None
+    marker_test: str = ""
 
     def spell(self, templates: Templates, rows: Sequence[Row]) -> None:
         """Make up the value from the present one, if any of some templates fits the rows."""

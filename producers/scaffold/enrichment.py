@@ -147,7 +147,8 @@ class EnrichmentFinder:
         columns = {Expression.from_column(column).text: column for column in table.columns}
         fields = {item.name: item for item in written.fields}
         for name in written.identifiers or ():
-            if (item := fields.get(name)) and item.mapping is not None:
+            item = fields.get(name)
+            if item is not None and item.mapping is not None:
                 value, column = Expression(item.mapping, is_path=True), columns.get(item.mapping)
                 _add_identifier(entry, Field(name, value, column, item.reference, item.reference_by, match=item.match))
         return entry
@@ -262,7 +263,9 @@ class EnrichmentFinder:
     async def _find_nested(self, layout: _Layout, hosts: Match, paired: Kind | None = None) -> list[DraftEntry]:
         """Return the enrichments by the items of each nested table."""
         enrichments = []
-        for table in list_nested_tables(layout.table, layout.rows):
+        tables = list_nested_tables(layout.table, layout.rows)
+        named = [table for table in tables if paired in list_named_kinds(table, self._schema)]
+        for table in named or tables:  # Beside ``ports``, a pair does not mean ``disks``.
             items, row_indexes = list_items(layout.rows, table.for_each)
             nested = _Layout(describe_file(self._inventory, table, items, self._added), items)
             parents = {item: hosts.nodes[row] for item, row in enumerate(row_indexes) if row in hosts.nodes}
@@ -328,7 +331,11 @@ class EnrichmentFinder:
         main, key = max(entries, key=lambda entry: len(entry.rows_by_node)), match.build_field()
         main.is_update_only = False
         main.fields[key.name] = _spell_as_existing(key, match, layout.rows)
-        if others := [layout.rows[index] for index, node in match.nodes.items() if node.kind != main.kind.kind]:
+        others = []
+        for index, node in match.nodes.items():
+            if node.kind != main.kind.kind:
+                others.append(layout.rows[index])
+        if others:
             names = list(dict.fromkeys(key.value.evaluate(others)))
             main.add_filter(FilterTable(field=match.column.name, operation="not in", value=names))
         return [main]
@@ -412,4 +419,7 @@ def list_named_kinds(table: Table, schema: Schema) -> list[Kind]:
     for noun, synonyms in (*vocabulary.kinds.items(), *vocabulary.loose_kinds.items()):
         if stem(table.name) in map(stem, synonyms):
             nouns += list_nouns(noun)
-    return [kind for noun in nouns for kind in schema.kinds if noun in schema.list_kind_names(kind)]
+    kinds = []
+    for noun in nouns:
+        kinds += [kind for kind in schema.kinds if noun in schema.list_kind_names(kind)]
+    return kinds

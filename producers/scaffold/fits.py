@@ -25,7 +25,6 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import replace
-from itertools import compress
 from typing import Any
 
 from ledger.core.attribute_kinds import ValueType
@@ -57,9 +56,6 @@ _MAX_CORRECTIONS = 2
 
 _MAX_TEXT_LENGTH = 100
 """A longer text is more likely a banner or a dump than something that people keep in an inventory."""
-
-_TRIMMED = Templates(current=("$name | trim_text",), former=("$name",))
-"""A stray space must not make a second object. Nor must its removal, if Infrahub has the name with the space."""
 
 _MAX_EXAMPLE_LENGTH = 50
 _SAMPLE_SIZE = 200
@@ -253,16 +249,34 @@ def _require_agreement(entry: DraftEntry, name: str, value: Expression | Constan
 # Markers for an unknown value
 
 
+def list_real_markers(name: str) -> list[str]:
+    """Return the markers that are real values for a column, field or table of some name, as the floor -1 is."""
+    return ["-1"] if _has_words(name, load_vocabulary().signed_words) else []
+
+
+def has_only_markers(entry: DraftEntry, column: Column) -> bool:
+    """Return whether a column has markers and no value, as if the tool did not know such a thing."""
+    kept = list_real_markers(column.name)
+    cells = list(filter(has_data, Expression.from_column(column).evaluate(entry.rows)))
+    return bool(cells) and all(is_unknown(cell, kept) for cell in cells)
+
+
+def format_marker_test(column: Column) -> str:
+    """Return Jinja that is true if a column of names has a marker."""
+    cell, kept = replace(Expression.from_column(column), needs_lookup=True), list_real_markers(column.name)
+    return f"{cell} is unknown(keep={kept!r})" if kept else f"{cell} is unknown"
+
+
 def _list_kept_markers(schema: Schema, entry: DraftEntry, column: Column, attribute: Attribute) -> list[str]:
     """Return the markers that are real values of an attribute, as the status "unknown" and the floor -1 are."""
     labels = schema.list_choice_labels(entry.kind, attribute.name)
-    real_values = set()
+    real_values = set(list_real_markers(attribute.name))
     for choice in (*(attribute.choices or attribute.enum or ()), *labels.values()):
         real_values.add(str(choice).lower().replace("_", " "))
 
     cells = Expression.from_column(column).evaluate(entry.rows)
     has_other_negatives = any(_NEGATIVE_NUMBER.fullmatch(str(cell)) and not is_unknown(cell) for cell in cells)
-    if has_other_negatives or _has_words(attribute.name, load_vocabulary().signed_words):
+    if has_other_negatives:
         real_values.add("-1")
     return sorted(real_values & UNKNOWN_MARKERS)
 
@@ -404,27 +418,30 @@ def _refers_to_parent(entry: DraftEntry) -> bool:
     return any(part.value == Expression(PARENT_COLUMN, is_path=True) for part in entry.fields.values())
 
 
-def finish_entry(entry: DraftEntry, schema: Schema, nested_paths: Collection[str]) -> None:
-    """Let the fields omit markers and spaces, and make a comment of each column without a field or an entry."""
-    positions: dict[Column | None, int] = {column: position for position, column in enumerate(entry.table.columns)}
-    entry.fields = dict(sorted(entry.fields.items(), key=lambda item: positions.get(item[1].column, 0)))
+def omit_junk(entry: DraftEntry, schema: Schema) -> None:
+    """Let the fields omit markers and spaces, whether or not today's rows have any."""
     for name, mapped in entry.fields.items():
         attribute = entry.kind.attributes.get(name)
         if mapped.column is None:
             continue
         if _can_replace_column(mapped, mapped.column, entry):  # Then the field still names the user's column.
             mapped.result_column = mapped.column.name
-        if attribute is not None:
-            can_omit = attribute.optional
-        else:  # A marker may lead to a peer, as the rack "-" does to the site.
-            cells = Expression.from_column(mapped.column).evaluate(entry.rows)
-            can_omit = not any(mapped.value.evaluate(compress(entry.rows, map(is_unknown, cells))))
-        if name not in entry.identifiers and (entry.is_update_only or can_omit):
+        if mapped.marker_test:
+            entry.fields[name] = replace(mapped, value=Expression(f"omit if {mapped.marker_test} else {mapped.value}"))
+        elif name not in entry.identifiers:
             kept = _list_kept_markers(schema, entry, mapped.column, attribute) if attribute else []
             entry.fields[name] = _omit_markers(mapped, mapped.column, kept, attribute)
         elif attribute and attribute.traits.is_free_text and not entry.is_update_only and not mapped.spellings:
-            mapped.spell(_TRIMMED, entry.rows)
+            kept = list_real_markers(entry.table.name)
+            cleaned = "$name | trim_text | omit_unknown" + (f"(keep={kept!r})" if kept else "")
+            # If Infrahub has a name with a stray space, its removal would make a second object.
+            mapped.spell(Templates(current=(cleaned,), former=("$name",)), entry.rows)
 
+
+def finish_entry(entry: DraftEntry, nested_paths: Collection[str]) -> None:
+    """Sort the fields like their columns, and make a comment of each column without a field or an entry."""
+    positions: dict[Column | None, int] = {column: position for position, column in enumerate(entry.table.columns)}
+    entry.fields = dict(sorted(entry.fields.items(), key=lambda item: positions.get(item[1].column, 0)))
     for column in entry.table.columns:
         if entry.reads(column) or column.derived or column.name in nested_paths:
             continue

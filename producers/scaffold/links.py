@@ -38,6 +38,7 @@ from producers.scaffold.draft import (
     list_peer_urls,
     list_spellings,
 )
+from producers.scaffold.fits import has_only_markers
 from producers.scaffold.naming import name_content_type, name_field_for_peer
 from producers.scaffold.schema import Schema, list_writable_relationships
 from producers.scaffold.sheets import Sheet, holds_plain_names
@@ -277,9 +278,9 @@ class LinkMapper:
     def _map_own_column(self, entry: DraftEntry, relationship: Relationship) -> None:
         """Map the column that has a relationship's name as it is."""
         nested = {other.table.for_each for other in self._entries_by_endpoint[entry.table.endpoint]}
-        kind, columns = entry.kind, [column for column in entry.table.columns if column.name not in nested]
-        named = [item for item in columns if self._schema.is_named_after(item, kind, relationship.name)]
-        if not named:
+        columns = [column for column in entry.table.columns if column.name not in nested]
+        named = self._schema.list_named_columns(columns, entry.kind, relationship.name)
+        if not named or has_only_markers(entry, named[0]):
             self._map_id_column(entry, relationship)
             return
         column = named[0]
@@ -325,9 +326,8 @@ class LinkMapper:
             if any(item.value == "id" for item in peers.table.columns):  # Each row has its own.
                 ids.update(format_row_id(row["id"]) for row in peers.rows)
             for name in peers.key_fields.intersection(peers.kind.attributes):
-                for item in peers.table.columns:
-                    if self._schema.is_named_after(item, peers.kind, name):
-                        keys.update(map(format_row_id, Expression.from_column(item).evaluate(peers.rows)))
+                for item in self._schema.list_named_columns(peers.table.columns, peers.kind, name):
+                    keys.update(map(format_row_id, Expression.from_column(item).evaluate(peers.rows)))
         return _Matches(ids=len(values & ids), keys=len(values & keys))
 
     # Mandatory peers

@@ -293,8 +293,9 @@ def _finish_files(draft: MappingDraft, schema: Schema, choices: Choices) -> Mapp
     entries = fits.drop_idle(draft.entries) or [entry for entry in draft.entries if choices.mapped.get(entry.row_set)]
     for entry in draft.entries:
         paths = [other.table.for_each for other in entries if other.table.endpoint == entry.table.endpoint]
+        fits.omit_junk(entry, schema)
         if not entry.is_derived:
-            fits.finish_entry(entry, schema, paths)
+            fits.finish_entry(entry, paths)
         if not paths:
             draft.reasons[entry.table.endpoint] = ["the rows match existing objects, but they would write no value"]
     _require_one_sort_of_entry(entries)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from ledger.core.schema import Kind, Relationship, parse_schema
@@ -59,6 +59,11 @@ class Schema:
         if column.only_field:
             return column.only_field == field
         return not self.list_field_names(kind, field).isdisjoint(column.list_names())
+
+    def list_named_columns(self, columns: Iterable[Column], kind: Kind, field: str) -> list[Column]:
+        """Return the columns that are named after a field. Its own name comes before a synonym."""
+        named = [column for column in columns if self.is_named_after(column, kind, field)]
+        return sorted(named, key=lambda column: (not column.is_added, stem(column.homes[0]) != stem(field)))
 
     def list_choice_labels(self, kind: Kind, name: str) -> dict[str, str]:
         """Return the label of each choice of an attribute."""

@@ -13,7 +13,8 @@ type needs a manufacturer. The only file has these rows::
 3. Such an object gets its *parent* from the row in the same way: a rack its site, and a type its manufacturer. The
    other columns describe the device, so a rack does not get the row's tenant.
 
-The location of sw1 is then ``AMS__R1``, and that of sw2 is ``FRA``.
+The location of sw1 is then ``AMS__R1``, and that of sw2 is ``FRA``. A marker such as ``N/A`` is not blank like
+sw2's rack, but unknown: it makes no object, and the link that needs it is omitted.
 """
 
 from __future__ import annotations
@@ -25,9 +26,9 @@ from ledger.core.schema import Attribute, Kind, Relationship
 from ledger.plan.keys import get_candidate_keys
 from producers.config.generated import PLACEHOLDER_PREFIX
 from producers.config.model import FilterTable
-from producers.config.transforms import is_unknown
 from producers.scaffold.catalog import Column, Table, find_synonyms, list_nouns, load_vocabulary, stem
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, has_data
+from producers.scaffold.fits import format_marker_test, has_only_markers, list_real_markers
 from producers.scaffold.schema import Schema, list_writable_relationships
 
 _Value = Expression | Constant
@@ -41,6 +42,7 @@ class _Peers:
         identity: The text by which a row refers to its object.
         columns: The column that a row must fill to have one, and then those of its parents. A constant has none.
         entries: The entries that make the objects, after those of their parents.
+        key_columns: The columns without which it is unknown which object a row means.
     """
 
     kind: str
@@ -48,6 +50,7 @@ class _Peers:
     columns: Sequence[Column] = ()
     entries: Sequence[DraftEntry] = ()
     is_placeholder: bool = False
+    key_columns: Sequence[Column] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +93,8 @@ class Sheet:
         for kind, column in self._match_columns(relationship, path[-1]):
             if kind in path[1:] or not holds_plain_names(self.origin, column) or self.holds_ids(relationship, column):
                 continue
-            if peers := self._derive([*path, kind], self._read(column), column):
+            peers = self._derive([*path, kind], self._read(column), column)
+            if peers and not has_only_markers(self.origin, column):
                 options.append(peers)
         return options
 
@@ -103,7 +107,7 @@ class Sheet:
             if places:
                 return places
 
-        named = [column for column in table.columns if self.schema.is_named_after(column, owner, relationship.name)]
+        named = self.schema.list_named_columns(table.columns, owner, relationship.name)
         if relationship.name == "parent" and owner is not self.origin.kind:  # That is the parent of the row's object.
             named = []
         if len(kinds) > 1:  # Of a generic, a name means the kind that is called so, or that a name alone identifies.
@@ -186,10 +190,14 @@ class Sheet:
             return None
 
         columns = [column] if column else []
-        for options in parents.values():
+        key_columns = list(filter(None, [column, column and self._find_site_around(kind)]))
+        for link, options in parents.items():
             columns += options[0].columns
+            if link in identifiers:
+                key_columns += options[0].key_columns
+        peers = _Peers(kind.kind, _join_identity(entry), columns, (), is_placeholder, key_columns)
         if has_file:
-            return _Peers(kind.kind, _join_identity(entry), columns)
+            return peers
 
         loose = {link: options for link, options in parents.items() if link not in identifiers and options[0].columns}
         if not _fill_attributes(entry, name):
@@ -200,13 +208,7 @@ class Sheet:
             self._prepare_for_twins(entry, column, direct)
             for link, options in loose.items():
                 entries = self._split_orphans(entries, kind.relationships[link], options, column)
-        return _Peers(
-            kind.kind,
-            _join_identity(entry),
-            columns,
-            [*_list_parent_entries(entries, parents), *entries],
-            is_placeholder,
-        )
+        return replace(peers, entries=[*_list_parent_entries(entries, parents), *entries])
 
     def _has_file(self, kind: Kind) -> bool:
         return any(other.kind.kind == kind.kind for other in self.files)
@@ -280,7 +282,7 @@ class Sheet:
             count = sum(map(has_data, self._read(option.columns[0]).evaluate(entry.rows)))
             if count > best_count and (is_shared or relationship.name in entry.identifiers):
                 best, best_count = [option], count
-        return best if best_count else []
+        return best
 
     def _list_placeholders(self, peer: str, path: Sequence[Kind], *, is_constant: bool = False) -> list[_Peers]:
         """Return placeholders of a kind. Each site gets its own floor, for example, so that racks keep their site."""
@@ -315,7 +317,7 @@ class Sheet:
         separator = "/" if self._rank_place(entry.kind) else " "
         for field in entry.fields.values():
             if field.value == name and self._is_unique(entry.kind, field.name):
-                field.qualify = Expression(f"[{parts}] | select | join({separator!r})")
+                field.qualify = Expression(f"[{parts}] | select | reject('unknown', '-1') | join({separator!r})")
 
     def _can_repeat(self, kind: Kind) -> bool:
         """Return whether one name with two parents means two objects. A site in two regions is a mistake."""
@@ -364,26 +366,23 @@ class Sheet:
 
     # Cells
 
-    def _list_junk(self, column: Column) -> list[str]:
-        """Return the cells that name no peer although they are not empty, such as ``N/A`` or a space."""
-        cells = Expression.from_column(column).evaluate(self.origin.rows)
-        texts = {cell for cell in cells if isinstance(cell, str)}
-        junk = {text for text in texts if text.isspace() or is_unknown(text)}
-        for other in self.files if junk else ():  # A file of sites may really have one that is called "Unknown".
-            for name in (item for item in other.table.columns if item.is_name and other is not self.origin):
-                junk -= set(map(str, Expression.from_column(name).evaluate(other.rows)))
-        return sorted(junk)
-
     def _read(self, column: Column) -> Expression:
         """Return the name in a column. A stray space must not make a second site."""
-        cell, junk = Expression.from_column(column), self._list_junk(column)
-        guard = f"none if {cell} in {junk!r} else " if junk else ""
-        return Expression(f"{guard}{cell} | trim_text")
+        return Expression(f"{Expression.from_column(column)} | trim_text")
 
     def _select_rows(self, column: Column, *, is_filled: bool) -> FilterTable:
-        if junk := self._list_junk(column):
-            return FilterTable(field=column.name, operation="not in" if is_filled else "in", value=[None, "", *junk])
-        return FilterTable(field=column.name, operation="is_not_empty" if is_filled else "is_empty")
+        kept = list_real_markers(column.name) or None
+        return FilterTable(field=column.name, operation="has_value" if is_filled else "has_no_value", value=kept)
+
+    def _test_markers(self, options: Sequence[_Peers]) -> str:
+        """Return Jinja that is true if the option which a row chooses has a marker in its key."""
+        first, *others = options
+        columns = dict.fromkeys(first.key_columns)
+        tests = [format_marker_test(column) for column in columns]
+        untested = [option for option in others if not set(option.key_columns).issubset(columns)]
+        if untested:
+            tests.append(f"(not {self._read(first.columns[0])} and ({self._test_markers(others)}))")
+        return " or ".join(tests)
 
     def _choose(self, options: Sequence[_Peers]) -> _Value:
         """Return the identity of the first option whose column a row fills."""
@@ -400,9 +399,8 @@ class Sheet:
         kinds = {option.kind for option in options}
         reference = kinds.pop() if len(kinds) == 1 else relationship.peer
         column = next(iter(options[0].columns), None)
-        return Field(
-            relationship.name, self._choose(options), column, reference=reference, is_made_up=options[0].is_placeholder
-        )
+        link = Field(relationship.name, self._choose(options), column, reference=reference)
+        return replace(link, is_made_up=options[0].is_placeholder, marker_test=self._test_markers(options))
 
 
 def holds_plain_names(entry: DraftEntry, column: Column) -> bool:

@@ -142,7 +142,7 @@ def test_entry_without_a_value_is_an_error_with_the_reason(trial: Trial) -> None
 
     assert "would write no value" in output
     assert "Type is not mapped, because it differs from type" in output
-    assert "next: apply-ledger init second --add Seriennr=serial" in output
+    assert output.endswith("next: apply-ledger init second --add Seriennr")
     assert not (trial.folder / "config.yml").exists()
 
 

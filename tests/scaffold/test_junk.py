@@ -12,6 +12,7 @@ import pytest
 from tests.scaffold.conftest import Trial, kind, load_library, read_values
 from tests.scaffold.second_source import init
 from tests.support.plans.lab_schema import attribute
+from tests.support.plans.lab_schema import relationship as link
 from tests.support.plans.sandbox_schema import relationship
 from tests.support.servers.sandbox import RunningSandbox
 
@@ -145,9 +146,9 @@ def test_name_that_infrahub_has_with_a_space_is_not_created_again(trial: Trial, 
     assert list(trial.list_creates("AcmeDevice")) == ["sw2"]
 
 
-def test_marker_names_no_peer(trial: Trial) -> None:
+def test_column_of_only_markers_is_left_out(trial: Trial) -> None:
     trial.serve_schema(load_library())
-    init(trial, "devices.csv", "name,site,rack,platform\nsw1,AMS,-,ios\nsw2,N/A,-,unknown\n")
+    init(trial, "devices.csv", "name,site,rack,platform\nsw1,AMS,-,ios\nsw2,,-,unknown\n")
     names = {operation.payload["name"] for operation in trial.plan() if operation.payload}
     assert names == {"sw1", "sw2", "AMS", "unassigned-site", "ios"}
 
@@ -155,23 +156,43 @@ def test_marker_names_no_peer(trial: Trial) -> None:
 def test_update_does_not_turn_an_entry_into_its_placeholder(trial: Trial) -> None:
     trial.serve_schema(load_library())
     init(trial, "devices.csv", "name,site\nsw1,AMS\n")
-    (trial.folder / "second/devices.csv").write_text("name,site\nsw1,AMS\nsw2,N/A\n")
+    (trial.folder / "second/devices.csv").write_text("name,site\nsw1,AMS\nsw2,\n")
     trial.run("init", "--update")
     assert trial.read().count("One for each site") == 1
 
 
-def test_marker_that_appears_later_replaces_no_peer(trial: Trial, cli_database: Path) -> None:
+@pytest.mark.parametrize("is_seen", [True, False], ids=["seen by init", "later"])
+@pytest.mark.parametrize("rack_key", [("name__value",), ("site__name__value", "name__value")], ids=["name", "scoped"])
+def test_marker_names_no_object_and_moves_none(
+    trial: Trial, cli_database: Path, is_seen: bool, rack_key: tuple[str, ...]
+) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
-    trial.serve_schema(load_library())
-    init(trial, "devices.csv", "name,site,platform\nsw1,AMS,ios\nsw2,AMS,ios\n")
-    trial.run("sync", "--yes")
-    (trial.folder / "second/devices.csv").write_text("name,site,platform\nsw1,N/A,unknown\nsw2,AMS,ios\n")
-    assert "DcimDevice" not in {operation.kind for operation in trial.plan()}
+    site, rack = link("site", "AcmeSite", optional=False), link("rack", "AcmeRack")
+    device = kind("Device", site, rack, link("platform", "AcmePlatform"))
+    sandbox = trial.serve_kinds(kind("Site"), kind("Platform"), kind("Rack", site, key=rack_key), device)
+    header = "name,site,rack,platform\nsw0,AMS,R1,ios\nspare,,,\n"
+    junk = "new,N/A,-,unknown\nN/A,AMS,R1,ios\n"
+    init(trial, "devices.csv", f"{header}sw1,AMS,R1,ios\nsw2,AMS,R1,ios\nsw3,AMS,R1,ios\n{junk if is_seen else ''}")
+    trial.run("sync", "--yes", "--continue-on-error")
+
+    rows = "sw1,N/A,R1, Unknown\nsw2,AMS,-,--\nsw3,#N/A,#N/A,#N/A\n"
+    (trial.folder / "second/devices.csv").write_text(header + rows + junk)
+    output = trial.run("sync", "--yes", "--continue-on-error", "--prune")
+    assert "AcmeDevice 'new'" in output
+    assert not [line for line in output.splitlines() if line.startswith(("+", "~", "-"))]
+    assert read_values(sandbox, "AcmeDevice", "name").keys() == {"sw0", "sw1", "sw2", "sw3", "spare"}
+    assert read_values(sandbox, "AcmeSite", "name").keys() == {"AMS", "unassigned-site"}
 
 
-def test_peer_with_a_row_of_its_own_is_no_marker(trial: Trial) -> None:
-    trial.serve_schema(load_library())
-    (trial.folder / "second").mkdir()
-    (trial.folder / "second/sites.csv").write_text("name\nUnknown\n")
-    init(trial, "devices.csv", "name,site\nsw1,Unknown\n")
-    assert trial.list_creates("DcimDevice") == {"sw1": {"location": "Unknown"}}
+def test_unknown_region_does_not_keep_a_device_from_its_site(trial: Trial) -> None:
+    site = kind("Site", link("parent", "AcmeRegion"))
+    trial.serve_kinds(kind("Region"), site, kind("Device", link("site", "AcmeSite", optional=False)))
+    init(trial, "devices.csv", "name,site,region\nsw1,AMS,EU\nsw2,FRA,N/A\n")
+    assert trial.list_creates("AcmeSite") == {"AMS": {"parent": "EU"}, "FRA": {}}
+    assert trial.list_creates("AcmeDevice")["sw2"] == {"site": "FRA"}
+
+
+def test_basement_is_no_marker(trial: Trial) -> None:
+    trial.serve_kinds(kind("Floor"), kind("Device", link("floor", "AcmeFloor")))
+    init(trial, "devices.csv", "name,floor\nsw1,-1\nsw2,-\n")
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"floor": "-1"}, "sw2": {}}

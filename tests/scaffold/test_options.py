@@ -237,3 +237,34 @@ def test_advice_does_not_create_the_devices_that_another_column_names(trial: Tri
     rows = {f"node-{number}": {"Caption": f"sw{number}", "interfaces": PORTS} for number in (1, 2)}
     follow_advice(trial, init(trial, "poll.json", rows, code=1))
     assert {operation.kind for operation in trial.plan()} == {"InterfacePhysical"}
+
+
+def test_advice_gives_no_column_to_a_field_that_only_looks_similar(trial: Trial) -> None:
+    serve_devices(trial, "sw1")
+    output = init(trial, "hosts.csv", "name,version\nsw1,9.3\n", code=1)
+    assert follow_advice(trial, output) == "init second --add version"
+
+
+def test_disks_do_not_become_ports(trial: Trial) -> None:
+    add_inventory(trial.serve_schema(load_library()))
+    disks = [{"name": "sda", "description": "boot", "mtu": 512}]
+    hosts = [{"host": host, "disks": disks} for host in ("sw1", "sw2")]
+    assert "--create" not in init(trial, "hosts.json", hosts, code=1)
+
+    with_ports = [{**host, "ports": [{"name": "eth9"}]} for host in hosts]
+    follow_advice(trial, init(trial, "hosts.json", with_ports, code=1))
+    assert list(trial.list_creates("InterfacePhysical")) == ["eth9"]
+
+
+@pytest.mark.parametrize("address", ["10.0.0.1", "10.0.0.2"], ids=["shared", "own"])
+def test_key_of_a_host_is_a_better_name_than_its_address(trial: Trial, address: str) -> None:
+    serve_devices(trial)
+    hosts = {"sw1": {"hostname": "10.0.0.1"}, "sw2": {"hostname": address}}
+    follow_advice(trial, init(trial, "hosts.json", hosts, code=1))
+    assert trial.list_creates("AcmeDevice").keys() == {"sw1", "sw2"}
+
+
+def test_link_takes_the_column_of_its_own_name_before_a_synonym(trial: Trial) -> None:
+    trial.serve_kinds(kind("Platform"), kind("Device", relationship("platform", "AcmePlatform")))
+    init(trial, "devices.csv", "name,os,platform\nsw1,9.3(4),nxos\n")
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"platform": "nxos"}}

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from difflib import get_close_matches
 from functools import partial
 from itertools import islice
 from typing import Any
@@ -17,7 +16,7 @@ from typing import Any
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.core.schema import Kind
 from ledger.core.text import find_close_match
-from producers.config.paths import KEY_COLUMN
+from producers.config.paths import KEY_COLUMN, WHOLE_ROW
 from producers.scaffold.catalog import Column, Table, load_vocabulary, stem
 from producers.scaffold.draft import DraftEntry, Expression, has_data
 from producers.scaffold.enrichment import list_named_kinds
@@ -31,7 +30,6 @@ from producers.scaffold.tables import describe_file, list_items, list_nested_tab
 
 _MAX_TABLES = 5
 _MAX_TRIALS = 8
-_MIN_SIMILARITY = 0.55
 
 
 class AdvisedError(ConfigurationError):
@@ -206,7 +204,8 @@ def _list_rivals(entry: DraftEntry) -> Iterator[tuple[str, Column, Column]]:
 
 def _is_better_name(entry: DraftEntry, column: Column, rival: Column) -> bool:
     """Return whether new objects would be called "10" or "10.0.0.1", although they have a host name."""
-    is_host_name = stem(rival.name).endswith(tuple(map(stem, load_vocabulary().host_names)))
+    host_names = tuple(map(stem, load_vocabulary().host_names))
+    is_host_name = rival.name == KEY_COLUMN or stem(rival.name).endswith(host_names)
     if not is_host_name or entry.rows_by_node or stem(column.name) == stem("name"):
         return False
     texts = _collect_texts(entry, column)
@@ -272,11 +271,8 @@ def _is_plausible(entry: DraftEntry, schema: Schema) -> bool:
     telling = set(_list_fields(entry.kind)) - entry.key_fields - {"description"}
     for column in entry.table.columns:
         is_host = stem(column.name) in map(stem, (*load_vocabulary().host_names, *load_vocabulary().places))
-        if (
-            is_host
-            or column.name == KEY_COLUMN
-            or any(schema.is_named_after(column, entry.kind, name) for name in telling)
-        ):
+        is_telling = any(schema.is_named_after(column, entry.kind, name) for name in telling)
+        if is_host or is_telling or column.name == KEY_COLUMN:
             return True
     return _find_named_kind(entry.table, schema) is not None
 
@@ -309,7 +305,8 @@ def _propose_choices(table: Table, entries: Sequence[DraftEntry], ends: Ends, ch
 
     for nested in list_nested_tables(main.table, main.rows) if len(entries) == 1 else ():
         items, _ = list_items(main.rows, nested.for_each)
-        if items:
+        # Columns alone do not tell a host's ports from its disks.
+        if items and (nested.for_each == WHOLE_ROW or list_named_kinds(nested, ends.schema)):
             kind = _guess_kind(describe_file(ends.inventory, nested, items, {}), ends.schema)
             yield _pair(choices, table, kind.kind)
             if kind.kind != main.kind.kind:
@@ -322,14 +319,11 @@ def _propose_columns(entries: Sequence[DraftEntry], choices: Choices) -> Iterato
     main = entries[0]
     spare = []
     for entry in entries:
-        free = [name for name in _list_fields(entry.kind) if name not in entry.fields]
         for column in entry.table.columns:
             if column.name not in entry.unmapped or entry.is_empty(column) or changes_with_each_poll(column):
                 continue
             if column.name not in entry.doubts:
                 spare.append(column.name)
-                for field in get_close_matches(column.homes[0], free, n=1, cutoff=_MIN_SIMILARITY):
-                    yield _add(choices, {column.name: field})
     if len(main.rows_by_node) < len(main.rows) and not spare:
         yield replace(choices, creates=True)
     for name in (*spare, *main.doubts):
@@ -347,10 +341,11 @@ def _guess_key(entry: DraftEntry, schema: Schema) -> dict[str, str]:
         is_filled = is_most(len(cells), len(entry.rows))
         has_names = field != "name" or _count_names(cells) == len(cells)
         is_distinct = bool(parents) or len(set(cells)) == len(cells)
+        is_varied = is_distinct or len(set(cells)) > 1
         is_host = stem(column.name) in host_names
         suits_role = is_host == (field in parents or not parents)
         is_named = schema.is_named_after(column, entry.kind, field)
-        return is_filled, is_named, suits_role, has_names, is_distinct, stem(field) in stem(column.name)
+        return is_filled, is_varied, is_named, suits_role, has_names, is_distinct, stem(field) in stem(column.name)
 
     added = {}
     for field in (*parents, *sorted(entry.key_fields.difference(parents))):
