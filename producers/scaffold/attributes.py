@@ -66,18 +66,14 @@ class AttributeMapper:
 
     def _find_columns(self, entry: DraftEntry, attribute: Attribute) -> list[Column]:
         """Return the columns that have one of an attribute's names. The best comes first."""
-        names = self.schema.list_field_names(entry.kind, attribute.name)
         columns = []
-        for column in entry.table.columns:
-            if names.isdisjoint(column.list_names()):
-                continue
+        for column in self.schema.list_named_columns(entry.table.columns, entry.kind, attribute.name):
             # Without any peer, nothing shows whether the names of a link's peers would fit.
             is_own_link = bool(column.peers) and not column.custom_type
             has_no_peer = is_own_link and not find_sample_peer(self.inventory, entry, column)
             # A rack can be the peer of a relationship "location", but it is not what a text of that name means.
-            is_other_thing = attribute.name in ("location", "parent", "owner") and stem(column.name) != stem(
-                attribute.name
-            )
+            is_vague = attribute.name in ("location", "parent", "owner")
+            is_other_thing = is_vague and stem(column.name) != stem(attribute.name)
             if not has_no_peer and not is_other_thing:
                 columns.append(column)
         return sorted(columns, key=lambda column: _rank_column(column, attribute))

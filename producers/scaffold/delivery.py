@@ -21,20 +21,18 @@ from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
 from producers.config.model import EntryTable, SyncConfiguration
-from producers.config.paths import find_keys, get_path_value, split_path
-from producers.config.transforms import CompiledTransform, apply_transforms, can_see_whole_row, find_transform_paths
+from producers.config.paths import ColumnPath, find_keys, get_path_value, split_path
+from producers.config.transforms import CompiledTransform, apply_transforms, can_see_whole_row
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
 from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.references import PlainValues, Reference, RowId, parse_references
+from producers.planner.extract.source import select_transforms
 from producers.planner.model import ComputedPlan
-from producers.scaffold.draft import Row, has_data, list_cells
+from producers.planner.outdated import CUSTOM_PREFIX, list_columns
+from producers.scaffold.draft import Row, has_data
 from producers.scaffold.inventory import Inventory
 from producers.sources.context import resolve_path
 
-ColumnPath = tuple[str, ...]
-"""The keys that lead to a value: a column's name, ``("custom_fields", name)``, or those of a nested CSV column."""
-
-_CUSTOM_FIELDS = "custom_fields"
 _ANY_COLUMN: ColumnPath = ()
 _PEER_NAMES = ("name", "slug", "model", "address", "prefix", "cid", "display")
 
@@ -143,15 +141,10 @@ class DeliveryCounter:
                 losses[endpoint][".".join(column)] += 1
 
     def _list_values(self, endpoint: str, row: Row) -> Iterator[tuple[ColumnPath, Any]]:
-        if self._has_cells:
-            cells = list_cells(row)
-            yield from ((path, cell) for path, cell in cells if _is_set(cell) and self._is_counted(endpoint, path[0]))
-            return
-        for name, value in row.items():
-            if name == _CUSTOM_FIELDS and isinstance(value, Mapping):
-                yield from (((name, key), item) for key, item in value.items() if _is_set(item))
-            elif _is_set(value) and self._is_counted(endpoint, name):
-                yield (name,), value
+        for name, value in list_columns(row, is_text=self._has_cells).items():
+            path = (name,) if name in row else tuple(find_keys(row, split_path(name)) or [name])
+            if _is_set(value) and (name.startswith(CUSTOM_PREFIX) or self._is_counted(endpoint, path[0])):
+                yield path, value
 
     def _select_readers(self, entry_index: int, column: ColumnPath) -> list[_Reader]:
         columns = [column, *((name,) for name in self._catalog.list_repeaters(column[0]))]
@@ -229,31 +222,17 @@ def _is_name_of(value: Any, peer: Row) -> bool:
 
 
 def _list_readers(entry: EntryMapping, table: EntryTable) -> list[_Reader]:
-    """Return the fields of an entry that read the row, directly or through transforms."""
-    # For the result of each transform so far: the paths behind it, and the positions of the transforms that it needs.
-    origins: dict[str, tuple[set[ColumnPath], set[int]]] = {}
-
-    def trace(path: ColumnPath) -> tuple[set[ColumnPath], set[int]]:
-        resolved = resolve_path(table, path)  # It is empty for ``_parent``, which is a link and no column.
-        return origins.get(path[0], ({resolved} if resolved else set(), set()))
-
-    for position, transform in enumerate(table.transforms):
-        paths, positions = set(), {position}
-        if can_see_whole_row(transform):
-            paths, positions = {resolve_path(table, _ANY_COLUMN)}, set(range(position + 1))
-        named = find_transform_paths(transform)
-        starts = {path[:length] for path in named for length in range(1, len(path))}  # Such as ``custom_fields``.
-        for further_paths, further_positions in map(trace, named - starts):
-            paths |= further_paths
-            positions |= further_positions
-        origins[transform.field] = (paths, positions)
-
+    """Return what each field of an entry reads, directly or through transforms."""
+    sees_whole_row = {transform.field for transform in table.transforms if can_see_whole_row(transform)}
     readers = []
     for mapped in entry.fields:
-        if not mapped.is_static:
-            paths, positions = trace(mapped.path)
-            transforms = tuple(entry.transforms[position] for position in sorted(positions))
-            readers.append(_Reader(mapped, frozenset(paths), transforms))
+        transforms = tuple(select_transforms(entry, [mapped]))
+        paths = {resolve_path(table, path) for path in mapped.input_paths}
+        paths.discard(())  # That is ``_parent``, which is a link and no column.
+        if any(transform.field in sees_whole_row for transform in transforms):
+            paths.add(resolve_path(table, _ANY_COLUMN))
+            transforms = entry.transforms[: entry.transforms.index(transforms[-1]) + 1]
+        readers.append(_Reader(mapped, frozenset(paths), transforms))
     return readers
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from string import Template
 from typing import Any
@@ -14,7 +14,7 @@ from ledger.plan.keys import get_candidate_keys
 from ledger.plan.values import is_blank
 from producers.config.filters import compile_filter
 from producers.config.model import FilterTable, ReferenceBy, TransformTable
-from producers.config.paths import ABSENT, ColumnPath, get_path_value
+from producers.config.paths import ABSENT, get_path_value
 from producers.config.spellings import MatchRule
 from producers.config.transforms import UNAMBIGUOUS_ROW_VARIABLE, apply_transforms, compile_transform, is_variable
 from producers.planner.extract.mapping import format_row_set
@@ -277,15 +277,6 @@ class DraftEntry:
     def is_filled(self, name: str) -> bool:
         """Return whether a field is mapped, and has data in every row."""
         return name in self.fields and all(map(has_data, self.evaluate(name)))
-
-
-def list_cells(row: Row) -> Iterator[tuple[ColumnPath, Any]]:
-    """Yield the cells of a CSV row, which has a column such as ``mgmt.ip`` nested. A peer with an id stays whole."""
-    for name, value in row.items():
-        if isinstance(value, Mapping) and "id" not in value:
-            yield from (((name, *path), cell) for path, cell in list_cells(value))
-        else:
-            yield (name,), value
 
 
 def list_peer_urls(value: Any) -> list[str]:

@@ -299,8 +299,7 @@ class _Evidence:
             peer = self._schema.parsed.kinds.get(relationship.peer)
             if peer is None or is_built_in(peer) or relationship.kind in SYSTEM_RELATIONSHIPS:
                 continue
-            names = self._schema.list_field_names(candidate.kind, relationship.name)
-            named = [column for column in links if not names.isdisjoint(column.list_names())]
+            named = self._schema.list_named_columns(links, candidate.kind, relationship.name)
             for column in named if named or relationship.optional else links:
                 yield column, relationship
 

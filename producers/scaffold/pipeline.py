@@ -176,7 +176,7 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
     destination = await read_objects(_ExtendedReader(gateway, schema.parsed), mapping)
     chooser = SpellingChooser(destination, choices.written)
     await asyncio.to_thread(chooser.respell, draft.entries)
-    if inventory.catalog.tables:  # Twins in a file are more likely a mistake, so the report shows them instead.
+    if not inventory.has_files:  # Twins in a file are more likely a mistake, so the report shows them instead.
         await asyncio.to_thread(prepare_for_twins, draft.entries, mapping, chooser)
 
     text = render_configuration(header, draft.entries)

@@ -253,8 +253,8 @@ def _list_nested_columns(inventory: Inventory, rows: Sequence[Row], holder: str,
             changes: dict[str, Any] = {"name": full_name, "sparse": column.sparse or bool(path)}
             if column.value or name in wrapped:
                 changes["value"] = f"{full_name}.value"
-            if path and name == "name":  # ``site.name`` is the site.
-                changes["fields"] = (".".join(path),)
+            if full_name.endswith(".name"):  # ``site.name`` is the site.
+                changes["fields"] = (full_name.removesuffix(".name"),)
             column = column.model_copy(update=changes)
             columns.append(column.model_copy(update={"homes": _name_homes(column, inventory.catalog.prefix, values)}))
     return columns
@@ -457,7 +457,6 @@ def _observe_column(
     settings: dict[str, Any] = {
         "name": name,
         "label": "" if name.isascii() else name,
-        "fields": (name.removesuffix(".name"),) if name.endswith(".name") else (),  # ``site.name`` is the site.
         "many": is_list,
         "sparse": any(name not in row for row in rows),
         "mandatory": bool(rows) and len(found) == len(rows) and (description is None or description.is_mandatory),
