@@ -197,14 +197,14 @@ class _Subject:
         """Describe a field for the ``checked`` detail of an error."""
         return f"field {format_value(field)} of {self}"
 
-    def mismatch_error(self, field: str, expected: str, found: str) -> SchemaMismatchError:
+    def mismatch_error(self, field: str, expected: str, found: str, *, advice: str = "") -> SchemaMismatchError:
         """Return the error for a field that does not match the schema."""
         return SchemaMismatchError(
             f"Field {format_value(field)} of {self.label} is invalid: expected {expected}, but found {found}.",
             checked=self.describe_field(field),
             expected=expected,
             found=found,
-            next_action="correct the mapping entry or the source and make a new plan",
+            next_action=advice or "correct the mapping entry or the source and make a new plan",
         ).about(field)
 
 
@@ -301,7 +301,9 @@ def _check_mandatory_fields(subject: _Subject, ignored_fields: Collection[str]) 
             yield subject.mismatch_error(attribute.name, "a value, because the attribute is mandatory", "none")
     for relationship in kind.relationships.values():
         if not relationship.optional and not relationship.read_only and relationship.name not in present:
-            yield subject.mismatch_error(relationship.name, "a peer, because the relationship is mandatory", "none")
+            expected = "a peer, because the relationship is mandatory"
+            advice = "name a peer in the source or the mapping, and fill or empty any cell that says 'N/A' or '-'"
+            yield subject.mismatch_error(relationship.name, expected, "none", advice=advice)
 
 
 def _is_mandatory(attribute: Attribute) -> bool:
