@@ -146,13 +146,15 @@ class Person:
                 )
 
     async def lift_mixed_rejections(self, source: str, nodes: Nodes) -> None:
-        """Lift each rejection of right and wrong deletes, if a rule will let her decide on each of them again."""
+        """Lift each rejection with a right delete among other changes, if a rule lets her decide on deletes again."""
         if not self._model.sources[source].approve_deletes:
             return
         for run, changes in group_by_request(await self.list_rejected(source)).items():
             await self._look_up_owners(changes)
-            has_only_deletes = all(change.change.action == "delete" for change in changes)
-            if has_only_deletes and any(self._is_right(source, change, nodes) for change in changes):
+            if any(change.is_doubted_rename for change in changes):
+                continue
+            deletes = [change for change in changes if change.change.action == "delete"]
+            if any(self._is_right(source, delete, nodes) for delete in deletes):
                 self._note("lifts the rejection of", changes)
                 await self._api.approve(run, reason="Ask again.", confirm_lift=lambda _: True, token=self._token)
 
