@@ -102,6 +102,21 @@ async def test_unlink_from_a_peer_that_stays_anyway_does_not_wait(net: Network) 
 
 
 @slow
+async def test_cable_waits_with_the_mass_loss_of_its_ports_in_a_sync_that_does_not_prune(net: Network) -> None:
+    for number in range(2, 13):
+        net.add("ports", f"sw1:{number}", device="sw1")
+    await net.sync()
+    cable = net.read()[CABLE]
+    net.delete("sw1", hold=False)
+    request = await net.sync(PlanOptions())
+    assert net.read().get(CABLE) == cable
+
+    await net.reject(request)
+    assert (await net.sync(PlanOptions())).held_run is None
+    assert net.read().get(CABLE) == cable
+
+
+@slow
 async def test_selected_delete_brings_its_unlinks_and_one_revert_undoes_all(net: Network) -> None:
     before = net.read()
     net.delete("sw1", hold=False)

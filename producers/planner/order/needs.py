@@ -90,13 +90,17 @@ def _iter_link_needs(context: PlanningContext, content: PlanContent, relinks: se
         claim = change.claim.claim
         claimed_peers = map(TargetId, claim.list_peers() if claim else [])
         yield from (Need(change.target, peer) for peer in claimed_peers if peer in created)
+        is_to_be_deleted = change.target in removed or change.starts_grace_period  # That is up to ``unlinks``.
+        is_let_go = context.claims.is_release(change.claim) and not is_to_be_deleted
         for peer in _list_changed_peers(claim, context.claims.get_own_claim(change.target)):
             is_written_by_peer = _Relink(writer=peer, peer=change.target) in relinks
             is_written_by_itself = _Relink(writer=change.target, peer=peer) in relinks
             is_lost_with_peer = peer in removed and not is_written_by_itself  # Only the peer's delete ends the link.
             if is_written_by_peer or is_lost_with_peer:
                 yield Need(dependant=change.target, needed=peer)
-            if is_written_by_peer and change.claim.contested:  # The peer may write the link only once it is taken over.
+            # The peer may write the link only once it is taken over. Nor may a cable lose a port that the source
+            # still claims, as it does while a guard doubts that the port's row is gone.
+            if is_written_by_peer and (change.claim.contested or is_let_go):
                 yield Need(dependant=peer, needed=change.target)
 
 
