@@ -2330,7 +2330,8 @@ select o.binding_id, o.node_id, o.kind, c.key as source,
        o.from_position
 from ledger.ownership o
 cross join json_each(o.claims) c
-where o.to_position is null;
+where o.to_position is null
+  and c.value::jsonb - 'unmapped' - 'update_only' <> '{}';  -- The hashes that a removed entry leaves declare nothing.
 
 -- The source that now owns each field, and the value or the peer's node ID that it declares.
 create view ledger.field_owner as

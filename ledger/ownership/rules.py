@@ -656,7 +656,8 @@ class ObjectOwnership(BaseModel):
         for field, owner in list(self.owners.items()):
             if self.claims[owner].get(field) is None:
                 self._hand_over(field, self.claims[owner], precedence)
-        self.claims = {source: claim for source, claim in self.claims.items() if claim.is_worth_keeping}
+        remaining = {source: claim.drop_if_empty() for source, claim in self.claims.items()}
+        self.claims = {source: claim for source, claim in remaining.items() if claim is not None}
         for field, choice in self.choices.items():
             is_peer_removed = isinstance(choice.value, str) and choice.value in removed
             self._set_choice(field, None if is_peer_removed else choice)

@@ -85,10 +85,11 @@ class Claim(StrictModel):
         """Whether the claim says nothing about its object."""
         return self == Claim(update_only=self.update_only, unstated=self.unstated, unmapped=self.unmapped)
 
-    @property
-    def is_worth_keeping(self) -> bool:
-        """Whether the claim says something, or has ``unmapped`` hashes and blocks no delete."""
-        return not self.is_empty or (self.update_only and bool(self.unmapped))
+    def drop_if_empty(self) -> Claim | None:
+        """Return this claim, unless it says nothing. Then only its ``unmapped`` hashes stay, which block no delete."""
+        if not self.is_empty:
+            return self
+        return Claim(update_only=True, unmapped=self.unmapped) if self.unmapped else None
 
     def get(self, field: str) -> Any:
         """Return the asserted value or peer of a field, or None."""

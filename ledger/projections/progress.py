@@ -310,7 +310,7 @@ def build_claim(run: RunProgress, change: ClaimChange, previous: Claim) -> Claim
     )
     claim = claim.with_unstated((set(planned.unstated) - waiting) | (set(previous.unstated) & waiting))
     if waiting and claim.is_empty:  # All that it claims is waiting.
-        return ClaimInForce(None, [])
+        return ClaimInForce(claim.drop_if_empty(), [])
 
     forced = []
     for name in (*change.forced, *change.replaced):

@@ -14,10 +14,11 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
 from ledger.database.log import BindingQueries
 from ledger.events.catalog import ConflictResolved, Precedence, SchemaRecorded
+from ledger.infrahub.nodes import iter_batches
 from ledger.lifecycle.transfers import RecordedTransfer, TransferHistory
 from ledger.ownership.choices import ChoiceVerdict
 from ledger.ownership.field_history import FieldHistory
-from ledger.ownership.former_values import FormerValue, RowName
+from ledger.ownership.former_values import FormerValue, PlanSearch, RowName
 from ledger.ownership.rules import Conflict, ConflictStatus, ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim
@@ -31,6 +32,7 @@ from ledger.projections.projector import Projector
 PROJECTOR_TIMEOUT = 120.0
 """The seconds for which a login that cannot update the tables waits for another process to do so."""
 _POLL_SECONDS = 0.1
+_NAMES_PER_QUERY = 5_000
 
 
 class ObjectConflict(NamedTuple):
@@ -158,11 +160,37 @@ class OwnershipQueries(Projector, BindingQueries):
         for binding_id in reversed(binding_ids):
             transfers += [RecordedTransfer(*row) for row in await self._session.fetch_all("transfers", binding_id)]
         sources = [source, *TransferHistory(transfers).list_former_names(source)]
-        rows = await self._session.fetch_all("former_values", binding_ids, sources, json.dumps(names))
-        values = []
-        for node_id, former_id, kind, field, claim in rows:
-            values.append(FormerValue(node_id, former_id, kind, field, Claim.model_validate_json(claim)))
+        applied = await self._list_applied_values(binding_ids, sources, names)
+        values = [value for value in applied if value.former_id != value.node_id]
+        # An old plan stays stored for good, but no longer matters once the row has set that field of its new node.
+        settled = {(value.node_id, value.field) for value in applied if value.former_id == value.node_id}
+        for value in await self._list_unapplied_values(binding_ids, sources, names):
+            if (value.node_id, value.field) not in settled:
+                values.append(value)
         return values
+
+    async def _list_applied_values(
+        self, binding_ids: Sequence[int], sources: Sequence[str], names: Sequence[RowName]
+    ) -> list[FormerValue]:
+        values = []
+        for batch in iter_batches(names, _NAMES_PER_QUERY):
+            rows = await self._session.fetch_all("former_values", binding_ids, sources, json.dumps(batch))
+            for node_id, former_id, kind, field, claim in rows:
+                values.append(FormerValue(node_id, former_id, kind, field, Claim.model_validate_json(claim)))
+        return values
+
+    async def _list_unapplied_values(
+        self, binding_ids: Sequence[int], sources: Sequence[str], names: Sequence[RowName]
+    ) -> list[FormerValue]:
+        plans = await self._session.fetch_all("unapplied_plans", binding_ids, sources)
+        if not plans:
+            return []
+        rows = await self._session.fetch_all("namesakes", binding_ids, sorted({name.node_id for name in names}))
+        search = PlanSearch(names, [(node_id, former_id) for node_id, former_id in rows])
+        for (checksum,) in plans:
+            claims: str = await self._session.fetch_value("plan_claims", checksum)
+            await asyncio.to_thread(search.read_plan, claims.encode().splitlines())
+        return search.list_values()
 
     async def read_time(self) -> datetime:
         """Return the present time by the clock that dates the events."""

@@ -212,7 +212,7 @@ def _build_change(
     return ClaimChange(
         kind=node.kind,
         node=TargetId(target),
-        claim=claim if claim.is_worth_keeping else None,
+        claim=claim.drop_if_empty(),
         forced=forced,
         contested=contested,
         restore=restoration,

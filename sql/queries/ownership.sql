@@ -141,7 +141,7 @@ cross join lateral (
 
 -- name: former_values
 -- For each node and name in $3, the last value of each field that the update_only rows of the sources $2 have stated
--- under that name, if that was for another node. $1 has a binding, followed by its default branch if it has one.
+-- under that name, with the node that it was for. $1 has a binding, followed by its default branch if it has one.
 -- A name comes with the list members that hold their own links, as addresses do. Each counts as a value of its own.
 with life as materialized (
     select binding_id, start_position from ledger.present_life where binding_id = any($1::bigint[])
@@ -195,8 +195,32 @@ cross join lateral (
     order by kind, field, member_id, array_position($1::bigint[], binding_id), to_position desc nulls first,
              node_id = wanted.node_id desc, node_id
 ) latest
-where latest.node_id <> wanted.node_id
+-- What the node itself got under its identity may have come from another row.
+where latest.node_id <> wanted.node_id or jsonb_typeof(wanted.name) = 'string'
 order by wanted.node_id, latest.node_id, latest.field;
+
+-- name: unapplied_plans
+-- The stored plans of the sources $2 that were not applied in full, oldest first. $1 is as in former_values.
+select a.plan_checksum
+from ledger.artifact a
+join ledger.present_life life on life.binding_id = a.binding_id
+left join ledger.run r on (r.binding_id, r.run_id) = (a.binding_id, a.run_id)  -- The projection may be behind.
+where a.binding_id = any($1::bigint[]) and a.source = any($2::text[])
+  and (r.run_id is null or (r.status not in ('applied', 'merged') and r.position >= life.start_position))
+group by a.plan_checksum
+order by max(a.stored_at);
+
+-- name: namesakes
+-- For each of the nodes $2, the other nodes that have had its present identity in the bindings $1.
+select distinct n.node_id, other.node_id as former_id
+from unnest($2::text[]) wanted (node_id)
+cross join lateral (
+    select node_id, object_key from ledger.node where binding_id = any($1::bigint[]) and node_id = wanted.node_id offset 0
+) n
+cross join lateral (
+    select node_id from ledger.node_name where binding_id = any($1::bigint[]) and object_key = n.object_key offset 0
+) other
+where other.node_id <> n.node_id;
 
 -- name: runs_without_claims
 -- The runs of binding $1, and of its merged branches, whose plans were made without knowledge of ownership.

@@ -288,11 +288,11 @@ def test_merge_that_leaves_only_hashes_blocks_no_delete() -> None:
 
 
 @pytest.mark.parametrize("update_only", [False, True])
-def test_hashes_outlast_the_last_link_of_a_claim_only_if_it_blocks_no_delete(update_only: bool) -> None:
+def test_hashes_outlast_the_last_link_of_a_claim_and_block_no_delete(update_only: bool) -> None:
     state = ObjectOwnership(kind="LabHost")
     claim = Claim(update_only=update_only, links={"place": "ams"}, unmapped={"note": hash_value("typo")})
     state.set_claim("git", claim, Precedence())
 
     state.unlink(["ams"], Precedence())
 
-    assert ("git" in state.claims) == update_only
+    assert (state.claims["git"].unmapped, state.keepers) == (claim.unmapped, [])

@@ -432,11 +432,15 @@ async def test_renamed_column_is_held_even_if_it_was_only_half_filled(team: Asse
     assert (await team.get_state("sw1")).owners["serial"] == "sheet"
 
 
-async def test_losing_value_is_not_new_when_its_entry_returns(team: AssetTeam) -> None:
-    await team.sync("scanner", [{"name": "sw1", "serial": "F1"}], [HOSTS])
+@pytest.mark.parametrize("had_lost_before", [False, True])
+async def test_losing_value_is_not_new_when_its_entry_returns(team: AssetTeam, had_lost_before: bool) -> None:
+    if had_lost_before:
+        await team.sync("scanner", [{"name": "sw1", "serial": "F1"}], [HOSTS])
     await team.sync_sheet({"name": "sw1", "serial": "typo"}, {"name": "sw2", "serial": "F2"})
     await team.sync_sheet(mapping=[enrich("LabTag", ["name"], mapped("name"))])
-    assert "sheet" not in (await team.get_state("sw2")).claims
+    state = await team.get_state("sw2")
+    assert (state.keepers, state.owners.get("serial")) == (["netbox"], None)
+    await team.sync("scanner", [{"name": "sw1", "serial": "F1"}], [HOSTS])
     await team.sync("scanner", [{"name": "sw1"}], [HOSTS])
 
     await team.sync_sheet({"name": "sw1", "serial": "typo"})
@@ -565,6 +569,43 @@ async def test_links_that_are_claimed_on_their_peers_are_held_once_the_old_devic
     assert list_held(await team.plan("sheet", [build_row("ip1")], mapping)) == [("LabPort", "reassigned_ids")]
     await team.sync_sheet(build_row("ip2"), mapping=mapping)
     assert team.lab.get_peers("ip2", "port") == {"GigabitEthernet0/1"}
+
+
+async def test_value_that_was_only_requested_is_held_until_the_row_has_had_another(team: AssetTeam) -> None:
+    for row in ({"name": "SW1", "serial": "F1"}, {"name": "SW1", "note": "no serial this time"}):
+        await team.lab.pipeline.request_approval(await team.plan("sheet", [row], [HOSTS]))
+    await team.sync_netbox(*REPLACED)
+    for spelling in ("SW1", "sw1.corp.example"):
+        plan = await team.plan("sheet", [{"name": spelling, "serial": "F1"}], [HOSTS])
+        assert list_held(plan) == [("LabHost", "reassigned_ids")]
+
+    for serial in ("F9", "", "F1"):
+        await team.sync_sheet({"name": "SW1", "serial": serial})
+    assert team.read("serial")["sw1"] == "F1"
+
+
+@pytest.mark.parametrize("address_exists", ["before", "since", "not yet"])
+async def test_address_that_was_only_requested_is_held_for_the_next_port(team: AssetTeam, address_exists: str) -> None:
+    addresses = entry("LabLease", "leases", ["name"], mapped("name"))
+    leases = mapped("leases", reference="LabLease")
+    ports = enrich("LabPort", ["host", "name"], NESTED_HOST, PORT_NAME, leases, for_each="ports")
+
+    async def plan(address: str) -> Plan:
+        tables: dict[str, Rows] = {
+            "hosts": [{"name": "sw1", "ports": [{"name": "Gi0/1", "leases": [address]}]}],
+            "leases": [{"name": address}],
+        }
+        return await team.plan("sheet", tables, [addresses, HOSTS, ports])
+
+    if address_exists == "before":
+        team.lab.pipeline.add("LabLease", name="ip1")
+    await team.lab.pipeline.request_approval(await plan("ip1"))
+    if address_exists == "since":
+        team.lab.pipeline.add("LabLease", name="ip1")
+    await team.sync_netbox(*REPLACED)
+
+    assert ("LabPort", "reassigned_ids") in list_held(await plan("ip1"))
+    assert (await plan("ip2")).held_part is None
 
 
 async def test_history_is_read_only_for_the_first_value_of_a_row(team: AssetTeam) -> None:

@@ -96,6 +96,25 @@ def test_server_remembers_a_missing_row_and_holds_the_reuse_of_its_id(remote: Co
     assert remote.mutations() == 3
 
 
+def test_server_finds_the_former_values_of_rows_in_several_requests(
+    remote: CommandLine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ledger.app.backend.remote._NAME_BYTES_PER_REQUEST", 100)  # Two names, and then the third.
+    store, branch = remote.sandbox.store, remote.branch
+    tags = {name: store.create("BuiltinTag", {"name": name}, branch=branch) for name in "abc"}
+    rows = [{"name": name, "description": f"serial {name}"} for name in tags]
+    mapping = [entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("description"), update_only=True)]
+    write_config(
+        remote.folder, {"tags": rows}, mapping, destination={"name": "infrahub", "settings": {"branch": branch}}
+    )
+    remote.sync()
+    for name, node_id in tags.items():
+        store.delete(node_id, branch=branch)
+        store.create("BuiltinTag", {"name": name}, branch=branch)
+    remote.expect(ExitCode.APPROVAL_MISSING, *SYNC)
+    assert remote.mutations() == 3
+
+
 def test_plan_names_the_author_of_an_edit_in_the_source(remote: CommandLine) -> None:
     with serve_sites(remote.folder) as server:
         remote.sync()

@@ -115,6 +115,33 @@ async def test_value_that_was_never_applied_is_held_for_the_next_object_too(
             await sync_sheet(site, a="F1")
             assert site.read()["a"] is None
 
-        await sync_sheet(site, b="F3")  # A gap must not end the request, which alone remembers the value.
+        await sync_sheet(site, b="F3")
         await sync_sheet(site, a="F1", b="F3")
         assert site.read()["a"] is None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("why_withdrawn", ["deleted", "renamed", "gap"])
+async def test_value_of_a_withdrawn_request_is_held_for_the_next_object(site: Installation, why_withdrawn: str) -> None:
+    store, branch = site.cli.sandbox.store, site.cli.branch
+    for name in "ab":
+        store.create("BuiltinTag", {"name": name}, branch=branch)
+    site.cli.declare("require_approval = { more_than = 1 }")
+    async with Context.open(load_settings()) as context:
+        site = Installation(context, site.cli)
+        assert (await sync_sheet(site, a="F1", b="F2")).held_run is not None
+        if why_withdrawn == "gap":
+            await sync_sheet(site, b="F3")
+        if why_withdrawn == "renamed":
+            store.update(site.find("a"), {"name": "x"}, branch=branch)
+        else:
+            store.delete(site.find("a"), branch=branch)
+        await sync_sheet(site, a="F1", b="F3")
+        store.create("BuiltinTag", {"name": "a"}, branch=branch)
+
+        result = await sync_sheet(site, a="F1", b="F3")
+        assert site.read()["a"] is None
+        assert [hold.cause for hold in result.plan.holds] == ["reassigned_ids"]
+
+        await sync_sheet(site, a="F9", b="F3")
+        assert site.read()["a"] == "F9"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import uuid
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -43,6 +43,8 @@ from producers.commit import read_run_files
 from producers.planner.request import LedgerState, PastWrites
 
 T = TypeVar("T")
+
+_NAME_BYTES_PER_REQUEST = 2 * 1024**2
 
 
 class RemoteBackend:
@@ -94,8 +96,11 @@ class RemoteBackend:
     async def list_former_values(
         self, binding: DestinationBinding, base_branch: str | None, source: str, names: Sequence[RowName]
     ) -> Sequence[FormerValue]:
-        arguments = {"binding": binding, "base_branch": base_branch, "source": source, "names": names}
-        return await self._call("former-values", list[FormerValue], **arguments)
+        arguments = {"binding": binding, "base_branch": base_branch, "source": source}
+        values = []
+        for batch in _split_names(names):
+            values += await self._call("former-values", list[FormerValue], names=batch, **arguments)
+        return values
 
     async def find_concurrent_run(self, binding: DestinationBinding, position: int) -> str | None:
         return await self._call("concurrent-run", str, binding=binding, position=position) or None
@@ -190,3 +195,16 @@ class RemoteBackend:
     async def _call(self, name: str, result_type: type[T], /, **arguments: object) -> T:
         headers = {"Content-Type": "application/json"}
         return await self._client.call(f"producer/{name}", result_type, content=to_json(arguments), headers=headers)
+
+
+def _split_names(names: Sequence[RowName]) -> Iterator[list[RowName]]:
+    """Yield batches that the server accepts. A count would not do, because one name can have many members."""
+    batch, size = [], 0
+    for name in names:
+        batch.append(name)
+        size += len(to_json(name))
+        if size >= _NAME_BYTES_PER_REQUEST:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch

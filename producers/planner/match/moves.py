@@ -15,8 +15,7 @@ Once the writes are known, :func:`hold_copies` finds those that copy an unchange
 
 That claim may be gone by then: sw1-old is deleted, another row has taken it, or the row has moved while its serial was
 blank. So a row's *first* value in each field of a node is also compared with the last one that the source has stated
-under the same name, whatever has become of that node. The ledger looks those up in the history of ownership.
-A value that waits or was rejected is in no such history, and comes from its request.
+under the same name, whatever has become of that node. The ledger looks those up, even if they were never applied.
 """
 
 from __future__ import annotations
@@ -26,8 +25,9 @@ from dataclasses import replace
 from typing import Any
 
 from ledger.core.text import format_count
+from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership.former_values import FormerValue, RowName
-from ledger.plan.changes import Change
+from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.claims import Claim
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
@@ -37,8 +37,6 @@ from producers.planner.extract.mapping import FieldMapping
 from producers.planner.extract.records import NodeRecord, SourceRecord
 from producers.planner.model import ComputedPlan, Draft, Matches, Need, PlanningContext, StageHolds
 from producers.planner.request import ProgressReporter
-
-_NAMES_PER_LOOKUP = 5_000
 
 FindPeerIds = Callable[[SourceRecord, FieldMapping], Sequence[Set[str]]]
 """Returns for each reference in a field of a row the ids of the nodes that it can mean."""
@@ -84,21 +82,14 @@ class RowMemory:
     def __init__(self, context: PlanningContext) -> None:
         self._context = context
         # A value that waits or was rejected is in no recorded claim, but it is not new either.
-        self._unapplied: dict[tuple[str, str], list[tuple[Change, Claim]]] = {}  # By kind and row key.
+        self._unapplied: dict[tuple[str, str], list[Claim]] = {}  # By node id and row key.
         ledger = context.ledger
         for held in [*ledger.waiting, *ledger.rejected, *ledger.proposed]:
             claim = held.change.claim.claim if held.change.claim else None
             if claim is None:
                 continue
             for key in claim.row_keys:
-                self._unapplied.setdefault((held.change.kind, key), []).append((held.change, claim))
-
-    def list_unapplied(self, record: SourceRecord) -> list[tuple[Change, Claim]]:
-        """Return the changes of a row that wait or were rejected, on any node, each with its claim."""
-        unapplied = []
-        for key in record.row_keys:
-            unapplied += self._unapplied.get((record.kind, key.text), [])
-        return unapplied
+                self._unapplied.setdefault((held.target, key), []).append(claim)
 
     def has_described(self, record: SourceRecord, node: NodeRecord) -> bool:
         """Return whether the source has given a node any field of a row. Another table can have the same row key."""
@@ -123,48 +114,34 @@ class RowMemory:
                     return False
         return True
 
-    def list_copied_fields(self, draft: Draft, former: NodeRecord, recorded: Claim | None = None) -> list[str]:
-        """Return the fields in which an update gives its node a value or a peer that the row had for another.
-
-        ``recorded`` is an earlier claim on that node, to use instead of the present one.
-        """
+    def has_copy(self, draft: Draft, former: NodeRecord) -> bool:
+        """Return whether an update gives its node a value or a peer that the row had for its former node."""
         record = draft.record
-        names = []
         for mapped in list_data_fields(record):
-            name = mapped.name
-            if name not in draft.changed or draft.node is None:
+            if mapped.name not in draft.changed:
                 continue
             if mapped.attribute is not None:
-                has_value = not is_blank(_get_cell(record, name))
-                is_copy = has_value and self._repeats_value(record, former, mapped, recorded)
+                has_value = not is_blank(_get_cell(record, mapped.name))
+                is_copy = has_value and self._repeats_value(record, former, mapped)
             else:
-                added = {peer.id for peer in draft.links[name]} - {peer.id for peer in draft.node.get_pointers(name)}
-                earlier = self._list_earlier_cells(record, former, mapped, recorded)
-                is_copy = any(added & peer_ids for peer_ids in earlier)
+                added = {peer.id for peer in _list_added_peers(draft, mapped.name)}
+                is_copy = any(added & peer_ids for peer_ids in self._list_earlier_cells(record, former, mapped))
             if is_copy:
-                names.append(name)
-        return names
+                return True
+        return False
 
-    def _repeats_value(
-        self, record: SourceRecord, node: NodeRecord, mapped: FieldMapping, recorded: Claim | None = None
-    ) -> bool:
+    def _repeats_value(self, record: SourceRecord, node: NodeRecord, mapped: FieldMapping) -> bool:
         attribute = self._context.schema.kinds[node.kind].attributes[mapped.name]
         cell = _get_cell(record, mapped.name)
-        earlier = self._list_earlier_cells(record, node, mapped, recorded)
-        return any(same_value(attribute, cell, value) for value in earlier)
+        return any(same_value(attribute, cell, value) for value in self._list_earlier_cells(record, node, mapped))
 
-    def _list_earlier_cells(
-        self, record: SourceRecord, node: NodeRecord, mapped: FieldMapping, recorded: Claim | None = None
-    ) -> list[Any]:
+    def _list_earlier_cells(self, record: SourceRecord, node: NodeRecord, mapped: FieldMapping) -> list[Any]:
         """Return what a row has said in a field, as values or as sets of peer ids. The recorded one comes first."""
         index, name = self._context.claims, mapped.name
-        if recorded is None:
-            state = index.get(node.id)
-            recorded = state.get_supplied(self._context.source) if state else Claim()
-        claims = [recorded]
-        for change, claim in self.list_unapplied(record):
-            if change.target == node.id:
-                claims.append(claim)
+        state = index.get(node.id)
+        claims = [state.get_supplied(self._context.source) if state else Claim()]
+        for key in record.row_keys:
+            claims += self._unapplied.get((node.id, key.text), [])
         if mapped.attribute is not None:
             return [claim.values.get(name) for claim in claims]
 
@@ -176,6 +153,11 @@ class RowMemory:
             if index.has_supplied_link(node, name, peer):
                 cells[0].add(peer.id)
         return cells
+
+
+def _list_added_peers(draft: Draft, name: str) -> list[PeerPointer]:
+    staying = set(draft.list_staying_peers(name))
+    return [peer for peer in draft.links[name] if peer not in staying]
 
 
 def _can_mean_peers(choices: Sequence[Set[str]], peer_ids: Set[str]) -> bool:
@@ -205,11 +187,10 @@ async def hold_copies(context: PlanningContext, computed: ComputedPlan, reporter
     """Return a plan in which the moves that copy an unchanged value are held, with what must wait for them."""
     if not any(entry.update_only for entry in context.mapping.entries):
         return computed
-    former_values: list[FormerValue] = []
-    if context.ledger.list_former_values is not None:
-        names = await reporter.run_in_thread(_list_names_to_look_up, context, computed.drafts)
-        for start in range(0, len(names), _NAMES_PER_LOOKUP):
-            former_values += await context.ledger.list_former_values(names[start : start + _NAMES_PER_LOOKUP])
+    names = await reporter.run_in_thread(_list_names_to_look_up, context, computed)
+    former_values: Sequence[FormerValue] = []
+    if names and context.ledger.list_former_values is not None:
+        former_values = await context.ledger.list_former_values(names)
     origins = await reporter.run_in_thread(_find_origins, context, computed, former_values)
     return await reporter.run_in_thread(_hold_moves, context, computed, origins)
 
@@ -243,13 +224,13 @@ def _list_supplied_lists(context: PlanningContext, draft: Draft) -> list[str]:
     return names
 
 
-def _list_names_to_look_up(context: PlanningContext, drafts: Sequence[Draft]) -> list[RowName]:
+def _list_names_to_look_up(context: PlanningContext, computed: ComputedPlan) -> list[RowName]:
     names = []
-    for draft in drafts:
+    for draft in computed.drafts:
         record, node_id = draft.record, draft.desired.id
         if not _find_first_fields(context, draft):
             continue
-        members = _list_claiming_members(context, draft)
+        members = _list_claiming_members(context, computed.matches, draft)
         names += [RowName(node_id, key.text, members) for key in record.row_keys]
         # The row may have had another spelling, so the names that sources give to the node count too.
         state = context.claims.get(node_id)
@@ -259,16 +240,37 @@ def _list_names_to_look_up(context: PlanningContext, drafts: Sequence[Draft]) ->
     return names
 
 
+def _list_claiming_members(context: PlanningContext, matches: Matches, draft: Draft) -> list[tuple[str, str]]:
+    """Return the field and the ids of each new list member that holds the claim on its link, as an address does."""
+    members = []
+    for name in draft.list_changed_links():
+        own_end = (draft.desired.id, name)
+        for peer_id, peer in _index_added_peers(matches, draft, name).items():
+            ends = context.find_single_ends(draft.row.kind, own_end, peer)
+            if ends and own_end not in ends:
+                members.append((name, peer_id))
+    return members
+
+
+def _index_added_peers(matches: Matches, draft: Draft, name: str) -> dict[str, PeerPointer]:
+    """Return the new peers in a field by each id that an earlier claim may have for them."""
+    peers = {peer.id: peer for peer in _list_added_peers(draft, name)}
+    for ref in draft.desired.peers[name]:
+        if peer := peers.get(matches.get_id(ref)):  # A plan that was never applied may have been about to create it.
+            peers[canonical_operation_id("create", ref.kind, ref.identity)] = peer
+    return peers
+
+
 def _find_origins(
     context: PlanningContext, computed: ComputedPlan, former_values: Sequence[FormerValue]
-) -> dict[str, NodeRecord]:
-    """Return the node from which an update would copy a value, by the id of the node that it writes."""
+) -> dict[str, str]:
+    """Return the id of the node from which an update would copy a value, by the id of the node that it writes."""
     memory = RowMemory(context)
     drafts: dict[str, Draft] = {draft.desired.id: draft for draft in computed.drafts}
-    origins = {}
+    origins: dict[str, str] = {}
     for node_id, former in computed.matches.former_nodes.items():
-        if node_id in drafts and memory.list_copied_fields(drafts[node_id], former):
-            origins[node_id] = former
+        if node_id in drafts and memory.has_copy(drafts[node_id], former):
+            origins[node_id] = former.id
 
     history, schema = context.ledger.ownership.field_history, context.mapping.schema
     kind_renames = history.find_kind_renames(schema)
@@ -281,58 +283,33 @@ def _find_origins(
         state = context.claims.get(value.node_id)
         if state is not None and value.former_id in state.former_ids:  # A revert has brought the same object back.
             continue
-        # Only its claim is compared, so it does not matter whether the node still exists.
-        former = NodeRecord(kind, value.former_id, values={}, one={}, many={})
-        copied = memory.list_copied_fields(draft, former, value.claim.rename_fields({value.field: field}))
-        if _find_first_fields(context, draft).intersection(copied):
-            origins[value.node_id] = former
-
-    for node_id, draft in drafts.items():
-        origin = _find_unapplied_origin(context, memory, draft)
-        if origin is not None:
-            origins.setdefault(node_id, origin)
+        if field in _find_first_fields(context, draft) and _writes_former_value(computed.matches, draft, field, value):
+            origins[value.node_id] = value.former_id
     return origins
 
 
-def _find_unapplied_origin(context: PlanningContext, memory: RowMemory, draft: Draft) -> NodeRecord | None:
-    """Return another node whose waiting or rejected change has a value that the row now gives to this one."""
-    for change, claim in memory.list_unapplied(draft.record):
-        if change.target == draft.desired.id:
-            continue
-        former = NodeRecord(change.kind, change.target, values={}, one={}, many={})
-        copied = memory.list_copied_fields(draft, former, claim)
-        # A port's claim does not name its addresses. If the request changed that list, any of them may be a copy.
-        copied += [name for name, _ in _list_claiming_members(context, draft) if name in change.observed]
-        if _find_first_fields(context, draft).intersection(copied):
-            return former
-    return None
+def _writes_former_value(matches: Matches, draft: Draft, field: str, former: FormerValue) -> bool:
+    attribute = draft.record.entry.get_field(field).attribute
+    if attribute is None:
+        added = _index_added_peers(matches, draft, field)
+        return any(peer_id in added for peer_id in former.claim.list_peers())
+    cell = _get_cell(draft.record, field)
+    return not is_blank(cell) and same_value(attribute, cell, former.claim.values.get(former.field))
 
 
-def _list_claiming_members(context: PlanningContext, draft: Draft) -> list[tuple[str, str]]:
-    """Return the field and the id of each list member that holds the claim on its link, as an address does."""
-    members = []
-    for name in draft.list_changed_links():
-        own_end = (draft.desired.id, name)
-        for peer in draft.links[name]:
-            ends = context.find_single_ends(draft.row.kind, own_end, peer)
-            if ends and own_end not in ends:
-                members.append((name, peer.id))
-    return members
-
-
-def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mapping[str, NodeRecord]) -> ComputedPlan:
+def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mapping[str, str]) -> ComputedPlan:
     matches, drafts = computed.matches, computed.drafts
     holds = {}
     moves: dict[str, TargetId] = {}  # The held move to or from each node.
     for draft in drafts:
-        former = origins.get(draft.desired.id)
-        if former is None:
+        kind, former_id = draft.row.kind, origins.get(draft.desired.id)
+        if former_id is None:
             continue
-        reason = f"rows of {former.kind} follow their names to other objects, and would copy unchanged values to them"
-        holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=former.kind)
+        reason = f"rows of {kind} follow their names to other objects, and would copy unchanged values to them"
+        holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target
-        if matches.get_row(former.id) is None:  # Until the move is made, its claim must remember the row.
-            moves[former.id] = draft.operation.target
+        if matches.get_row(former_id) is None:  # Until the move is made, its claim must remember the row.
+            moves[former_id] = draft.operation.target
     if not moves:
         return computed
     needs = [*computed.needs, *_iter_move_needs(context, matches, drafts, moves)]

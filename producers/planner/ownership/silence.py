@@ -116,21 +116,11 @@ class SilenceFinder:
             is_mentioned = name in claimed or self._has_cell(node_id, name)  # Even a blank is a newer statement.
             if not is_mentioned:
                 unmapped[name] = value_hash
-        if claim is None:
-            return self._remember_disputed(state, unmapped)
-        return claim if unmapped == claim.unmapped else claim.model_copy(update={"unmapped": unmapped})
-
-    def _remember_disputed(self, state: ObjectOwnership, hashes: Mapping[str, str]) -> Claim | None:
-        """Return what remains of a claim that asserts nothing any more: the fields in which a rival disagrees."""
-        disputed = {}
-        for name, value_hash in hashes.items():
-            for rival in state.claims.values():
-                rival_value = rival.get(name)
-                if rival_value is not None and hash_value(rival_value) != value_hash:
-                    disputed[name] = value_hash
-        if not disputed or state.kind not in self._claimable_kinds:
+        if claim is not None:
+            return claim if unmapped == claim.unmapped else claim.model_copy(update={"unmapped": unmapped})
+        if state.kind not in self._claimable_kinds:
             return None
-        return Claim(update_only=True, unmapped=disputed)
+        return Claim(unmapped=unmapped).drop_if_empty()
 
     @cached_property
     def _claimable_kinds(self) -> set[str]:

@@ -167,19 +167,9 @@ class WantedPlan:
     def _could_plan_update(self, update: HeldChange) -> bool:
         node_id = update.target
         fields = {(node_id, name) for name in update.change.observed}
-        if node_id in self._skipped_nodes or fields & self._unusable_fields or self._is_move_with_gap(update):
+        if node_id in self._skipped_nodes or fields & self._unusable_fields:
             return False
         return update.forced.isdisjoint(self._conflicting_fields)  # Those take --force-conflicts.
-
-    def _is_move_with_gap(self, update: HeldChange) -> bool:
-        """Return whether the source is silent about a held move. Only its request may know that a value is a copy."""
-        is_move = bool(update.row_keys) and update.change.hold_cause == "reassigned_ids"
-        if not is_move or update.target not in self.context.destination.nodes:
-            return False
-        if self.computed.matches.get_row(update.target) is not None:
-            return not self._has_all_cells(update)
-        has_found_another = any((update.change.kind, key) in self._row_keys for key in update.row_keys)
-        return update.change.kind in self.context.mapping.kinds and not has_found_another
 
     def _could_plan_delete(self, delete: HeldChange) -> bool:
         node_id = delete.target
@@ -257,14 +247,6 @@ class WantedPlan:
         """The kind, the endpoint and the id of each row that is not skipped."""
         valid = [row for row in self.computed.matches.rows if not self.computed.problems.is_skipped(row.record)]
         return {(row.kind, row.record.entry.row_set, row.record.row_id) for row in valid}
-
-    @cached_property
-    def _row_keys(self) -> Set[tuple[str, str]]:
-        """The kind and the key of each ``update_only`` row that has found an object."""
-        keys: set[tuple[str, str]] = set()
-        for row in self.computed.matches.rows:
-            keys.update((row.kind, key.text) for key in row.record.row_keys)
-        return keys
 
     @cached_property
     def _unidentified_kinds(self) -> Set[str]:
