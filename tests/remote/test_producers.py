@@ -102,11 +102,10 @@ def test_server_finds_the_former_values_of_rows_in_several_requests(
     monkeypatch.setattr("ledger.app.backend.remote._NAME_BYTES_PER_REQUEST", 100)  # Two names, and then the third.
     store, branch = remote.sandbox.store, remote.branch
     tags = {name: store.create("BuiltinTag", {"name": name}, branch=branch) for name in "abc"}
-    rows = [{"name": name, "description": f"serial {name}"} for name in tags]
-    mapping = [entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("description"), update_only=True)]
-    write_config(
-        remote.folder, {"tags": rows}, mapping, destination={"name": "infrahub", "settings": {"branch": branch}}
-    )
+    configuration = remote.folder / "config.yml"
+    document = yaml.safe_load(configuration.read_text())
+    document["schema_mapping"][0]["update_only"] = True
+    configuration.write_text(yaml.safe_dump(document))
     remote.sync()
     for name, node_id in tags.items():
         store.delete(node_id, branch=branch)
