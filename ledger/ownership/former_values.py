@@ -29,11 +29,11 @@ class RowName(NamedTuple):
 
 
 class FormerValue(NamedTuple):
-    """The last value that a source has stated in a field under a ``RowName``, if that was for another node.
+    """The last value that a source has stated in a field under a ``RowName``.
 
     Attributes:
         node_id: That of the ``RowName``.
-        former_id: The other node, which may not exist any more.
+        former_id: The node that it was for, which may not exist any more.
         kind, field: Their names at that time.
         claim: Has only this field. A peer that did not exist yet is named by the id of its create.
     """
@@ -48,55 +48,55 @@ class FormerValue(NamedTuple):
 ListFormerValues = Callable[[Sequence[RowName]], Awaitable[Sequence[FormerValue]]]
 
 
-class PlanSearch:
-    """Collects what some plans of a source have last stated under some names for other nodes.
+class FormerNode(NamedTuple):
+    """Another node that the row of ``node_id`` has described, with its kind at that time."""
 
-    Args:
-        names: What to search for.
-        namesakes: Pairs of the node of such a name, and another node that has had the same identity.
+    node_id: str
+    former_id: str
+    kind: str
+
+
+class PlanSearch:
+    """Collects what some plans of a source have last stated under some row keys for other nodes.
+
+    ``former_nodes`` has the nodes that those rows have in the history of ownership. A plan stores only the claims that
+    change, so it can link an address to such a port without naming the port's row.
     """
 
-    def __init__(self, names: Sequence[RowName], namesakes: Iterable[tuple[str, str]]) -> None:
-        self._members = {name.node_id: name.members for name in names}
+    def __init__(self, names: Iterable[RowName], former_nodes: Iterable[FormerNode]) -> None:
         self._nodes_by_row_key: dict[str, set[str]] = defaultdict(set)
-        for name in names:
-            if isinstance(name.name, str):
-                self._nodes_by_row_key[name.name].add(name.node_id)
-        self._nodes_by_namesake: dict[str, set[str]] = defaultdict(set)
-        for node_id, former_id in namesakes:
-            self._nodes_by_namesake[former_id].add(node_id)
-        self._latest: dict[tuple[str, ...], FormerValue] = {}  # By node, kind, field and, if there is one, member.
-
-    def list_values(self) -> list[FormerValue]:
-        """Return what has been found so far."""
-        return list(self._latest.values())
+        self._lists_by_member: dict[str, set[tuple[str, str]]] = defaultdict(set)  # Each is a node and a field.
+        for node_id, name, members in names:
+            if isinstance(name, str):
+                self._nodes_by_row_key[name].add(node_id)
+            for field, member_id in members:
+                self._lists_by_member[member_id].add((node_id, field))
+        self._former_kinds = {(node.node_id, node.former_id): node.kind for node in former_nodes}
+        self._last_values: dict[tuple[str, str, str], FormerValue] = {}  # By node, kind and field.
+        self._member_links: set[tuple[str, str]] = set()  # Each is a member and a node to which it was linked.
 
     def read_plan(self, claim_lines: Iterable[bytes]) -> None:
         """Search the claims file of a stored plan, which must be newer than those before it."""
-        linked_peers: dict[str, list[str]] = {}
-        matches = []
         for line in claim_lines:
             change = from_json(line)  # Very few lines match, so the others are not worth a model.
-            claim = change.get("claim", {})
-            if "links" in claim:
-                linked_peers[change["node"]] = list(claim["links"].values())
-            for node_id in self._find_successors(change["node"], claim.get("row_keys", ())):
-                matches.append((node_id, change["node"], change["kind"], Claim.model_validate(claim).stated))
+            target, claim = change["node"], change.get("claim") or {}
+            if target in self._lists_by_member:
+                self._member_links.update((target, peer_id) for peer_id in claim.get("links", {}).values())
+            for key in claim.get("row_keys", ()):
+                for node_id in self._nodes_by_row_key.get(key, set()) - {target}:
+                    self._add_claim(FormerNode(node_id, target, change["kind"]), Claim.model_validate(claim))
 
-        for node_id, former_id, kind, stated in matches:
-            for field in stated.all_fields:
-                value = FormerValue(node_id, former_id, kind, field, stated.select([field]))
-                self._latest[node_id, kind, field] = value
-            for field, member_id in self._members[node_id]:
-                if former_id in linked_peers.get(member_id, ()):
-                    value = FormerValue(node_id, former_id, kind, field, Claim(peers={field: [member_id]}))
-                    self._latest[node_id, kind, field, member_id] = value
+    def _add_claim(self, node: FormerNode, claim: Claim) -> None:
+        self._former_kinds[node.node_id, node.former_id] = node.kind
+        for field in claim.stated.all_fields:
+            self._last_values[node.node_id, node.kind, field] = FormerValue(*node, field, claim.select([field]))
 
-    def _find_successors(self, former_id: str, row_keys: Sequence[str]) -> set[str]:
-        """Return the other nodes that now have the rows which a plan had for one node."""
-        if not row_keys:
-            return set()
-        node_ids = set(self._nodes_by_namesake.get(former_id, ()))
-        for key in row_keys:
-            node_ids.update(self._nodes_by_row_key.get(key, ()))
-        return node_ids - {former_id}
+    def list_values(self) -> list[FormerValue]:
+        """Return what has been found so far."""
+        values = list(self._last_values.values())
+        for member_id, former_id in sorted(self._member_links):
+            for node_id, field in sorted(self._lists_by_member[member_id]):
+                kind = self._former_kinds.get((node_id, former_id))
+                if kind is not None:
+                    values.append(FormerValue(node_id, former_id, kind, field, Claim(peers={field: [member_id]})))
+        return values

@@ -41,7 +41,7 @@ from ledger.ownership.choices import Choice, ChoiceVerdict
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.releases import add_values, select_standing, subtract_values
 from ledger.plan.canonical import Identity, canonical_json_text, same_bytes
-from ledger.plan.claims import Claim, OwnedValue, Restoration, hash_value, rename_keys
+from ledger.plan.claims import Claim, OwnedValue, Restoration, hash_value, keep_hashes, rename_keys
 from ledger.plan.kinds import KindRenames
 from ledger.plan.manifest import DriftPolicies
 from ledger.plan.values import is_blank, omit_blanks
@@ -656,8 +656,12 @@ class ObjectOwnership(BaseModel):
         for field, owner in list(self.owners.items()):
             if self.claims[owner].get(field) is None:
                 self._hand_over(field, self.claims[owner], precedence)
-        remaining = {source: claim.drop_if_empty() for source, claim in self.claims.items()}
-        self.claims = {source: claim for source, claim in remaining.items() if claim is not None}
+        for source, claim in list(self.claims.items()):
+            remaining = keep_hashes(claim.unmapped) if claim.is_empty else claim
+            if remaining is None:
+                del self.claims[source]
+            else:
+                self.claims[source] = remaining
         for field, choice in self.choices.items():
             is_peer_removed = isinstance(choice.value, str) and choice.value in removed
             self._set_choice(field, None if is_peer_removed else choice)

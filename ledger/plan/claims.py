@@ -85,11 +85,10 @@ class Claim(StrictModel):
         """Whether the claim says nothing about its object."""
         return self == Claim(update_only=self.update_only, unstated=self.unstated, unmapped=self.unmapped)
 
-    def drop_if_empty(self) -> Claim | None:
-        """Return this claim, unless it says nothing. Then only its ``unmapped`` hashes stay, which block no delete."""
-        if not self.is_empty:
-            return self
-        return Claim(update_only=True, unmapped=self.unmapped) if self.unmapped else None
+    @property
+    def has_only_hashes(self) -> bool:
+        """Whether the claim is what :func:`keep_hashes` leaves."""
+        return self.update_only and bool(self.unmapped) and self.is_empty
 
     def get(self, field: str) -> Any:
         """Return the asserted value or peer of a field, or None."""
@@ -154,6 +153,11 @@ class Claim(StrictModel):
 def hash_value(value: Any) -> str:
     """Return 16 hex digits by which to recognise a value that later plans should no longer carry."""
     return hashlib.sha256(canonical_json_bytes(value)).hexdigest()[:16]
+
+
+def keep_hashes(unmapped: dict[str, str]) -> Claim | None:
+    """Return what remains of a claim that says nothing any more: its hashes, in a claim that blocks no delete."""
+    return Claim(update_only=True, unmapped=unmapped) if unmapped else None
 
 
 def rename_keys(values: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, Any]:

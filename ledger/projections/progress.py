@@ -32,7 +32,7 @@ from typing import Any, NamedTuple
 
 from ledger.database.connections import Session
 from ledger.events.catalog import RUN_END_KINDS, EventKind
-from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.claims import Claim, ClaimChange, keep_hashes
 from ledger.plan.model import NODE_ID, PlannedOperation, is_placeholder
 from ledger.projections.page import Transaction
 from ledger.projections.plan_lines import iter_operations
@@ -310,7 +310,7 @@ def build_claim(run: RunProgress, change: ClaimChange, previous: Claim) -> Claim
     )
     claim = claim.with_unstated((set(planned.unstated) - waiting) | (set(previous.unstated) & waiting))
     if waiting and claim.is_empty:  # All that it claims is waiting.
-        return ClaimInForce(claim.drop_if_empty(), [])
+        return ClaimInForce(keep_hashes(claim.unmapped), [])
 
     forced = []
     for name in (*change.forced, *change.replaced):

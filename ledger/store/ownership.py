@@ -18,7 +18,7 @@ from ledger.infrahub.nodes import iter_batches
 from ledger.lifecycle.transfers import RecordedTransfer, TransferHistory
 from ledger.ownership.choices import ChoiceVerdict
 from ledger.ownership.field_history import FieldHistory
-from ledger.ownership.former_values import FormerValue, PlanSearch, RowName
+from ledger.ownership.former_values import FormerNode, FormerValue, PlanSearch, RowName
 from ledger.ownership.rules import Conflict, ConflictStatus, ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim
@@ -185,8 +185,11 @@ class OwnershipQueries(Projector, BindingQueries):
         plans = await self._session.fetch_all("unapplied_plans", binding_ids, sources)
         if not plans:
             return []
-        rows = await self._session.fetch_all("namesakes", binding_ids, sorted({name.node_id for name in names}))
-        search = PlanSearch(names, [(node_id, former_id) for node_id, former_id in rows])
+        former_nodes = []
+        for batch in iter_batches([name for name in names if name.members], _NAMES_PER_QUERY):
+            rows = await self._session.fetch_all("former_nodes", binding_ids, sources, json.dumps(batch))
+            former_nodes += [FormerNode(*row) for row in rows]
+        search = PlanSearch(names, former_nodes)
         for (checksum,) in plans:
             claims: str = await self._session.fetch_value("plan_claims", checksum)
             await asyncio.to_thread(search.read_plan, claims.encode().splitlines())

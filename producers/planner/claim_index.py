@@ -47,6 +47,7 @@ class ClaimIndex:
     Attributes:
         drift_policies: The recorded ``on_drift`` settings, by source.
         own: The nodes on which this source has a claim.
+        unmapped: The nodes on which it has only hashes of former values. Those count for no other attribute.
         shared: The nodes on which another source has a claim, whether or not this one has one too.
         released: The nodes on which this source has released a value.
         unstated_by_others: The nodes on which another source has released a value, or is silent about one.
@@ -68,6 +69,7 @@ class ClaimIndex:
         self.drift_policies = ownership.drift_policies
         self.precedence = resolve_precedence(ownership.precedence, mapping.schema)
         self.own: set[str] = set()
+        self.unmapped: set[str] = set()
         self.shared: set[str] = set()
         self.released: set[str] = set()
         self.unstated_by_others: set[str] = set()
@@ -144,7 +146,7 @@ class ClaimIndex:
 
     def get_own_claim(self, node_id: str) -> Claim | None:
         """Return the claim of this source on a node."""
-        state = self.get(node_id) if node_id in self.own else None
+        state = self.get(node_id) if node_id in self.own or node_id in self.unmapped else None
         return None if state is None else state.claims[self.source]
 
     def is_mapped(self, node_id: str) -> bool:
@@ -326,7 +328,10 @@ class ClaimIndex:
         if state.has_blanks:
             self.with_blanks[node_id] = state.kind
         for source, claim in state.claims.items():
-            if source == self.source:
+            if claim.has_only_hashes:
+                if source == self.source:
+                    self.unmapped.add(node_id)
+            elif source == self.source:
                 self._add_own_claim(node_id, claim)
                 if claim.rows and state.former_ids and not state.former_identities:
                     self.recreated.add(node_id)

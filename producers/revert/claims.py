@@ -16,7 +16,7 @@ from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership.releases import add_values, select_standing, subtract_values
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.canonical import same_bytes
-from ledger.plan.claims import Claim, ClaimChange, FoundValues, Restoration, merge_claims
+from ledger.plan.claims import Claim, ClaimChange, FoundValues, Restoration, keep_hashes, merge_claims
 from ledger.plan.coverage import FieldConflict
 from ledger.plan.describe import is_reference
 from ledger.plan.ids import TargetId
@@ -212,7 +212,7 @@ def _build_change(
     return ClaimChange(
         kind=node.kind,
         node=TargetId(target),
-        claim=claim.drop_if_empty(),
+        claim=keep_hashes(claim.unmapped) if claim.is_empty else claim,
         forced=forced,
         contested=contested,
         restore=restoration,

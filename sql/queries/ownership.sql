@@ -210,17 +210,18 @@ where a.binding_id = any($1::bigint[]) and a.source = any($2::text[])
 group by a.plan_checksum
 order by max(a.stored_at);
 
--- name: namesakes
--- For each of the nodes $2, the other nodes that have had its present identity in the bindings $1.
-select distinct n.node_id, other.node_id as former_id
-from unnest($2::text[]) wanted (node_id)
+-- name: former_nodes
+-- For each node and name in $3, the other nodes that rows have described under that name. See former_values.
+select distinct item ->> 0 as node_id, o.node_id as former_id, o.kind
+from jsonb_array_elements($3::text::jsonb) item
 cross join lateral (
-    select node_id, object_key from ledger.node where binding_id = any($1::bigint[]) and node_id = wanted.node_id offset 0
-) n
-cross join lateral (
-    select node_id from ledger.node_name where binding_id = any($1::bigint[]) and object_key = n.object_key offset 0
-) other
-where other.node_id <> n.node_id;
+    select binding_id, node_id, kind, claims from ledger.ownership
+    where claims::text like '%"row_keys":%'
+      and jsonb_path_query_array(claims::jsonb, '$.*.row_keys[*]')
+          || jsonb_path_query_array(claims::jsonb, '$.*.identity') @> jsonb_build_array(item -> 1)
+    offset 0  -- This keeps the lookup on ownership_by_row_name.
+) o
+where o.binding_id = any($1::bigint[]) and o.node_id <> item ->> 0 and o.claims::jsonb ?| $2::text[];
 
 -- name: runs_without_claims
 -- The runs of binding $1, and of its merged branches, whose plans were made without knowledge of ownership.

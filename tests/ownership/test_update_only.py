@@ -575,17 +575,23 @@ async def test_value_that_was_only_requested_is_held_until_the_row_has_had_anoth
     for row in ({"name": "SW1", "serial": "F1"}, {"name": "SW1", "note": "no serial this time"}):
         await team.lab.pipeline.request_approval(await team.plan("sheet", [row], [HOSTS]))
     await team.sync_netbox(*REPLACED)
-    for spelling in ("SW1", "sw1.corp.example"):
-        plan = await team.plan("sheet", [{"name": spelling, "serial": "F1"}], [HOSTS])
-        assert list_held(plan) == [("LabHost", "reassigned_ids")]
+    # What the old device's own row asks for neither hides the former value, nor counts as one.
+    old_row = {"name": "sw1-old", "serial": "F9"}
+    await team.lab.pipeline.request_approval(await team.plan("sheet", [old_row], [HOSTS]))
+    plan = await team.plan("sheet", [{"name": "SW1", "serial": "F1"}], [HOSTS])
+    assert list_held(plan) == [("LabHost", "reassigned_ids")]
 
     for serial in ("F9", "", "F1"):
         await team.sync_sheet({"name": "SW1", "serial": serial})
     assert team.read("serial")["sw1"] == "F1"
 
 
-@pytest.mark.parametrize("address_exists", ["before", "since", "not yet"])
-async def test_address_that_was_only_requested_is_held_for_the_next_port(team: AssetTeam, address_exists: str) -> None:
+@pytest.mark.parametrize(
+    ("address_exists", "is_port_claimed"), [("before", True), ("since", False), ("not yet", False)]
+)
+async def test_address_that_was_only_requested_is_held_for_the_next_port(
+    team: AssetTeam, address_exists: str, is_port_claimed: bool
+) -> None:
     addresses = entry("LabLease", "leases", ["name"], mapped("name"))
     leases = mapped("leases", reference="LabLease")
     ports = enrich("LabPort", ["host", "name"], NESTED_HOST, PORT_NAME, leases, for_each="ports")
@@ -597,6 +603,8 @@ async def test_address_that_was_only_requested_is_held_for_the_next_port(team: A
         }
         return await team.plan("sheet", tables, [addresses, HOSTS, ports])
 
+    if is_port_claimed:  # The request then changes only the claim on the address.
+        await team.sync_sheet({"name": "sw1", "ports": [{"name": "Gi0/1", "leases": []}]}, mapping=[HOSTS, ports])
     if address_exists == "before":
         team.lab.pipeline.add("LabLease", name="ip1")
     await team.lab.pipeline.request_approval(await plan("ip1"))

@@ -51,7 +51,8 @@ def build_claim_changes(
     unseen = _find_unseen_nodes(context)  # The merge of this branch must not release them.
     # A person may have removed a released value, in a field that no other source reads.
     released = sorted((claims.released - claims.dropped) & context.destination.nodes.keys())
-    objects = dict.fromkeys([*planned.list_objects(), *claims.own, *released])
+    unmapped = sorted(claims.unmapped & context.destination.nodes.keys())
+    objects = dict.fromkeys([*planned.list_objects(), *claims.own, *released, *unmapped])
     changes = []
     for object_id in objects:
         if object_id in unseen:

@@ -28,7 +28,7 @@ from ledger.lifecycle.scopes import Scope
 from ledger.ownership.releases import select_standing, subtract_values
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.changes import Change, PlanContent
-from ledger.plan.claims import Claim, ClaimChange, hash_value
+from ledger.plan.claims import Claim, ClaimChange, hash_value, keep_hashes
 from ledger.plan.describe import format_object
 from ledger.plan.model import collect_removed
 from ledger.plan.report import MAX_EXAMPLES
@@ -120,7 +120,7 @@ class SilenceFinder:
             return claim if unmapped == claim.unmapped else claim.model_copy(update={"unmapped": unmapped})
         if state.kind not in self._claimable_kinds:
             return None
-        return Claim(unmapped=unmapped).drop_if_empty()
+        return keep_hashes(unmapped)
 
     @cached_property
     def _claimable_kinds(self) -> set[str]:
