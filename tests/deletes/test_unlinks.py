@@ -17,6 +17,7 @@ from tests.support.harness.cli import CommandLine
 from tests.support.harness.network import CABLE, POWER, Network, cli, get_request, net
 from tests.support.ledgers.clock import LedgerClock
 from tests.support.plans.artifacts import read_coverage
+from tests.support.plans.planning import mapped
 
 __all__ = ["cli", "net"]
 slow = pytest.mark.slow
@@ -69,6 +70,19 @@ async def test_pass_by_hand_leaves_the_links_to_a_schedule_that_prunes(net: Netw
     await forget_sync(net.context, schedule.name)
     await net.sync(PlanOptions())
     assert net.read()["ip"]["port"] == []
+
+
+@slow
+async def test_pass_by_hand_leaves_the_links_to_a_schedule_that_has_never_run(net: Network) -> None:
+    before = net.read()
+    net.delete("sw1", hold=False)
+    path = net.write()
+    for prune, ports in (("true", before["ip"]["port"]), ("false", [])):
+        settings = f'[[sync]]\nconfig_file = "{path.name}"\nschedule = "@daily"\nprune = {prune}\n'
+        (net.cli.folder / "apply-ledger.toml").write_text(settings)
+        for _ in range(2):
+            net.cli.expect(ExitCode.DONE, "sync", "--yes", "--config-file", str(path))
+            assert net.read()["ip"]["port"] == ports
 
 
 @slow
@@ -178,6 +192,48 @@ async def test_rejection_of_a_widely_used_tag_spares_edits_and_ends_when_the_tag
     approval = (await net.app.get_run(get_request(request))).approval
     assert approval is not None
     assert approval.state == "withdrawn"
+
+
+@slow
+async def test_rejected_delete_of_a_role_does_not_decide_about_a_switch_that_has_it(net: Network) -> None:
+    net.port_links.append(mapped("role", reference="LabTag"))
+    net.rows["sw1:1"]["role"] = "spare"
+    await net.sync()
+    net.delete("spare")
+    await net.reject(await net.sync())
+
+    net.delete("sw1")
+    await net.approve(await net.sync())
+
+    assert net.read().keys() & {"sw1", "spare"} == {"spare"}
+    assert await net.list_drift() == []
+
+
+@slow
+@pytest.mark.parametrize("spared", ["sw1", "sw1:1"])
+async def test_address_is_spared_with_its_port(net: Network, spared: str) -> None:
+    before = net.read()
+    net.delete(spared, "ip")
+    await net.reject(await net.sync(), spared)
+
+    assert (await net.sync()).held_run is None
+    assert net.read() == before
+
+
+@slow
+async def test_new_port_is_rejected_only_for_as_long_as_it_has_the_rejected_cable(net: Network) -> None:
+    old_cable = net.rows["c1"]
+    net.delete("c1")
+    net.add("ports", "sw3:2", device="sw3")
+    net.add("cables", "c3", label="patch", ends=["sw1:1", "sw3:2"], unmapped_ends=[])
+    await net.reject(await net.sync())
+    assert (await net.sync()).held_run is None
+    assert net.read()["sw1:1"]["cable"] == [CABLE]
+
+    net.delete("c3", hold=False)
+    net.rows["c1"] = old_cable
+    await net.sync()
+    assert net.read()["sw3"]["ports"] == ["sw3:1", "sw3:2"]
 
 
 @slow
@@ -390,6 +446,22 @@ async def test_links_share_the_problem_of_a_blocked_delete(net: Network) -> None
     net.cli.sandbox.store.update(by_hand, {"port": None})
     await net.sync()
     assert {"sw1", CABLE}.isdisjoint(net.read())
+
+
+@slow
+async def test_switch_that_cannot_be_deleted_keeps_its_dropped_address(net: Network) -> None:
+    net.add("addresses", "ip2", port="sw2:1")
+    await net.sync()
+    by_hand = net.cli.sandbox.store.create("LabPort", {"name": "by hand", "device": net.find("sw1")})
+    before = net.read()
+    net.delete("sw1", "ip", hold=False)
+    for _ in range(2):
+        assert len((await net.sync()).plan.findings) == 1
+        assert net.read() == before
+
+    net.cli.sandbox.store.delete(by_hand)
+    await net.sync()
+    assert {"sw1", "ip"}.isdisjoint(net.read())
 
 
 @slow

@@ -83,6 +83,13 @@ class ResolvedSource:
         """Whether it declares its objects, and has no configuration."""
         return isinstance(self.content, Path)
 
+    def has_pruning_schedule(self, settings: Settings) -> bool:
+        """Return whether a ``[[sync]]`` prunes with this file. The ledger knows that only once a worker has started."""
+        if isinstance(self.content, Path):
+            return False
+        paths = [entry.config_file.resolve() for entry in settings.sync if entry.prune and entry.config_file]
+        return self.content.path.resolve() in paths
+
     def build_infrahub_settings(self, settings: Settings) -> InfrahubSettings:
         """Return the settings for reading the destination. The token in the sync's file serves if there is no other."""
         token = None

@@ -156,7 +156,8 @@ async def read_ledger_state(
     state = await backend.read_state(source.destination, query, infrahub, apply_here=apply_here)
     warn_about_misspelt_source(context, source.name, state.ownership)
     list_former_values = partial(backend.list_former_values, source.destination.binding, query.branch.base, source.name)
-    return replace(state, list_former_values=list_former_values)
+    has_pruning_schedule = state.has_pruning_schedule or source.has_pruning_schedule(context.settings)
+    return replace(state, list_former_values=list_former_values, has_pruning_schedule=has_pruning_schedule)
 
 
 async def run_planner(context: Context, source: ResolvedSource, request: PlanRequest) -> Plan:

@@ -250,6 +250,7 @@ class Shortcut:
             settings = source.content.config.destination.settings
             lineage = expand_variables({role: settings.get(role) for role in ("source", "owner")}, os.environ)
             parts += [source.content.path, source.content.config_version, lineage]
+            parts.append(source.has_pruning_schedule(self.context.settings))
         return _hash(parts, salt=source.name)
 
     async def _find_change(

@@ -15,7 +15,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 
-from ledger.infrahub.cascades import DeleteGraph, Link
+from ledger.infrahub.cascades import DeleteGraph, Link, iter_links
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_operation_id, identity_bytes
 from ledger.plan.ids import NodeId
@@ -273,28 +273,49 @@ def _join_blockers(blockers: Sequence[str]) -> str:
 def _include_inner_roots(
     graph: DeleteGraph, cascades: Mapping[str, Cascade], blocked: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return some blocked roots together with the roots in their cascades, because a blocked object stays whole."""
+    """Return some blocked roots together with the roots that are their parts, because a blocked object stays whole."""
+    parts = find_parts(graph, cascades)
     reasons: dict[str, str] = {}
     for root, reason in blocked.items():
         reasons[root] = reason
-        for member in cascades[root]:
-            if member in cascades:
-                reasons.setdefault(member, f"it is part of {graph.get_label(root)}, which cannot be deleted")
+        for part in parts[root]:
+            reasons.setdefault(part, f"it is part of {graph.get_label(root)}, which cannot be deleted")
     return reasons
 
 
+def find_parts(graph: DeleteGraph, roots: Collection[str]) -> dict[str, list[str]]:
+    """Return for each root the others that are in its cascade, or are assigned to a member as an address is."""
+    members = {root: graph.get_cascade(root)[1:] for root in roots}
+    in_cascades = set().union(*members.values())
+    assigned = defaultdict(list)  # By the node to which they are assigned.
+    for item in graph.get_objects(roots):
+        if members[item.id] or item.id in in_cascades:  # A device and its ports are no part of a rack or a VLAN.
+            continue
+        for link in iter_links(item):
+            end = graph.get_relationship(link)
+            if end.cardinality == "one" and end.optional:
+                assigned[link.peer.id].append(item.id)
+
+    parts: dict[str, list[str]] = {}
+    for root in roots:
+        parts[root] = [member for member in members[root] if member in members]
+        for member in members[root]:
+            parts[root] += assigned[member]
+    return parts
+
+
 def find_outer_causes(graph: DeleteGraph, blocked: Collection[str]) -> dict[str, RootCause]:
-    """Return the cause of the outermost delete for each blocked root that is in the cascade of another.
+    """Return the cause of the outermost delete for each blocked root that is a part of another.
 
     A blocked device is thus one problem, and not a second one for its interfaces.
     """
     causes: dict[str, RootCause] = {}
-    for root, *members in sorted(map(graph.get_cascade, blocked), key=len, reverse=True):
+    parts = find_parts(graph, blocked)
+    for root in sorted(parts, key=lambda root: len(parts[root]), reverse=True):
         if root in causes:
             continue
-        for member in members:
-            if member in blocked:
-                causes.setdefault(member, get_blocked_delete_cause(graph.objects[root].kind))
+        for part in parts[root]:
+            causes.setdefault(part, get_blocked_delete_cause(graph.objects[root].kind))
     return causes
 
 

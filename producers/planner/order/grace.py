@@ -21,7 +21,7 @@ from ledger.plan.coverage import AFTER_RELEASE
 from ledger.plan.grace import compute_due_date, format_due_date
 from ledger.plan.ids import TargetId
 from producers.planner.model import Need, PlanningContext
-from producers.planner.order.deletes import DeletePlan
+from producers.planner.order.deletes import DeletePlan, find_parts
 
 DueDates = Mapping[str, str]
 """The due date of each of some nodes, by node id."""
@@ -58,7 +58,8 @@ def inherit_due_dates(graph: DeleteGraph, plan: DeletePlan, in_grace: DueDates) 
     for root, blockers in plan.blockers.items():
         for blocker in blockers:
             blocks[blocker].add(root)
-        blocks[root].update(plan.blocked.keys() & graph.get_cascade(root))  # A blocked object stays whole.
+    for root, parts in find_parts(graph, plan.blocked).items():
+        blocks[root].update(parts)  # A blocked object stays whole.
 
     dates: dict[str, str] = {}
     for node_id in sorted(in_grace, key=in_grace.__getitem__, reverse=True):

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from ledger.infrahub.cascades import DeleteGraph
+from ledger.infrahub.cascades import DeleteGraph, iter_links
 from ledger.plan.canonical import identity_bytes
 from ledger.plan.changes import PlanContent, join_records
 from ledger.plan.claims import Claim
@@ -84,6 +84,7 @@ def _iter_link_needs(context: PlanningContext, content: PlanContent, relinks: se
     """
     created = {change.target for change in content.changes if change.action == "create"}
     removed = collect_removed(content.deletes)
+    undecided = _find_undecided_links(context, content)
     for change in content.changes:
         if change.claim is None:
             continue
@@ -96,12 +97,31 @@ def _iter_link_needs(context: PlanningContext, content: PlanContent, relinks: se
             is_written_by_peer = _Relink(writer=peer, peer=change.target) in relinks
             is_written_by_itself = _Relink(writer=change.target, peer=peer) in relinks
             is_lost_with_peer = peer in removed and not is_written_by_itself  # Only the peer's delete ends the link.
-            if is_written_by_peer or is_lost_with_peer:
+            if is_written_by_peer or (is_lost_with_peer and (change.target, peer) not in undecided):
                 yield Need(dependant=change.target, needed=peer)
             # The peer may write the link only once it is taken over. Nor may a cable lose a port that the source
             # still claims, as it does while a guard doubts that the port's row is gone.
             if is_written_by_peer and (change.claim.contested or is_let_go):
                 yield Need(dependant=peer, needed=change.target)
+
+
+def _find_undecided_links(context: PlanningContext, content: PlanContent) -> set[tuple[str, str]]:
+    """Return the optional links from a deleted node to one whose delete was rejected without it, as pairs of ids.
+
+    Whoever has rejected the delete of a VLAN has decided nothing about a switch that uses it, and is dropped later.
+    """
+    spared_with = {held.target: set(held.dependent_deletes) for held in context.ledger.rejected if held.change.cascade}
+    links: set[tuple[str, str]] = set()
+    if not spared_with:
+        return links
+    for delete in content.deletes:
+        for member in delete.cascade or ():
+            for link in iter_links(member):
+                spared = spared_with.get(TargetId(link.peer.id))
+                is_later = spared is not None and delete.target not in spared
+                if is_later and context.schema.kinds[member.kind].relationships[link.field].optional:
+                    links.add((member.id, link.peer.id))
+    return links
 
 
 def _list_changed_peers(claim: Claim | None, previous: Claim | None) -> set[TargetId]:

@@ -32,6 +32,7 @@ class Network:
         self.config: dict[str, Any] = {"track_renames": True}
         self.lists_ports = False
         self.port_key = ["name"]
+        self.port_links = [mapped("device", reference="LabDevice")]
         self.rows: dict[str, dict[str, Any]] = {}
         for name in ("old", "new", "spare"):
             self.add("tags", name)
@@ -78,7 +79,7 @@ class Network:
         mapping = [
             entry("LabTag", "tags", ["name"], name, filters=config.pop("filters", [])),
             entry("LabDevice", "devices", ["name"], name, note, mapped("tags", reference="LabTag"), *ports),
-            entry("LabPort", "ports", self.port_key, name, mapped("device", reference="LabDevice")),
+            entry("LabPort", "ports", self.port_key, name, *self.port_links),
             entry("LabAddress", "addresses", ["name"], name, note, port),
             entry("LabCable", "cables", ["name"], name | {"qualify": True}, note, ends, transforms=[CABLE_NAME]),
         ]
@@ -122,7 +123,11 @@ def cli(tmp_path: Path, cli_database: Path) -> Iterator[CommandLine]:
             relationship("tags", "LabTag", "tag", cardinality="many"),
             relationship("ports", "LabPort", "port", cardinality="many", on_delete="cascade"),
         ],
-        "Port": [relationship("device", "LabDevice", "port", optional=False), relationship("cable", "LabCable", "end")],
+        "Port": [
+            relationship("device", "LabDevice", "port", optional=False),
+            relationship("cable", "LabCable", "end"),
+            relationship("role", "LabTag", "role"),
+        ],
         "Address": [relationship("port", "LabPort", "address")],
         "Cable": [relationship("ends", "LabPort", "end", cardinality="many")],
     }
