@@ -75,13 +75,27 @@ class UnconfirmedValue(View):
 async def describe_unconfirmed(
     ledger: Ledger, binding_id: int, objects: Mapping[str, ObjectOwnership], nodes: Mapping[str, Node], at: int
 ) -> dict[str, list[UnconfirmedValue]]:
-    """Return the unconfirmed values of some objects at a position, by node id. ``nodes`` has their peers by id."""
+    """Return the unconfirmed values of some objects at a position, by node id. ``nodes`` has their peers by id.
+
+    An orphan is reported as a whole, so a single link to one is left out if its source has dropped that orphan. The
+    ``connector`` of a port is an example, once the cable's row is gone. ``count_unconfirmed_values`` counts alike.
+    """
+    unconfirmed = {node_id: owned.collect_unconfirmed() for node_id, owned in objects.items()}
+    linked_ids: set[str] = set()
+    for by_source in unconfirmed.values():
+        for claim in by_source.values():
+            linked_ids.update(claim.links.values())
+    linked = await ledger.read_ownership_at(binding_id, at, linked_ids)
+    dropped_by = {peer_id: set(peer.dropped_rows) for peer_id, peer in linked.items() if peer.orphan_of}
+
     times = await ledger.read_unconfirmed_times(binding_id, objects.keys(), at)
     described = {}
-    for node_id, owned in objects.items():
+    for node_id, by_source in unconfirmed.items():
         values = []
-        for source, claim in owned.collect_unconfirmed().items():
+        for source, claim in by_source.items():
             for field in claim.all_fields:
+                if field in claim.links and source in dropped_by.get(claim.links[field], ()):
+                    continue
                 value, peer_ids = _describe_value(claim, field, nodes)
                 masked, since = mask_value(field, value), times.get((node_id, field))
                 values.append(

@@ -25,6 +25,7 @@ from ledger.lifecycle.retries import MIN_REPEATS, Attempts, FailedWrite, Unstabl
 from ledger.lifecycle.run import Run
 from ledger.plan.grace import GraceSummary
 from ledger.plan.report import Omissions, Problem
+from ledger.projections.branches import read_base
 from ledger.projections.plan_lines import parse_operation
 from ledger.projections.run_tables import decode_run, encode_runs
 from ledger.store.proposals import ProposalQueries
@@ -229,8 +230,12 @@ class SyncQueries(RunQueries, ProposalQueries):
                 sources[row["binding_id"]].add(row["source"])
 
         runs = {binding_id: await self._find_notable_runs(binding_id, names) for binding_id, names in sources.items()}
-        counts = await self._session.fetch_all("count_unconfirmed_values", list(sources))
-        unconfirmed = {(binding_id, source): number for binding_id, source, number in counts}
+        unconfirmed = {}
+        for binding_id in sources:
+            base = await read_base(self._session, binding_id)
+            base_id = base.binding_id if base else None
+            for source, number in await self._session.fetch_all("count_unconfirmed_values", binding_id, base_id):
+                unconfirmed[binding_id, source] = number
         freezes = {freeze.binding_id: freeze for freeze in await self.list_freezes()}
         statuses = []
         for row in rows:

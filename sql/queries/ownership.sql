@@ -323,13 +323,21 @@ last_change as (
 select field from last_change where coalesce(loser -> 'values' -> field, loser -> 'links' -> field) is not null;
 
 -- name: count_unconfirmed_values
--- The number of fields with an unconfirmed value in the bindings $1, by binding and source.
-select o.binding_id, s.source, count(*) as number
+-- The number of fields with an unconfirmed value in binding $1, by source. If that is a branch, $2 is its base.
+-- As in describe_unconfirmed, a single link does not count if its peer is an orphan that the source has dropped.
+select s.source, count(*) as number
 from ledger.ownership o
 cross join json_each(o.unconfirmed) f
 cross join json_array_elements_text(f.value) s (source)
-where o.binding_id = any($1::bigint[]) and o.to_position is null and o.unconfirmed::text <> '{}'
-group by 1, 2;
+left join lateral (
+    select orphan_of, dropped_rows from ledger.ownership
+    where binding_id in ($1, $2) and to_position is null
+      and node_id = coalesce(o.released -> s.source -> 'links' ->> f.key, o.claims -> s.source -> 'links' ->> f.key)
+    order by binding_id = $1 desc limit 1
+) peer on true
+where o.binding_id = $1 and o.to_position is null and o.unconfirmed::text <> '{}'
+  and (peer.orphan_of is null or peer.dropped_rows -> s.source is null)
+group by 1;
 
 -- name: nodes_with_unconfirmed_values
 select node_id from ledger.ownership

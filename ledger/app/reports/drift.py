@@ -50,6 +50,7 @@ from ledger.infrahub.nodes import (
 from ledger.infrahub.reader import InfrahubReader
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.ownership.baseline import Baseline
+from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.coverage import EditAuthor
 from ledger.plan.derived import is_query_membership
@@ -143,6 +144,7 @@ async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, ki
     # Read all kinds even if only one is compared, because a link can have its baseline on either end.
     objects = await _read_objects(ledger, row.id, schema)
     lookup = NodeLookup(reader, schema)
+    await _forget_deleted_orphans(objects, lookup, schema)
     unclaimed = _UnclaimedWrites(await ledger.find_runs_without_claims(row.id), lookup)
     await unclaimed.resolve_peers(objects.values())
     links = await asyncio.to_thread(_collect_links, objects, unclaimed, schema)
@@ -242,6 +244,7 @@ class _KnownObject:
         owners: The owning source of each field that has one.
         claimants: The sources that map the object.
         orphan_of: The last one that did, if none does now.
+        unstated_peers: The peers in its baselines to which no source states a link.
     """
 
     id: str
@@ -253,6 +256,7 @@ class _KnownObject:
     owners: dict[str, str]
     claimants: list[str]
     orphan_of: str | None
+    unstated_peers: list[str]
 
     @property
     def reference(self) -> dict[str, Any]:
@@ -296,8 +300,36 @@ async def _read_objects(ledger: Ledger, binding_id: int, schema: DestinationSche
                 owners=owned.owners,
                 claimants=owned.claimants,
                 orphan_of=owned.orphan_of,
+                unstated_peers=_list_unstated_peers(owned),
             )
     return objects
+
+
+def _list_unstated_peers(owned: ObjectOwnership) -> list[str]:
+    peer_ids = set(owned.baseline_overrides.list_peers())
+    for claim in owned.claims.values():
+        peer_ids.difference_update(claim.stated.list_peers())
+    return sorted(peer_ids)
+
+
+async def _forget_deleted_orphans(
+    objects: dict[str, _KnownObject], lookup: NodeLookup, schema: DestinationSchema
+) -> None:
+    """Drop the baselines of the orphans that a person has deleted, and the links to them that no source states.
+
+    The source and the destination agree about such an object, so no run will record its delete.
+    """
+    orphans = [item for item in objects.values() if item.orphan_of and schema.node(item.kind)]
+    deleted_ids = {item.id for item in orphans}
+    for batch in iter_batches(orphans, _BATCH_SIZE):
+        existing = await lookup.read((item.kind, item.id, ()) for item in batch)
+        deleted_ids.difference_update(existing)
+
+    for item in objects.values():
+        if item.id in deleted_ids:
+            objects[item.id] = replace(item, baseline=Baseline(), writes={}, fields=[])
+        elif lost_peers := deleted_ids.intersection(item.unstated_peers):
+            item.baseline.unlink(lost_peers)
 
 
 def _list_compared_fields(baseline: Baseline, writes: Mapping[str, FieldWrite], *, is_in_base: bool) -> list[str]:
