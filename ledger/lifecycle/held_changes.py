@@ -8,7 +8,6 @@ also recognises one that overlaps it, such as the same serial along with a new d
 from __future__ import annotations
 
 import hashlib
-from collections import defaultdict
 from collections.abc import Collection, Container, Sequence, Set
 from dataclasses import dataclass
 
@@ -56,17 +55,12 @@ class HeldChange:
         hold: Why it was held. None if it has no hold of its own, and only needs another held change.
         forced: The nodes and fields that it takes with ``--force-conflicts``. A link can be owned at its far end, so a
             change of links has all those of its request.
-        dependent_deletes: The deletes in its request that need it.
-        waits_for_link: Whether it is a create that needs its request only for a link that the peer writes, as a new
-            port does for its cable.
     """
 
     change: Change
     approval: Approval
     hold: Hold | None
     forced: Set[tuple[TargetId, str]]
-    dependent_deletes: Sequence[TargetId]
-    waits_for_link: bool
 
     @property
     def target(self) -> TargetId:
@@ -166,13 +160,10 @@ class HeldChange:
         return [name for name in line.undone_edits if name in line.differences]
 
     @property
-    def is_bystander(self) -> bool:
-        """Whether it has only waited for a rejected link, or repair of an edit. Nobody has said no to it."""
-        is_own_decision = self.hold is not None or self.is_picked_out or self.change.action == "delete"
-        is_closed_proposal = not self.approval.request.holds
-        if not self.is_rejected or is_own_decision or is_closed_proposal or self.keeps_edit:
-            return False
-        return self.approval.is_about_edits or self.waits_for_link
+    def follows_kept_edit(self) -> bool:
+        """Whether it has only waited for the repair of an edit that was then kept. Nobody has said no to it."""
+        is_bystander = self.hold is None and not self.is_picked_out and self.change.action != "delete"
+        return self.is_rejected and is_bystander and self.approval.is_about_edits and not self.keeps_edit
 
     def list_spared_nodes(self, unlinking: Container[str]) -> Sequence[TargetId]:
         """Return the targets that a plan may not delete while this change is rejected.
@@ -188,7 +179,7 @@ class HeldChange:
 
     def overlaps(self, later: Change) -> bool:
         """Return whether both create the object, both delete it, or both give some field the same new value."""
-        if later.action != self.change.action or self.is_bystander:
+        if later.action != self.change.action or self.follows_kept_edit:
             return False
         if later.action != "update":
             return True
@@ -228,12 +219,6 @@ class HeldChange:
 def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldChange]:
     """Return all writes of a request's plan."""
     all_forced = {(change.target, name) for change in artifact.content.changes for name in change.forced_by_option}
-    dependent_deletes = defaultdict(list)
-    for change in artifact.content.writes:
-        for needed in change.needs if change.cascade else ():
-            dependent_deletes[needed].append(change.target)
-
-    targets = artifact.content.targets
     held_changes = []
     for change in artifact.content.writes:
         # A plan without holds of its own waits as a whole, because of a rule.
@@ -242,21 +227,8 @@ def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldCh
         hold = next(iter(holds), None)
         changes_links = any(link.field in change.observed for link in change.merge_operations().relationships or ())
         forced = all_forced if changes_links else {(change.target, name) for name in change.forced_by_option}
-        waits_for_link = hold is None and _waits_for_link(change, targets)
-        held_changes.append(
-            HeldChange(change, approval, hold, forced, dependent_deletes[change.target], waits_for_link)
-        )
+        held_changes.append(HeldChange(change, approval, hold, forced))
     return held_changes
-
-
-def _waits_for_link(change: Change, requested: Set[TargetId]) -> bool:
-    claim = change.claim.claim if change.claim else None
-    if change.action != "create" or claim is None:
-        return False
-    written = change.merge_operations().field_values
-    linking_peers = {peer for name, peer in claim.links.items() if name not in written}
-    awaited = {needed for needed in change.needs if needed in requested}
-    return bool(awaited) and linking_peers.issuperset(awaited)
 
 
 def split_rejections(rejected: Sequence[HeldItem]) -> tuple[list[HeldChange], list[HeldChange]]:

@@ -211,29 +211,47 @@ async def test_rejected_delete_of_a_role_does_not_decide_about_a_switch_that_has
 
 @slow
 @pytest.mark.parametrize("spared", ["sw1", "sw1:1"])
-async def test_address_is_spared_with_its_port(net: Network, spared: str) -> None:
-    before = net.read()
-    net.delete(spared, "ip")
+async def test_address_is_spared_with_its_port_even_after_its_claim_has_ended(net: Network, spared: str) -> None:
+    net.add("addresses", "ip2", port="sw2:1")
+    await net.sync()
+    net.delete(spared, "ip", hold=False)
+    await net.sync(PlanOptions())
+    net.delete()
     await net.reject(await net.sync(), spared)
+
+    assert (await net.sync()).held_run is None
+    assert net.read()["ip"]["port"] == ["sw1:1"]
+
+
+@slow
+async def test_rejected_mass_loss_starts_no_grace_period_for_addresses_and_cables(
+    net: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock = LedgerClock(monkeypatch)
+    net.config["prune_after"] = "7d"
+    net.add("addresses", "unassigned", port=None)
+    await net.sync()
+    before = net.read()
+    net.delete("sw1", "sw2", "sw3", "sw4", "sw5", "ip", "c1", hold=False)
+    await net.reject(await net.sync())
+    clock.advance(days=8)
 
     assert (await net.sync()).held_run is None
     assert net.read() == before
 
 
 @slow
-async def test_new_port_is_rejected_only_for_as_long_as_it_has_the_rejected_cable(net: Network) -> None:
-    old_cable = net.rows["c1"]
-    net.delete("c1")
-    net.add("ports", "sw3:2", device="sw3")
-    net.add("cables", "c3", label="patch", ends=["sw1:1", "sw3:2"], unmapped_ends=[])
+@pytest.mark.parametrize(("rejected", "dropped_later"), [("sw1:1", "ip"), ("c1", "sw1")])
+async def test_later_delete_takes_no_link_from_a_spared_port_or_cable(
+    net: Network, rejected: str, dropped_later: str
+) -> None:
+    before = net.read()
+    net.delete(rejected)
     await net.reject(await net.sync())
-    assert (await net.sync()).held_run is None
-    assert net.read()["sw1:1"]["cable"] == [CABLE]
+    net.delete(dropped_later, hold=False)
 
-    net.delete("c3", hold=False)
-    net.rows["c1"] = old_cable
-    await net.sync()
-    assert net.read()["sw3"]["ports"] == ["sw3:1", "sw3:2"]
+    assert (await net.sync()).held_run is None
+    assert net.read() == before
 
 
 @slow
@@ -449,19 +467,19 @@ async def test_links_share_the_problem_of_a_blocked_delete(net: Network) -> None
 
 
 @slow
-async def test_switch_that_cannot_be_deleted_keeps_its_dropped_address(net: Network) -> None:
+async def test_switch_that_cannot_be_deleted_keeps_its_dropped_address_and_cable(net: Network) -> None:
     net.add("addresses", "ip2", port="sw2:1")
     await net.sync()
     by_hand = net.cli.sandbox.store.create("LabPort", {"name": "by hand", "device": net.find("sw1")})
     before = net.read()
-    net.delete("sw1", "ip", hold=False)
+    net.delete("sw1", "ip", "c1", hold=False)
     for _ in range(2):
         assert len((await net.sync()).plan.findings) == 1
         assert net.read() == before
 
     net.cli.sandbox.store.delete(by_hand)
     await net.sync()
-    assert {"sw1", "ip"}.isdisjoint(net.read())
+    assert {"sw1", "ip", CABLE}.isdisjoint(net.read())
 
 
 @slow

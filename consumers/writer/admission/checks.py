@@ -372,7 +372,7 @@ def _find_rejected_changes(
             by_fingerprint[held.change.fingerprint] = held
     by_target: dict[TargetId, list[HeldChange]] = defaultdict(list)
     for held in forbidden:
-        if not (held.keeps_edit or held.is_bystander):  # Only ``forbids`` knows what these cover.
+        if not (held.keeps_edit or held.follows_kept_edit):  # Only ``forbids`` knows what these cover.
             by_fingerprint[held.change.fingerprint] = held
         by_target[held.target].append(held)
 

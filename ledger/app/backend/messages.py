@@ -7,7 +7,7 @@ keeps the ownership of each object as the text that the database has.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from itertools import groupby
 from pathlib import Path
 from typing import Any, Generic, Literal, NamedTuple, Self, TypeVar, get_type_hints
@@ -159,23 +159,21 @@ class _HeldChanges(View):
 
     approval: Approval
     forced: frozenset[tuple[TargetId, str]]
-    changes: list[tuple[Change, Hold | None, Sequence[TargetId], bool]]
+    changes: list[tuple[Change, Hold | None]]
 
 
 def _group_changes(held: Iterable[HeldChange]) -> list[_HeldChanges]:
     groups = []
     for (approval, forced), items in groupby(held, key=lambda item: (item.approval, item.forced)):
-        changes = [(item.change, item.hold, item.dependent_deletes, item.waits_for_link) for item in items]
+        changes = [(item.change, item.hold) for item in items]
         groups.append(_HeldChanges(approval=approval, forced=frozenset(forced), changes=changes))
     return groups
 
 
 def _list_changes(groups: Iterable[_HeldChanges]) -> list[HeldChange]:
-    changes = []
-    for group in groups:
-        for change, hold, dependent_deletes, waits_for_link in group.changes:
-            changes.append(HeldChange(change, group.approval, hold, group.forced, dependent_deletes, waits_for_link))
-    return changes
+    return [
+        HeldChange(change, group.approval, hold, group.forced) for group in groups for change, hold in group.changes
+    ]
 
 
 def _group_claims(held: Iterable[HeldClaim]) -> list[tuple[Approval, list[Change]]]:

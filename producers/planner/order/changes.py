@@ -27,7 +27,6 @@ from producers.planner.match.renames import rests_on_doubted_id
 from producers.planner.model import Draft, Matches, Need, PlanningContext, Row, StageHolds
 from producers.planner.order.deletes import DeletePlan
 from producers.planner.order.dependencies import Dependencies, find_dependencies
-from producers.planner.order.grace import iter_release_needs
 from producers.planner.order.graph import Ordering, order_operations
 from producers.planner.order.needs import list_referrer_needs
 from producers.planner.order.prune import Prune, hold_replacements, iter_early_delete_needs, plan_prune, prepare_prune
@@ -134,14 +133,13 @@ def order_changes(
     untouched = find_skipped_nodes(context, diff.matches, problems)
     omitted_ids = {delete.operation.operation_id for delete in recorded if delete.node.id in untouched}
     drafts = diff.list_planned_drafts(problems)
-    grace_needs = [*iter_release_needs(context, attempt.delete_plan.postponed), *iter_early_delete_needs(prune, drafts)]
     return OrderedChanges(
         operations=[operation for operation in ordering.operations if operation.operation_id not in omitted_ids],
         drafts=drafts,
         recorded=[delete for delete in recorded if delete.node.id not in untouched],
         delete_plan=attempt.delete_plan,
         early_by_write=prune.early_by_write,
-        needs=[*ordering.needs, *grace_needs],
+        needs=[*ordering.needs, *iter_early_delete_needs(prune, drafts)],
         untouched=untouched,
         holds=hold_replacements(context, prune, dependencies),
         blocked_replacements=blocked_replacements | newly_blocked,

@@ -15,13 +15,14 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 
-from ledger.infrahub.cascades import DeleteGraph, Link, iter_links
+from ledger.infrahub.cascades import DeleteGraph, Link
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_operation_id, identity_bytes
 from ledger.plan.ids import NodeId
 from ledger.plan.model import NODE_ID, PlannedOperation, RemovedObject
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.model import Draft, Need, PlanningContext
+from producers.planner.order.belonging import find_parts
 from producers.planner.order.links import is_required_by_peer
 from producers.planner.order.needs import list_operation_needs
 from producers.planner.problems import RootCause, get_blocked_delete_cause
@@ -281,27 +282,6 @@ def _include_inner_roots(
         for part in parts[root]:
             reasons.setdefault(part, f"it is part of {graph.get_label(root)}, which cannot be deleted")
     return reasons
-
-
-def find_parts(graph: DeleteGraph, roots: Collection[str]) -> dict[str, list[str]]:
-    """Return for each root the others that are in its cascade, or are assigned to a member as an address is."""
-    members = {root: graph.get_cascade(root)[1:] for root in roots}
-    in_cascades = set().union(*members.values())
-    assigned = defaultdict(list)  # By the node to which they are assigned.
-    for item in graph.get_objects(roots):
-        if members[item.id] or item.id in in_cascades:  # A device and its ports are no part of a rack or a VLAN.
-            continue
-        for link in iter_links(item):
-            end = graph.get_relationship(link)
-            if end.cardinality == "one" and end.optional:
-                assigned[link.peer.id].append(item.id)
-
-    parts: dict[str, list[str]] = {}
-    for root in roots:
-        parts[root] = [member for member in members[root] if member in members]
-        for member in members[root]:
-            parts[root] += assigned[member]
-    return parts
 
 
 def find_outer_causes(graph: DeleteGraph, blocked: Collection[str]) -> dict[str, RootCause]:

@@ -14,14 +14,14 @@ Due dates are text, as in ``CoverageLine.due_at``. A later one sorts after an ea
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 
 from ledger.infrahub.cascades import DeleteGraph
 from ledger.plan.coverage import AFTER_RELEASE
 from ledger.plan.grace import compute_due_date, format_due_date
-from ledger.plan.ids import TargetId
-from producers.planner.model import Need, PlanningContext
-from producers.planner.order.deletes import DeletePlan, find_parts
+from producers.planner.model import PlanningContext
+from producers.planner.order.belonging import find_parts
+from producers.planner.order.deletes import DeletePlan
 
 DueDates = Mapping[str, str]
 """The due date of each of some nodes, by node id."""
@@ -69,19 +69,3 @@ def inherit_due_dates(graph: DeleteGraph, plan: DeletePlan, in_grace: DueDates) 
             dates.update(dict.fromkeys(reached, in_grace[node_id]))
             pending += reached
     return dates
-
-
-def iter_release_needs(context: PlanningContext, postponed: DueDates) -> Iterator[Need]:
-    """Yield that the release of a port needs that of its device, if the plan has both.
-
-    Otherwise a person could reject the loss of the device, and its ports would still be deleted a week later.
-    """
-    released = {node_id for node_id in postponed if context.claims.is_mapped(node_id)}
-    for node_id in sorted(released):
-        node = context.destination.nodes[node_id]
-        for name, peer in node.one.items():
-            if peer is None or peer.id not in released:
-                continue
-            reverse = context.mapping.get_reverse(node.kind, name, peer.kind)
-            if reverse is not None and reverse.on_delete == "cascade":
-                yield Need(dependant=TargetId(node_id), needed=TargetId(peer.id))

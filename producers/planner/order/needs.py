@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from ledger.infrahub.cascades import DeleteGraph, iter_links
+from ledger.infrahub.cascades import DeleteGraph
 from ledger.plan.canonical import identity_bytes
 from ledger.plan.changes import PlanContent, join_records
 from ledger.plan.claims import Claim
@@ -22,6 +22,7 @@ from ledger.plan.model import PlannedOperation, collect_removed
 from producers.planner.diff import Diff
 from producers.planner.extract.records import NodeRecord
 from producers.planner.model import ComputedPlan, Draft, Need, PlanningContext
+from producers.planner.order.belonging import iter_belonging_needs
 from producers.planner.order.dependencies import find_dependencies
 from producers.planner.problems import Problems
 
@@ -40,7 +41,8 @@ def record_needs(context: PlanningContext, computed: ComputedPlan) -> PlanConten
     # If both ends write one link, either write alone would make the other's change too.
     both_ends = [Need(writer, peer) for writer, peer in relinks if _Relink(writer=peer, peer=writer) in relinks]
     claim_needs = [*_iter_link_needs(context, content, relinks), *_iter_rename_needs(content)]
-    needs = group_needs(content, [*computed.needs, *both_ends, *claim_needs])
+    belonging = iter_belonging_needs(context, content) if context.is_sync else ()
+    needs = group_needs(content, [*computed.needs, *both_ends, *claim_needs, *belonging])
     changes = [replace(change, needs=needs.get(change.target, ())) for change in content.changes]
     return replace(content, changes=changes)
 
@@ -84,7 +86,6 @@ def _iter_link_needs(context: PlanningContext, content: PlanContent, relinks: se
     """
     created = {change.target for change in content.changes if change.action == "create"}
     removed = collect_removed(content.deletes)
-    undecided = _find_undecided_links(context, content)
     for change in content.changes:
         if change.claim is None:
             continue
@@ -92,36 +93,18 @@ def _iter_link_needs(context: PlanningContext, content: PlanContent, relinks: se
         claimed_peers = map(TargetId, claim.list_peers() if claim else [])
         yield from (Need(change.target, peer) for peer in claimed_peers if peer in created)
         is_to_be_deleted = change.target in removed or change.starts_grace_period  # That is up to ``unlinks``.
+        is_pruned = is_to_be_deleted and context.is_sync  # Then ``belonging`` says which deletes it needs.
         is_let_go = context.claims.is_release(change.claim) and not is_to_be_deleted
         for peer in _list_changed_peers(claim, context.claims.get_own_claim(change.target)):
             is_written_by_peer = _Relink(writer=peer, peer=change.target) in relinks
             is_written_by_itself = _Relink(writer=change.target, peer=peer) in relinks
             is_lost_with_peer = peer in removed and not is_written_by_itself  # Only the peer's delete ends the link.
-            if is_written_by_peer or (is_lost_with_peer and (change.target, peer) not in undecided):
+            if is_written_by_peer or (is_lost_with_peer and not is_pruned):
                 yield Need(dependant=change.target, needed=peer)
             # The peer may write the link only once it is taken over. Nor may a cable lose a port that the source
             # still claims, as it does while a guard doubts that the port's row is gone.
             if is_written_by_peer and (change.claim.contested or is_let_go):
                 yield Need(dependant=peer, needed=change.target)
-
-
-def _find_undecided_links(context: PlanningContext, content: PlanContent) -> set[tuple[str, str]]:
-    """Return the optional links from a deleted node to one whose delete was rejected without it, as pairs of ids.
-
-    Whoever has rejected the delete of a VLAN has decided nothing about a switch that uses it, and is dropped later.
-    """
-    spared_with = {held.target: set(held.dependent_deletes) for held in context.ledger.rejected if held.change.cascade}
-    links: set[tuple[str, str]] = set()
-    if not spared_with:
-        return links
-    for delete in content.deletes:
-        for member in delete.cascade or ():
-            for link in iter_links(member):
-                spared = spared_with.get(TargetId(link.peer.id))
-                is_later = spared is not None and delete.target not in spared
-                if is_later and context.schema.kinds[member.kind].relationships[link.field].optional:
-                    links.add((member.id, link.peer.id))
-    return links
 
 
 def _list_changed_peers(claim: Claim | None, previous: Claim | None) -> set[TargetId]:

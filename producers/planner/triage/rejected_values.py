@@ -27,7 +27,7 @@ def drop_rejected_values(context: PlanningContext, resolution: Resolution) -> Re
     rejections: dict[str, list[HeldChange]] = defaultdict(list)
     forbidden, _ = split_rejections([*context.ledger.rejected, *context.ledger.rejected_claims])
     for change in forbidden:
-        if change.keeps_edit or change.is_bystander:  # ``drift`` has taken out all that these keep.
+        if change.keeps_edit or change.follows_kept_edit:  # ``drift`` has taken out all that these keep.
             continue
         if change.operation.action == "update" and change.target in resolution.written:
             rejections[change.target].append(change)

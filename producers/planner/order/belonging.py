@@ -1,0 +1,118 @@
+"""Which objects belong to another, and so stay for as long as that one does (ADR 0080).
+
+A source drops switch sw1 with its port, the port's address and the port's VLAN:
+
+* The port is a *component* of sw1, and the address is *assigned* to the port. If sw1 stays, because its delete is
+  held, rejected or blocked, so do both.
+* The port only *uses* the VLAN. If that stays, the delete of sw1 is still a question of its own.
+
+The answers come from the schema and from the links in Infrahub. Claims would not do, because a grace period ends them
+long before the delete.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator
+from functools import cache
+
+from ledger.core.schema import DestinationSchema
+from ledger.infrahub.cascades import DeleteGraph, Link, iter_links
+from ledger.infrahub.nodes import PeerPointer
+from ledger.plan.changes import Change, PlanContent
+from ledger.plan.derived import DERIVED_KINDS
+from ledger.plan.ids import TargetId
+from ledger.plan.model import collect_removed
+from producers.planner.model import Need, PlanningContext
+
+
+class Assignments:
+    """Tells the link from an address to its port from that of a port to its VLAN, or of a device to its rack."""
+
+    def __init__(self, schema: DestinationSchema) -> None:
+        self._schema = schema
+        self._can_be_assigned = cache(self._compare_kinds)
+
+    def __contains__(self, link: Link) -> bool:
+        return self._can_be_assigned(link.holder.kind, link.peer.kind)
+
+    def _compare_kinds(self, kind: str, peer_kind: str) -> bool:
+        stands_alone = not self._is_component(kind) and not self._has_components(kind)
+        return stands_alone and self._is_component(peer_kind)
+
+    def _is_component(self, kind: str) -> bool:
+        definition = self._schema.node(kind)
+        if definition is None:
+            return False
+        key_fields = {path.field for path in definition.human_friendly_id}
+        for end in definition.relationships.values():
+            if end.optional or end.cardinality != "one":
+                continue
+            reverse = self._schema.find_reverse(end)
+            is_cascaded_to = reverse is not None and reverse.on_delete == "cascade"
+            if end.kind == "Parent" or is_cascaded_to or end.name in key_fields:
+                return True
+        return False
+
+    def _has_components(self, kind: str) -> bool:
+        ends = self._schema.kinds[kind].relationships.values()
+        return any(end.on_delete == "cascade" and end.peer not in DERIVED_KINDS for end in ends)
+
+
+def find_parts(graph: DeleteGraph, roots: Collection[str]) -> dict[str, list[str]]:
+    """Return for each root the other roots that are in its cascade, or are assigned to an object in there."""
+    cascades = {root: graph.get_cascade(root) for root in roots}
+    inner_roots = {member for cascade in cascades.values() for member in cascade[1:] if member in cascades}
+    assignments = Assignments(graph.schema)
+    assigned = defaultdict(list)  # By the node to which they are assigned.
+    for item in graph.get_objects(root for root in roots if root not in inner_roots):
+        for link in iter_links(item):
+            end = graph.get_relationship(link)
+            if end.cardinality == "one" and end.optional and link in assignments:
+                assigned[link.peer.id].append(item.id)
+
+    parts = {}
+    for root, cascade in cascades.items():
+        parts[root] = [member for member in cascade[1:] if member in inner_roots]
+        for member in cascade:
+            parts[root] += assigned[member]
+    return parts
+
+
+def iter_belonging_needs(context: PlanningContext, content: PlanContent) -> Iterator[Need]:
+    """Yield that a sync deletes an object, or starts its grace period, only along with those to which it belongs.
+
+    Otherwise a person could reject the loss of a device, and its ports and addresses would still go a week later.
+    """
+    assignments = Assignments(context.schema)
+    released = [change.target for change in content.changes if change.starts_grace_period]
+    leaving = {*collect_removed(content.deletes), *released}
+    for change in content.changes:
+        for link in _iter_lost_links(context, change):
+            are_both_leaving = link.holder.id in leaving and link.peer.id in leaving
+            if are_both_leaving and _belongs_to_peer(context, assignments, link):
+                yield Need(dependant=TargetId(link.holder.id), needed=TargetId(link.peer.id))
+
+
+def _iter_lost_links(context: PlanningContext, change: Change) -> Iterator[Link]:
+    for item in change.cascade:
+        yield from iter_links(item)
+    if change.starts_grace_period:  # No cascade was read, so a link may be known from only one of its ends.
+        node = context.destination.nodes[change.target]
+        for name, peer in node.iter_links():
+            yield from Link(PeerPointer(node.kind, node.id), name, peer).list_ends(context.schema)
+
+
+def _belongs_to_peer(context: PlanningContext, assignments: Assignments, link: Link) -> bool:
+    mapping = context.mapping
+    end = context.schema.kinds[link.holder.kind].relationships[link.field]
+    reverse = context.schema.find_reverse(end, link.peer.kind)
+    if end.cardinality == "many":  # A cable lists its ports. A tag, which many objects share, belongs to none of them.
+        is_exclusive = reverse is not None and reverse.cardinality == "one"
+        return is_exclusive and mapping.has_field(link.holder.kind, link.field) and link in assignments
+    if not end.optional or link in assignments:
+        return True
+    if reverse is None:
+        return False
+    # The link can be a value of the peer, as the ends of a cable are. If that stays, it must not lose them.
+    return reverse.on_delete == "cascade" or mapping.has_field(link.peer.kind, reverse.name)
