@@ -59,6 +59,10 @@ class GraceHistory:
             for node_id in self._described:
                 self._earliest_release.pop(node_id, None)
 
+    def note_revert(self, node_id: str) -> None:
+        """Note that an ordinary source's write is reverted. It has mapped the node, so a new period may start."""
+        self._latest_release.pop(node_id, None)
+
     def may_be_due(self, node: Node) -> bool:
         return self.today >= self._earliest_release.get(node.id, self.today) + GRACE_DAYS
 

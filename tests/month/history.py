@@ -362,6 +362,9 @@ class History:
                 self._edits[node.id, field] = edit
         if reversal.run.source == ASSETS:
             self.sheet.note_revert()
+        else:
+            for node, _, _ in reversal.run.list_values():
+                self.grace.note_revert(node.id)
         for old, new in reversal.list_recreated():
             assert old is not None
             self.sheet.note_recreation(old, new)
