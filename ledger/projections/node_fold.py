@@ -45,7 +45,7 @@ from ledger.projections.names import Name, NodeIndex
 from ledger.projections.outcomes import Outcome, parse_outcomes
 from ledger.projections.ownership_table import read_field_history
 from ledger.projections.page import PAGE_SIZE, Cursor, Page, Transaction, build_mismatch_error, follow_chain, read_page
-from ledger.projections.plan_lines import iter_claim_changes, iter_observed_updates
+from ledger.projections.plan_lines import iter_claim_changes, iter_observed_updates, iter_operations
 from ledger.projections.progress import is_operation_id
 
 _FOLDED_KINDS = OUTCOME_KINDS | OWNERSHIP_KINDS | {EventKind.RUN_STARTED}
@@ -149,6 +149,7 @@ async def _name_existing_nodes(tx: Transaction, checksum: str, position: int) ->
         await _add_names(tx, names, position)
         updated.update(names)
 
+    linked_peers: dict[tuple[str, str], str] = {}
     async for changes in iter_claim_changes(tx, checksum):
         names = {}
         for change in changes:
@@ -156,7 +157,37 @@ async def _name_existing_nodes(tx: Transaction, checksum: str, position: int) ->
             has_operation = is_operation_id(change.node) or change.node in updated
             if change.claim and change.claim.identity and not has_operation:
                 names[change.node] = Name.build(change.kind, change.claim.identity)
+            if change.claim and has_operation:
+                for field, peer_id in change.claim.stated.links.items():
+                    is_unchanged_peer = not is_operation_id(peer_id) and peer_id not in updated
+                    if is_unchanged_peer and field not in change.contested:  # A link that has lost is not written.
+                        linked_peers[change.node, field] = peer_id
         await _add_names(tx, names, position)
+    if linked_peers:
+        await _name_renamed_peers(tx, checksum, linked_peers, position)
+
+
+async def _name_renamed_peers(
+    tx: Transaction, checksum: str, linked_peers: Mapping[tuple[str, str], str], position: int
+) -> None:
+    """Record the names that people have given to known nodes. A link is written by name, but claimed by node id.
+
+    ``linked_peers`` has the claimed peer of each single link, by the target of its operation and its field.
+    """
+    async for operations in iter_operations(tx, checksum):
+        names = {}
+        for operation in operations:
+            for reference in operation.relationships or ():
+                peer_id = linked_peers.get((operation.target, reference.field))
+                if peer_id is None or peer_id in names:
+                    continue
+                for kind, identity in reference.typed_peers:
+                    names[peer_id] = Name.build(kind, identity)
+        index = await NodeIndex.load(tx, names, names.values())
+        for peer_id, name in names.items():
+            if peer_id in index and index.find_last_holder(name) is None:
+                index.add_lookup_name(peer_id, name, position)
+        await index.save()
 
 
 async def _add_names(tx: Transaction, names: Mapping[str, Name], position: int) -> None:

@@ -1,13 +1,7 @@
--- The hashes of unmapped values outlast the rest of their claim (ADR 0081). If a plan has any, the projections are
--- computed again.
-do $$
-begin
-    if exists (select from ledger.plan where claims like '%"unmapped":%') then
-        truncate ledger.run, ledger.operation, ledger.node, ledger.node_name, ledger.field_write, ledger.ownership,
-            ledger.projection_cursor;
-    end if;
-end
-$$;
+-- The hashes of unmapped values outlast the rest of their claim (ADR 0081), and a claim tells which peer a name given
+-- by hand means (ADR 0092). Both follow from the log, so the projections are computed again.
+truncate ledger.run, ledger.operation, ledger.node, ledger.node_name, ledger.field_write, ledger.ownership,
+    ledger.projection_cursor;
 
 create or replace view ledger.claim as
 select o.binding_id, o.node_id, o.kind, c.key as source,

@@ -282,6 +282,15 @@ async def test_switch_that_is_renamed_by_hand_has_the_name_that_its_source_finds
     await network.require_same_links()
 
 
+async def test_feed_has_the_id_of_a_peer_that_was_renamed_by_hand(network: Network) -> None:
+    await network.sync_rows("sw1")
+    network.edit("sw1", name="sw9")
+    await network.load("ports", {"Port": {"eth1": {"host": "sw9"}}})
+
+    *_, create = await read_operations(network.ledger, await network.read_binding())
+    assert create["peer_ids"] == {"host": [network.find("sw9").id]}
+
+
 async def test_peer_that_the_ledger_meets_later_is_followed(network: Network) -> None:
     network.pipeline.add("LabHost", name="sw1")
     await network.load("ports", {"Port": {"eth0": {"host": "sw1"}}})
