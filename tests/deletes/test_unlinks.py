@@ -474,7 +474,8 @@ async def test_switch_that_cannot_be_deleted_keeps_its_dropped_address_and_cable
     before = net.read()
     net.delete("sw1", "ip", "c1", hold=False)
     for _ in range(2):
-        assert len((await net.sync()).plan.findings) == 1
+        problems = (await net.sync()).plan.findings
+        assert [problem.count for problem in problems] == [3, 1]  # The switch with its port and address, and the cable.
         assert net.read() == before
 
     net.cli.sandbox.store.delete(by_hand)
