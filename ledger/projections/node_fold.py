@@ -179,10 +179,12 @@ async def _name_renamed_peers(
         for operation in operations:
             for reference in operation.relationships or ():
                 peer_id = linked_peers.get((operation.target, reference.field))
-                if peer_id is None or peer_id in names:
+                # An update names its object by the present parent, which a person may have changed.
+                is_only_named = operation.action == "update" and reference.field in operation.identity
+                if peer_id is None or peer_id in names or is_only_named or len(reference.peers) != 1:
                     continue
-                for kind, identity in reference.typed_peers:
-                    names[peer_id] = Name.build(kind, identity)
+                [(kind, identity)] = reference.typed_peers
+                names[peer_id] = Name.build(kind, identity)
         index = await NodeIndex.load(tx, names, names.values())
         for peer_id, name in names.items():
             if peer_id in index and index.find_last_holder(name) is None:

@@ -224,6 +224,18 @@ async def test_address_is_spared_with_its_port_even_after_its_claim_has_ended(ne
 
 
 @slow
+async def test_object_with_an_optional_link_to_a_switch_is_spared_with_it(net: Network) -> None:
+    net.address_links.append(mapped("device", reference="LabDevice"))
+    net.add("addresses", "vip", port=None, device="sw3")
+    await net.sync()
+    net.delete("sw3", "vip")
+    await net.reject(await net.sync(), "sw3")
+
+    assert (await net.sync()).held_run is None
+    assert net.read()["vip"]["device"] == ["sw3"]
+
+
+@slow
 async def test_rejected_mass_loss_starts_no_grace_period_for_addresses_and_cables(
     net: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:

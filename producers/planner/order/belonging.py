@@ -6,8 +6,11 @@ A source drops switch sw1 with its port, the port's address and the port's VLAN:
   held, rejected or blocked, so do both.
 * The port only *uses* the VLAN. If that stays, the delete of sw1 is still a question of its own.
 
-The answers come from the schema and from the links in Infrahub. Claims would not do, because a grace period ends them
-long before the delete.
+A held or rejected delete also keeps whatever has a mandatory link to its object, as a site keeps its devices
+(:func:`iter_belonging_needs`). A blocked one keeps only its parts (:func:`find_parts`), or a single device made by hand
+would keep all others of its site.
+
+Both go by the links in Infrahub. Claims would not do, because a grace period ends them long before the delete.
 """
 
 from __future__ import annotations
@@ -26,19 +29,20 @@ from ledger.plan.model import collect_removed
 from producers.planner.model import Need, PlanningContext
 
 
-class Assignments:
-    """Tells the link from an address to its port from that of a port to its VLAN, or of a device to its rack."""
+class _Composition:
+    """Knows which kinds are components, and which have some. A large plan asks about the same few for each link."""
 
     def __init__(self, schema: DestinationSchema) -> None:
         self._schema = schema
-        self._can_be_assigned = cache(self._compare_kinds)
+        self.is_component = cache(self._is_component)
+        self.has_components = cache(self._has_components)
 
-    def __contains__(self, link: Link) -> bool:
-        return self._can_be_assigned(link.holder.kind, link.peer.kind)
-
-    def _compare_kinds(self, kind: str, peer_kind: str) -> bool:
-        stands_alone = not self._is_component(kind) and not self._has_components(kind)
-        return stands_alone and self._is_component(peer_kind)
+    def is_assignment(self, link: Link) -> bool:
+        """Return whether a link leads from a lone object, such as an address or a service, to a port or a device."""
+        kind, peer_kind = link.holder.kind, link.peer.kind
+        if self.is_component(kind) or self.has_components(kind):
+            return False
+        return self.is_component(peer_kind) or self.has_components(peer_kind)
 
     def _is_component(self, kind: str) -> bool:
         definition = self._schema.node(kind)
@@ -55,25 +59,35 @@ class Assignments:
         return False
 
     def _has_components(self, kind: str) -> bool:
-        ends = self._schema.kinds[kind].relationships.values()
-        return any(end.on_delete == "cascade" and end.peer not in DERIVED_KINDS for end in ends)
+        definition = self._schema.node(kind)
+        if definition is None:
+            return False
+        for end in definition.relationships.values():
+            if (end.kind == "Component" or end.on_delete == "cascade") and end.peer not in DERIVED_KINDS:
+                return True
+        return False
 
 
 def find_parts(graph: DeleteGraph, roots: Collection[str]) -> dict[str, list[str]]:
     """Return for each root the other roots that are in its cascade, or are assigned to an object in there."""
     cascades = {root: graph.get_cascade(root) for root in roots}
-    inner_roots = {member for cascade in cascades.values() for member in cascade[1:] if member in cascades}
-    assignments = Assignments(graph.schema)
-    assigned = defaultdict(list)  # By the node to which they are assigned.
-    for item in graph.get_objects(root for root in roots if root not in inner_roots):
+    removed_by = defaultdict(set)  # The roots that have each node in their cascades.
+    for root, cascade in cascades.items():
+        for member in cascade:
+            removed_by[member].add(root)
+
+    composition = _Composition(graph.schema)
+    assigned: dict[str, list[str]] = defaultdict(list)  # By the node to which they are assigned.
+    for item in graph.get_objects(roots):
         for link in iter_links(item):
             end = graph.get_relationship(link)
-            if end.cardinality == "one" and end.optional and link in assignments:
-                assigned[link.peer.id].append(item.id)
+            if end.cardinality == "one" and end.optional and composition.is_assignment(link):
+                # An address can stay only if its namespace does.
+                assigned[link.peer.id] += sorted(removed_by[item.id] - removed_by[link.peer.id])
 
     parts = {}
     for root, cascade in cascades.items():
-        parts[root] = [member for member in cascade[1:] if member in inner_roots]
+        parts[root] = [member for member in cascade[1:] if member in cascades]
         for member in cascade:
             parts[root] += assigned[member]
     return parts
@@ -84,13 +98,13 @@ def iter_belonging_needs(context: PlanningContext, content: PlanContent) -> Iter
 
     Otherwise a person could reject the loss of a device, and its ports and addresses would still go a week later.
     """
-    assignments = Assignments(context.schema)
+    composition = _Composition(context.schema)
     released = [change.target for change in content.changes if change.starts_grace_period]
     leaving = {*collect_removed(content.deletes), *released}
     for change in content.changes:
         for link in _iter_lost_links(context, change):
             are_both_leaving = link.holder.id in leaving and link.peer.id in leaving
-            if are_both_leaving and _belongs_to_peer(context, assignments, link):
+            if are_both_leaving and _belongs_to_peer(context, composition, link):
                 yield Need(dependant=TargetId(link.holder.id), needed=TargetId(link.peer.id))
 
 
@@ -103,16 +117,14 @@ def _iter_lost_links(context: PlanningContext, change: Change) -> Iterator[Link]
             yield from Link(PeerPointer(node.kind, node.id), name, peer).list_ends(context.schema)
 
 
-def _belongs_to_peer(context: PlanningContext, assignments: Assignments, link: Link) -> bool:
+def _belongs_to_peer(context: PlanningContext, composition: _Composition, link: Link) -> bool:
     mapping = context.mapping
     end = context.schema.kinds[link.holder.kind].relationships[link.field]
     reverse = context.schema.find_reverse(end, link.peer.kind)
     if end.cardinality == "many":  # A cable lists its ports. A tag, which many objects share, belongs to none of them.
         is_exclusive = reverse is not None and reverse.cardinality == "one"
-        return is_exclusive and mapping.has_field(link.holder.kind, link.field) and link in assignments
-    if not end.optional or link in assignments:
+        return is_exclusive and mapping.has_field(link.holder.kind, link.field) and composition.is_assignment(link)
+    if not end.optional or composition.has_components(link.peer.kind) or composition.is_assignment(link):
         return True
-    if reverse is None:
-        return False
     # The link can be a value of the peer, as the ends of a cable are. If that stays, it must not lose them.
-    return reverse.on_delete == "cascade" or mapping.has_field(link.peer.kind, reverse.name)
+    return reverse is not None and mapping.has_field(link.peer.kind, reverse.name)

@@ -33,6 +33,7 @@ class Network:
         self.lists_ports = False
         self.port_key = ["name"]
         self.port_links = [mapped("device", reference="LabDevice")]
+        self.address_links: list[dict[str, Any]] = []
         self.rows: dict[str, dict[str, Any]] = {}
         for name in ("old", "new", "spare"):
             self.add("tags", name)
@@ -80,7 +81,7 @@ class Network:
             entry("LabTag", "tags", ["name"], name, filters=config.pop("filters", [])),
             entry("LabDevice", "devices", ["name"], name, note, mapped("tags", reference="LabTag"), *ports),
             entry("LabPort", "ports", self.port_key, name, *self.port_links),
-            entry("LabAddress", "addresses", ["name"], name, note, port),
+            entry("LabAddress", "addresses", ["name"], name, note, port, *self.address_links),
             entry("LabCable", "cables", ["name"], name | {"qualify": True}, note, ends, transforms=[CABLE_NAME]),
         ]
         rows: dict[str, list[dict[str, Any]]] = {item["mapping"]: [] for item in mapping}
@@ -128,7 +129,7 @@ def cli(tmp_path: Path, cli_database: Path) -> Iterator[CommandLine]:
             relationship("cable", "LabCable", "end"),
             relationship("role", "LabTag", "role"),
         ],
-        "Address": [relationship("port", "LabPort", "address")],
+        "Address": [relationship("port", "LabPort", "address"), relationship("device", "LabDevice", "service")],
         "Cable": [relationship("ends", "LabPort", "end", cardinality="many")],
     }
     nodes = [kind(name, [NAME, attribute("note")], ends, hfid=BY_NAME) for name, ends in links.items()]
