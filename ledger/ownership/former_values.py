@@ -8,11 +8,10 @@ failed, only the stored plan has it, and :class:`PlanSearch` finds it there.
 
 from __future__ import annotations
 
+import json
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, NamedTuple
-
-from pydantic_core import from_json
 
 from ledger.plan.claims import Claim
 
@@ -78,7 +77,7 @@ class PlanSearch:
     def read_plan(self, claim_lines: Iterable[bytes]) -> None:
         """Search the claims file of a stored plan, which must be newer than those before it."""
         for line in claim_lines:
-            change = from_json(line)  # Very few lines match, so the others are not worth a model.
+            change = json.loads(line)  # Very few lines match, so the others are not worth a model.
             target, claim = change["node"], change.get("claim") or {}
             if target in self._lists_by_member:
                 self._member_links.update((target, peer_id) for peer_id in claim.get("links", {}).values())
