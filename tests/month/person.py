@@ -65,6 +65,7 @@ class Person:
 
     def __init__(self, context: Context, token: SecretStr, model: Model, log: list[str]) -> None:
         self._context = context.on_behalf_of(Principal(name="grace", proof="database_login"))
+        self._colleague = context.on_behalf_of(Principal(name="linus", proof="database_login"))
         self._api = Application(self._context)
         self._token = token
         self._model = model
@@ -112,13 +113,13 @@ class Person:
         return None
 
     async def resolve(self, node: Node, field: str, source: str) -> bool:
-        """Choose the value of a source, and return whether there was such a conflict."""
+        """Let a colleague choose a source's value, so that she may approve it. Return whether it was in conflict."""
         name = self._model.sources[source].sync_name
         for shown in await self._api.conflicts(branch="main", resolved=True):
             if (shown.node_id, shown.field) == (node.id, field) and name in (shown.owner, shown.source):
-                self._log.append(f"  she chooses the {field} of {source} for {node}")
+                self._log.append(f"  her colleague chooses the {field} of {source} for {node}")
                 selection = [SelectedValue(node_id=node.id, field=field, source=name)]
-                await get_daily_backend(self._context).resolve_conflicts(
+                await get_daily_backend(self._colleague).resolve_conflicts(
                     selection, url=shown.url, branch=shown.branch, shown_at=shown.position, reason="I looked."
                 )
                 return True
