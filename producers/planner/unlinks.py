@@ -31,6 +31,7 @@ from producers.planner.extract.records import NodeRecord
 from producers.planner.match.derived_names import DerivedNames
 from producers.planner.match.renames import has_doubted_id, rests_on_doubted_id
 from producers.planner.model import Draft, Matches, Need, PlanningContext, SkippedUnlink, Unlink
+from producers.planner.order.belonging import Composition
 from producers.planner.order.changes import OrderedChanges
 from producers.planner.order.grace import find_due_dates
 from producers.planner.order.links import is_required_by_peer
@@ -39,6 +40,8 @@ from producers.planner.ownership.kept_keys import withdraw_renames
 from producers.planner.ownership.resolution import Resolution
 from producers.planner.problems import Problems
 from producers.planner.skipped import find_reserved_nodes
+
+_CABLE_ENDS = 2
 
 
 class Unlinks(NamedTuple):
@@ -63,11 +66,13 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
     doubted = _find_doubted_nodes(matches)
     names = DerivedNames([*matches.unmatched, *doubted.values()])
     wanted = DroppedNodes(context, matches, problems)
+    removed_links = _RemovedLinks(context, matches, wanted, doubted)
     candidates: list[Unlink] = []
     for draft in ordered.drafts:
         if draft.node is not None:
-            candidates += _iter_removed_links(context, matches, wanted, doubted, draft, draft.node)
-            candidates += _iter_derived_renames(context, matches, names, draft, draft.node)
+            removed = removed_links.find(draft, draft.node)
+            candidates += removed
+            candidates += _iter_derived_renames(context, matches, names, draft, draft.node, removed)
 
     fates = _Fates(context, matches, wanted, ordered, candidates)
     known = {item.unlink for item in matches.skipped_unlinks}  # Each is skipped only once, so the rounds end.
@@ -86,55 +91,90 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
 # What does an update give up?
 
 
-def _iter_removed_links(
-    context: PlanningContext,
-    matches: Matches,
-    wanted: DroppedNodes,
-    doubted: Container[str],
-    draft: Draft,
-    node: NodeRecord,
-) -> Iterator[Unlink]:
-    for name in draft.list_changed_links():
-        if name in draft.row.ref.identity:
-            continue
-        before, after = set(node.get_pointers(name)), set(draft.links[name])
+class _RemovedLinks:
+    """Tells the links that an update removes from those that it moves to another peer."""
+
+    def __init__(
+        self, context: PlanningContext, matches: Matches, wanted: DroppedNodes, doubted: Container[str]
+    ) -> None:
+        self._context = context
+        self._matches = matches
+        self._wanted = wanted
+        self._doubted = doubted
+        self._composition = Composition(context.schema)
+
+    def find(self, draft: Draft, node: NodeRecord) -> list[Unlink]:
+        """Return the links that the update of a node removes."""
+        unlinks = []
+        for name in draft.list_changed_links():
+            if name in draft.row.ref.identity:
+                continue
+            before, after = set(node.get_pointers(name)), set(draft.links[name])
+            replaced = self._find_replaced(node.kind, name, before, after)
+            for peer in sorted(before - after):
+                unlink = Unlink(PeerPointer(node.kind, node.id), name, peer)
+                is_removed = peer not in replaced and peer.id in self._context.destination.nodes
+                if is_removed or unlink in self._matches.excluded_links:
+                    unlinks.append(unlink)
+        return unlinks
+
+    def _find_replaced(
+        self, kind: str, name: str, before: set[PeerPointer], after: set[PeerPointer]
+    ) -> set[PeerPointer]:
+        """Return the lost peers of a relationship whose places the new ones take."""
         gained, lost = after - before, before - after
+        if not gained:
+            return set()
+        dropped = {peer for peer in lost if peer.id in self._wanted or peer.id in self._doubted}
         # If the far end of a cable is plugged into another port, that port does not replace the deleted end as well.
-        staying = {peer for peer in lost if peer.id not in wanted and peer.id not in doubted}
-        has_replacement = len(gained) > len(staying)
-        for peer in sorted(lost):
-            unlink = Unlink(PeerPointer(node.kind, node.id), name, peer)
-            may_have_moved = bool(gained) if peer in staying else has_replacement
-            has_moved = may_have_moved and _has_places(context, node.kind, name, peer)
-            if unlink in matches.excluded_links or (not has_moved and peer.id in context.destination.nodes):
-                yield unlink
+        replaced = lost - dropped
+        further_peers = len(gained) - len(replaced)
+        if further_peers > 0 and not self._has_room(kind, name, len(after | dropped)):
+            replaced |= dropped
+        else:
+            # With room for all, only a swap within one pass is a move. A later peer has nothing to do with the delete.
+            just_dropped = {peer for peer in dropped if not self._wanted.was_dropped_earlier(peer.id)}
+            if further_peers >= len(just_dropped):
+                replaced |= just_dropped
+        return {peer for peer in replaced if self._has_places(kind, name, peer)}
 
+    def _has_room(self, kind: str, name: str, peer_count: int) -> bool:
+        end = self._context.schema.kinds[kind].relationships[name]
+        if end.cardinality == "one":
+            return peer_count <= 1
+        if end.max_count:
+            return peer_count <= end.max_count
+        # Schemas rarely limit a cable to two ends. A port or a LAG, which is a component, can list any number.
+        return peer_count <= _CABLE_ENDS or self._composition.is_component(kind)
 
-def _has_places(context: PlanningContext, kind: str, name: str, peer: PeerPointer) -> bool:
-    """Return whether a new peer takes the place of a lost one, as at the end of a cable. A new tag replaces none.
-
-    Schemas rarely limit a cable to two ends, but they do limit a port to one cable.
-    """
-    end = context.schema.kinds[kind].relationships[name]
-    if end.cardinality == "one" or end.max_count:
-        return True
-    reverse = context.mapping.get_reverse(kind, name, peer.kind)
-    return reverse is not None and reverse.cardinality == "one" and reverse.optional
+    def _has_places(self, kind: str, name: str, peer: PeerPointer) -> bool:
+        """Return whether a new peer can replace a lost one, as at the end of a cable. A new tag replaces none."""
+        end = self._context.schema.kinds[kind].relationships[name]
+        if end.cardinality == "one" or end.max_count:
+            return True
+        reverse = self._context.mapping.get_reverse(kind, name, peer.kind)
+        return reverse is not None and reverse.cardinality == "one" and reverse.optional
 
 
 def _iter_derived_renames(
-    context: PlanningContext, matches: Matches, names: DerivedNames, draft: Draft, node: NodeRecord
+    context: PlanningContext,
+    matches: Matches,
+    names: DerivedNames,
+    draft: Draft,
+    node: NodeRecord,
+    removed: Sequence[Unlink],
 ) -> Iterator[Unlink]:
     if node.ref is None or node.ref == draft.row.ref or has_doubted_id(matches, draft.record):
         return
     if node.ref in matches.refs:  # Another row takes the old name, so it cannot stay.
         return
+    unlinked = {unlink.peer.id for unlink in removed}
     claim = context.claims.get_last_claim(node.id)
     for name in draft.row.ref.identity:
         is_own_name = claim is not None and (claim.identity or {}).get(name) == node.values.get(name)
         if name not in draft.changed or not is_own_name:
             continue
-        for peer_id in sorted(names.find_followed(draft.row, node, name)):
+        for peer_id in sorted(names.find_followed(draft.row, node, name, unlinked)):
             peer = PeerPointer(context.destination.nodes[peer_id].kind, peer_id)
             yield Unlink(PeerPointer(node.kind, node.id), name, peer)
 
@@ -161,6 +201,10 @@ class DroppedNodes:
             return False
         prunes = context.options.prune_mode is not None or context.ledger.has_pruning_schedule
         return prunes or self.is_in_grace(node_id)
+
+    def was_dropped_earlier(self, node_id: str) -> bool:
+        """Return whether an earlier pass has requested the delete of a dropped node, or has released it."""
+        return node_id in self.requests or not self._context.claims.is_mapped(node_id)
 
     def is_in_grace(self, node_id: str) -> bool:
         """Return whether an earlier pass has started a grace period for a dropped node, and that has yet to end."""

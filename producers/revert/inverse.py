@@ -31,7 +31,7 @@ class Inverse:
         return self.objects.setdefault(node, DeclaredObject(node.kind, node.id, f"revert of node {node.id}"))
 
 
-def compute_inverse(context: RevertContext, undeletable: Iterable[PeerPointer]) -> Inverse:
+def compute_inverse(context: RevertContext, undeletable: Set[PeerPointer]) -> Inverse:
     """Return the writes that undo a run. ``undeletable`` has the objects that it created and that must stay."""
     inverse = Inverse()
     recreated = _recreate_deleted_objects(context, inverse)
@@ -79,13 +79,14 @@ def _restore_values(context: RevertContext, inverse: Inverse) -> None:
 
 
 def _restore_links(
-    context: RevertContext, inverse: Inverse, recreated: Set[PeerPointer], undeletable: Iterable[PeerPointer]
+    context: RevertContext, inverse: Inverse, recreated: Set[PeerPointer], undeletable: Set[PeerPointer]
 ) -> None:
     relationships = _list_relationships(context, recreated)
     merge = _LinkMerge(context, inverse)
     for node in undeletable:
         merge.freeze_references_of(node)
     for relationship in relationships:
+        merge.freeze_unlinks_from(undeletable, relationship)
         merge.freeze_links_to_deleted_peers(relationship, recreated)
         if _needs_previous_peer(context, relationship):
             merge.freeze_edited_or_claimed_single(relationship)
@@ -119,6 +120,15 @@ class _LinkMerge:
         for relationship in self._context.links.get_relationships(undeletable):
             written = relationship.added & self._context.changes.added_as_written
             self._freeze(link for link in written if link.is_dependency(self._context.schema))
+
+    def freeze_unlinks_from(self, undeletable: Set[PeerPointer], relationship: ChangedRelationship) -> None:
+        """Let a created cable that must stay keep the older port that it lists, unless that returns to another."""
+        if relationship.is_single and relationship.dropped:
+            return
+        for link in relationship.added:
+            is_listed_by_peer = link not in self._context.changes.added_as_written
+            if link.peer in undeletable and is_listed_by_peer:
+                self._freeze([link])
 
     def freeze_links_to_deleted_peers(self, relationship: ChangedRelationship, recreated: Set[PeerPointer]) -> None:
         """Give up the previous peers that are gone. A single end then keeps the peer that it has now."""

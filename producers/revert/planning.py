@@ -72,7 +72,7 @@ async def make_revert_plan(run: PlanningRun, stored: StoredRun, history: Ownersh
     # What can be undone?
     created = inspect_created_objects(context, graph, list(templates.objects.values()), present_claims)
     blocked = find_blocked_deletes(context, created)
-    inverse = compute_inverse(context, undeletable=blocked)
+    inverse = compute_inverse(context, undeletable=blocked.keys())
     # The run may have changed a link from its other end, so the revert can write nodes that the run did not.
     await history.fetch_versions([node.id for node in inverse.objects])
     objects = [inverse.objects[node] for node in sorted(inverse.objects)]

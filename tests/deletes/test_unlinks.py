@@ -100,6 +100,17 @@ async def test_links_that_move_do_not_wait_and_are_no_drift(net: Network) -> Non
 
 
 @slow
+async def test_only_mapped_end_of_a_cable_moves_to_the_switch_that_replaces_its_own(net: Network) -> None:
+    net.rows["c1"] |= {"ends": ["sw1:1"], "label": "uplink"}
+    await net.sync()
+    net.delete("sw1")
+    net.rows["c1"]["ends"] = ["sw3:1"]
+    await net.sync()
+
+    assert net.read()["uplink"]["ends"] == ["sw3:1"]
+
+
+@slow
 async def test_unlink_from_a_peer_that_stays_anyway_does_not_wait(net: Network) -> None:
     net.cli.sandbox.store.create("LabTag", {"name": "adopted"})
     net.add("tags", "adopted")
@@ -236,6 +247,18 @@ async def test_object_with_an_optional_link_to_a_switch_is_spared_with_it(net: N
 
 
 @slow
+async def test_switch_is_spared_with_its_rack_even_if_that_link_is_optional(net: Network) -> None:
+    net.add_racks("sw1", lists_devices=False)
+    await net.sync()
+    before = net.read()
+    net.delete("r1", "sw1")
+    await net.reject(await net.sync(), "r1")
+
+    assert (await net.sync()).held_run is None
+    assert net.read() == before
+
+
+@slow
 async def test_rejected_mass_loss_starts_no_grace_period_for_addresses_and_cables(
     net: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -289,6 +312,67 @@ async def test_moving_the_far_end_of_a_cable_does_not_unplug_a_rejected_switch(n
     await net.sync()
 
     assert net.read()[CABLE]["ends"] == ["sw1:1", "sw3:1"]
+
+
+@slow
+@pytest.mark.parametrize("fate", ["waiting", "rejected", "in grace", "blocked"])
+async def test_new_port_takes_the_free_end_of_a_cable_whose_switch_is_to_be_deleted(net: Network, fate: str) -> None:
+    net.rows["c1"] |= {"ends": ["sw1:1"], "label": "patch-77"}
+    await net.sync()
+    if fate == "in grace":
+        net.config["prune_after"] = "7d"
+    if fate == "blocked":
+        net.cli.sandbox.store.create("LabPort", {"name": "by hand", "device": net.find("sw1")})
+    net.delete("sw1", hold=fate in ("waiting", "rejected"))
+    result = await net.sync()
+    if fate == "rejected":
+        await net.reject(result)
+
+    net.rows["c1"]["ends"] = ["sw3:1"]
+    for _ in range(2):
+        await net.sync()
+        assert net.read()["sw1:1"]["cable"] == ["patch-77"]
+    if fate != "waiting":
+        assert net.read()["patch-77"]["ends"] == ["sw1:1", "sw3:1"]
+    assert await net.list_drift() == []
+
+
+@slow
+async def test_far_end_that_moves_in_two_passes_does_not_unplug_a_rejected_switch(net: Network) -> None:
+    net.delete("sw1")
+    await net.reject(await net.sync())
+    for ends in ([], ["sw3:1"]):
+        net.rows["c1"]["ends"] = ends
+        await net.sync()
+        assert net.read()[CABLE]["ends"] == ["sw1:1", *ends]
+
+    net.rows["c1"]["ends"] = ["sw3:1", "sw4:1"]
+    await net.sync()
+    assert net.read()["sw3:1 <-> sw4:1"]["ends"] == ["sw3:1", "sw4:1"]
+
+
+@slow
+async def test_new_member_of_a_list_does_not_replace_a_spared_one(net: Network) -> None:
+    net.add_racks("sw1", "sw2", lists_devices=True)
+    await net.sync()
+    net.delete("sw1")
+    await net.reject(await net.sync())
+    net.rows["r1"]["devices"].append("sw3")
+    await net.sync()
+
+    assert net.read()["r1"]["devices"] == ["sw1", "sw2", "sw3"]
+
+
+@slow
+async def test_one_new_member_of_a_list_does_not_replace_two(net: Network) -> None:
+    net.add_racks("sw1", "sw2", lists_devices=True)
+    await net.sync()
+    net.delete("sw1", "sw2")
+    net.rows["r1"]["devices"].append("sw3")
+    await net.reject(await net.sync())
+    await net.sync()
+
+    assert net.read()["r1"]["devices"] == ["sw1", "sw2", "sw3"]
 
 
 @slow
@@ -493,6 +577,25 @@ async def test_switch_that_cannot_be_deleted_keeps_its_dropped_address_and_cable
     net.cli.sandbox.store.delete(by_hand)
     await net.sync()
     assert {"sw1", "ip", CABLE}.isdisjoint(net.read())
+
+
+@slow
+async def test_revert_leaves_both_ends_on_the_cable_of_a_switch_that_it_cannot_delete(net: Network) -> None:
+    net.add("devices", "sw6", tags=[])
+    net.add("ports", "sw6:1", device="sw6")
+    net.add("cables", "c3", label="uplink", ends=["sw5:1", "sw6:1"], unmapped_ends=[])
+    net.rows["sw5"]["note"] = "has an uplink"
+    result = await net.sync()
+    net.cli.sandbox.store.create("LabPort", {"name": "by hand", "device": net.find("sw6")})
+    expected = net.read()
+    expected["sw5"]["note"] = None
+
+    assert result.run is not None
+    revert = await net.app.revert(result.run.run_id)
+    await net.app.apply(revert.run_id, expected_checksum=None)
+
+    assert net.read() == expected
+    assert await net.list_drift() == []
 
 
 @slow

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from functools import cached_property
 from itertools import combinations
 from typing import Any
@@ -36,8 +36,11 @@ class DerivedNames:
     def __init__(self, dropped: Iterable[NodeRecord]) -> None:
         self._dropped = {node.id: node for node in dropped}
 
-    def find_followed(self, row: Row, node: NodeRecord, identifier: str) -> set[str]:
-        """Return the ids of the dropped nodes because of which an identifier differs between a row and its node."""
+    def find_followed(self, row: Row, node: NodeRecord, identifier: str, unlinked: Container[str] = ()) -> set[str]:
+        """Return the ids of the dropped nodes because of which an identifier differs between a row and its node.
+
+        ``unlinked`` has the ids of lost peers that are known to have no replacement, even if the row gains others.
+        """
         old, new = node.values.get(identifier), row.record.values.get(identifier)
         if not self._dropped or not isinstance(old, str) or not isinstance(new, str) or old == new:
             return set()
@@ -52,7 +55,8 @@ class DerivedNames:
             if peer is None or lost_words.isdisjoint(_list_words(peer.identity or {})):
                 continue
             remaining = row.peers.get(name, ())
-            if len(remaining) >= len(node.get_pointers(name)):  # The link has moved.
+            has_moved = len(remaining) >= len(node.get_pointers(name)) and peer.id not in unlinked
+            if has_moved:
                 continue
             names_remaining_peer = any(set(_list_words(ref.identity)) <= set(new_words) for ref in remaining)
             if is_shortened or names_remaining_peer:

@@ -29,7 +29,7 @@ from ledger.plan.model import collect_removed
 from producers.planner.model import Need, PlanningContext
 
 
-class _Composition:
+class Composition:
     """Knows which kinds are components, and which have some. A large plan asks about the same few for each link."""
 
     def __init__(self, schema: DestinationSchema) -> None:
@@ -39,12 +39,13 @@ class _Composition:
 
     def is_assignment(self, link: Link) -> bool:
         """Return whether a link leads from a lone object, such as an address or a service, to a port or a device."""
-        kind, peer_kind = link.holder.kind, link.peer.kind
-        if self.is_component(kind) or self.has_components(kind):
-            return False
-        return self.is_component(peer_kind) or self.has_components(peer_kind)
+        return self._is_lone(link.holder.kind) and not self._is_lone(link.peer.kind)
+
+    def _is_lone(self, kind: str) -> bool:
+        return not self.is_component(kind) and not self.has_components(kind)
 
     def _is_component(self, kind: str) -> bool:
+        # ``list_parent_links`` would not do: many schemas declare no parents, and only have a cascade or a key.
         definition = self._schema.node(kind)
         if definition is None:
             return False
@@ -76,7 +77,7 @@ def find_parts(graph: DeleteGraph, roots: Collection[str]) -> dict[str, list[str
         for member in cascade:
             removed_by[member].add(root)
 
-    composition = _Composition(graph.schema)
+    composition = Composition(graph.schema)
     assigned: dict[str, list[str]] = defaultdict(list)  # By the node to which they are assigned.
     for item in graph.get_objects(roots):
         for link in iter_links(item):
@@ -98,7 +99,7 @@ def iter_belonging_needs(context: PlanningContext, content: PlanContent) -> Iter
 
     Otherwise a person could reject the loss of a device, and its ports and addresses would still go a week later.
     """
-    composition = _Composition(context.schema)
+    composition = Composition(context.schema)
     released = [change.target for change in content.changes if change.starts_grace_period]
     leaving = {*collect_removed(content.deletes), *released}
     for change in content.changes:
@@ -117,14 +118,17 @@ def _iter_lost_links(context: PlanningContext, change: Change) -> Iterator[Link]
             yield from Link(PeerPointer(node.kind, node.id), name, peer).list_ends(context.schema)
 
 
-def _belongs_to_peer(context: PlanningContext, composition: _Composition, link: Link) -> bool:
+def _belongs_to_peer(context: PlanningContext, composition: Composition, link: Link) -> bool:
     mapping = context.mapping
     end = context.schema.kinds[link.holder.kind].relationships[link.field]
     reverse = context.schema.find_reverse(end, link.peer.kind)
     if end.cardinality == "many":  # A cable lists its ports. A tag, which many objects share, belongs to none of them.
         is_exclusive = reverse is not None and reverse.cardinality == "one"
         return is_exclusive and mapping.has_field(link.holder.kind, link.field) and composition.is_assignment(link)
-    if not end.optional or composition.has_components(link.peer.kind) or composition.is_assignment(link):
+    if not end.optional or composition.has_components(link.peer.kind):
+        return True
+    # An address belongs to its port, and a device to its rack. A port has its device, and only uses a VLAN.
+    if composition.is_component(link.peer.kind) and not composition.is_component(link.holder.kind):
         return True
     # The link can be a value of the peer, as the ends of a cable are. If that stays, it must not lose them.
     return reverse is not None and mapping.has_field(link.peer.kind, reverse.name)

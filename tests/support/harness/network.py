@@ -34,6 +34,8 @@ class Network:
         self.port_key = ["name"]
         self.port_links = [mapped("device", reference="LabDevice")]
         self.address_links: list[dict[str, Any]] = []
+        self.device_links = [mapped("tags", reference="LabTag")]
+        self.extra_entries: list[dict[str, Any]] = []
         self.rows: dict[str, dict[str, Any]] = {}
         for name in ("old", "new", "spare"):
             self.add("tags", name)
@@ -46,6 +48,21 @@ class Network:
 
     def add(self, endpoint: str, name: str, **columns: Any) -> None:
         self.rows[name] = {"endpoint": endpoint, "id": name, "name": name, "note": None, **columns}
+
+    def add_racks(self, *devices: str, lists_devices: bool) -> None:
+        """Add the rack r1 with some devices, and the empty r2. The link is mapped on the rack, or on the device."""
+        fields = [mapped("name"), mapped("site", reference="LabSite")]
+        if lists_devices:
+            fields.append(mapped("devices", reference="LabDevice"))
+        else:
+            self.device_links.append(mapped("rack", reference="LabRack"))
+        self.extra_entries.append(entry("LabSite", "sites", ["name"], mapped("name")))
+        self.extra_entries.append(entry("LabRack", "racks", ["name"], *fields))
+        self.add("sites", "ams")
+        self.add("racks", "r1", site="ams", devices=list(devices))
+        self.add("racks", "r2", site="ams", devices=[])
+        for name in devices:
+            self.rows[name]["rack"] = "r1"
 
     def delete(self, *names: str, hold: bool = True) -> None:
         """Delete objects with their ports and all links to them. A changed setting makes a guard ``hold`` that."""
@@ -79,10 +96,11 @@ class Network:
         port, ends = (mapped(field, reference="LabPort") | {"reference_by": "id"} for field in ("port", "ends"))
         mapping = [
             entry("LabTag", "tags", ["name"], name, filters=config.pop("filters", [])),
-            entry("LabDevice", "devices", ["name"], name, note, mapped("tags", reference="LabTag"), *ports),
+            entry("LabDevice", "devices", ["name"], name, note, *self.device_links, *ports),
             entry("LabPort", "ports", self.port_key, name, *self.port_links),
             entry("LabAddress", "addresses", ["name"], name, note, port, *self.address_links),
             entry("LabCable", "cables", ["name"], name | {"qualify": True}, note, ends, transforms=[CABLE_NAME]),
+            *self.extra_entries,
         ]
         rows: dict[str, list[dict[str, Any]]] = {item["mapping"]: [] for item in mapping}
         for row in self.rows.values():
@@ -120,7 +138,13 @@ class Network:
 def cli(tmp_path: Path, cli_database: Path) -> Iterator[CommandLine]:
     links = {
         "Tag": [],
+        "Site": [relationship("racks", "LabRack", "site", cardinality="many", on_delete="cascade")],
+        "Rack": [
+            relationship("site", "LabSite", "site", optional=False),
+            relationship("devices", "LabDevice", "rack", cardinality="many"),
+        ],
         "Device": [
+            relationship("rack", "LabRack", "rack"),
             relationship("tags", "LabTag", "tag", cardinality="many"),
             relationship("ports", "LabPort", "port", cardinality="many", on_delete="cascade"),
         ],
