@@ -233,11 +233,15 @@ class Unlink(NamedTuple):
 
 
 class SkippedUnlink(NamedTuple):
-    """An unlink that a plan leaves out, because it does not make the delete. It has the disposition of that delete."""
+    """An unlink that a plan leaves out, because it does not make the delete. It has the disposition of that delete.
+
+    ``delays_new_peers`` says that the list gains nothing either, because a new peer may be meant for that place.
+    """
 
     unlink: Unlink
     reason: str
     disposition: Disposition
+    delays_new_peers: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

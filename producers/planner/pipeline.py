@@ -60,7 +60,7 @@ from producers.planner.triage.rejected_values import drop_rejected_values, keep_
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.selection_report import explain_selection
 from producers.planner.triage.unstored import count_standing_differences
-from producers.planner.unlinks import find_unlinks, keep_unlinked_peers, skip_unlinks
+from producers.planner.unlinks import find_unlinks, keep_unlinked_peers, list_unlink_needs, skip_unlinks
 
 _TEMPLATE_WARNING = (
     "This plan needs a second pass for what Infrahub copies from templates. "
@@ -264,7 +264,7 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
 
     undone = find_undone_edits(context, diff.matches, ordered.drafts)
     needs = [*ordered.needs, *undone.needs, *list_doubted_ancestor_needs(diff.matches, ordered.drafts)]
-    needs += unlinks.list_needs()
+    needs += list_unlink_needs(context, ordered.drafts, unlinks.planned)
     if isinstance(extracted, Declaration):
         needs += list_first_delete_needs(context, diff, ordered.drafts, extracted.deleted_first)
     else:

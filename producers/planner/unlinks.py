@@ -15,11 +15,13 @@ A link that moves to another peer is no unlink. Neither is one to a node that th
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
+from enum import Enum, auto
 from functools import cached_property
 from typing import NamedTuple
 
+from ledger.infrahub.cascades import Link
 from ledger.infrahub.nodes import PeerPointer
 from ledger.lifecycle.held_changes import HeldChange, split_rejections
 from ledger.plan.coverage import AFTER_RELEASE
@@ -30,7 +32,7 @@ from producers.planner.diff import is_removable
 from producers.planner.extract.records import NodeRecord
 from producers.planner.match.derived_names import DerivedNames
 from producers.planner.match.renames import has_doubted_id, rests_on_doubted_id
-from producers.planner.model import Draft, Matches, Need, PlanningContext, SkippedUnlink, Unlink
+from producers.planner.model import DesiredObject, Draft, Matches, Need, PlanningContext, SkippedUnlink, Unlink
 from producers.planner.order.belonging import Composition
 from producers.planner.order.changes import OrderedChanges
 from producers.planner.order.grace import find_due_dates
@@ -50,14 +52,6 @@ class Unlinks(NamedTuple):
     planned: Sequence[Unlink] = ()
     skipped: Sequence[SkippedUnlink] = ()
 
-    def list_needs(self) -> list[Need]:
-        """Return that each planned unlink and its delete need each other."""
-        needs = []
-        for unlink in self.planned:
-            update, delete = TargetId(unlink.node.id), TargetId(unlink.peer.id)
-            needs += [Need(update, delete), Need(delete, update)]
-        return needs
-
 
 def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedChanges, problems: Problems) -> Unlinks:
     """Return the unlinks in the updates of a sync. A document or a revert spells out each change, and has none."""
@@ -65,95 +59,150 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
         return Unlinks()
     doubted = _find_doubted_nodes(matches)
     names = DerivedNames([*matches.unmatched, *doubted.values()])
-    wanted = DroppedNodes(context, matches, problems)
-    removed_links = _RemovedLinks(context, matches, wanted, doubted)
-    candidates: list[Unlink] = []
+    dropped = DroppedNodes(context, matches, problems)
+    classifier = _LossClassifier(context, matches, dropped, doubted)
+    candidates: dict[Unlink, _Loss] = {}
     for draft in ordered.drafts:
         if draft.node is not None:
-            removed = removed_links.find(draft, draft.node)
-            candidates += removed
-            candidates += _iter_derived_renames(context, matches, names, draft, draft.node, removed)
+            unlinks = classifier.find_unmoved(draft, draft.node)
+            renames = _iter_derived_renames(context, matches, names, draft, draft.node, unlinks)
+            candidates |= unlinks | dict.fromkeys(renames, _Loss.REMOVED)
 
-    fates = _Fates(context, matches, wanted, ordered, candidates)
+    fates = _Fates(context, matches, dropped, ordered, list(candidates))
     known = {item.unlink for item in matches.skipped_unlinks}  # Each is skipped only once, so the rounds end.
     planned, skipped = [], []
-    for unlink in candidates:
+    for unlink, loss in candidates.items():
         delay = _IN_DOUBT if unlink.peer.id in doubted else fates.find_delay(unlink.peer.id)
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
             reason = f"the change to {unlink.field} follows the delete of {peer.label}, which {delay.reason}"
-            skipped.append(SkippedUnlink(unlink, reason, delay.disposition))
+            skipped.append(SkippedUnlink(unlink, reason, delay.disposition, delays_new_peers=loss is _Loss.UNCLEAR))
         elif unlink.peer.id in ordered.delete_plan.removed:
             planned.append(unlink)
     return Unlinks(planned, skipped)
 
 
+def list_unlink_needs(context: PlanningContext, drafts: Sequence[Draft], planned: Sequence[Unlink]) -> list[Need]:
+    """Return that each planned unlink and its delete need each other."""
+    if not planned:
+        return []
+    # If a port moves into a LAG whose update waits, it must stay in its former LAG for as long.
+    former_lists = _find_former_lists(context, drafts)
+    needs = []
+    for unlink in planned:
+        for node_id in find_reachable(former_lists, [unlink.node.id]):
+            update, delete = TargetId(node_id), TargetId(unlink.peer.id)
+            needs += [Need(update, delete), Need(delete, update)]
+    return needs
+
+
 # What does an update give up?
 
 
-class _RemovedLinks:
+class _Loss(Enum):
+    """What it means that a relationship no longer has a peer."""
+
+    REMOVED = auto()
+    MOVED = auto()
+    """A new peer takes its place."""
+    UNCLEAR = auto()
+    """A new peer takes its place or another one, and the list does not say which."""
+
+
+class _LossClassifier:
     """Tells the links that an update removes from those that it moves to another peer."""
 
     def __init__(
-        self, context: PlanningContext, matches: Matches, wanted: DroppedNodes, doubted: Container[str]
+        self, context: PlanningContext, matches: Matches, dropped: DroppedNodes, doubted: Container[str]
     ) -> None:
         self._context = context
         self._matches = matches
-        self._wanted = wanted
+        self._dropped = dropped
         self._doubted = doubted
         self._composition = Composition(context.schema)
 
-    def find(self, draft: Draft, node: NodeRecord) -> list[Unlink]:
-        """Return the links that the update of a node removes."""
-        unlinks = []
+    def find_unmoved(self, draft: Draft, node: NodeRecord) -> dict[Unlink, _Loss]:
+        """Return the links that the update of a node gives up, apart from those that clearly move."""
+        losses = {}
         for name in draft.list_changed_links():
             if name in draft.row.ref.identity:
                 continue
-            before, after = set(node.get_pointers(name)), set(draft.links[name])
-            replaced = self._find_replaced(node.kind, name, before, after)
-            for peer in sorted(before - after):
+            change = self._compare(set(node.get_pointers(name)), set(draft.links[name]))
+            for peer in sorted(change.before - change.after):
                 unlink = Unlink(PeerPointer(node.kind, node.id), name, peer)
-                is_removed = peer not in replaced and peer.id in self._context.destination.nodes
-                if is_removed or unlink in self._matches.excluded_links:
-                    unlinks.append(unlink)
-        return unlinks
+                loss = self._classify(Link(*unlink), change)
+                is_unmoved = loss is not _Loss.MOVED and peer.id in self._context.destination.nodes
+                if is_unmoved or unlink in self._matches.excluded_links:
+                    losses[unlink] = loss
+        return losses
 
-    def _find_replaced(
-        self, kind: str, name: str, before: set[PeerPointer], after: set[PeerPointer]
-    ) -> set[PeerPointer]:
-        """Return the lost peers of a relationship whose places the new ones take."""
-        gained, lost = after - before, before - after
-        if not gained:
-            return set()
-        dropped = {peer for peer in lost if peer.id in self._wanted or peer.id in self._doubted}
+    def _compare(self, before: set[PeerPointer], after: set[PeerPointer]) -> _PeerChange:
+        dropped = {peer for peer in before - after if peer.id in self._dropped or peer.id in self._doubted}
+        just_dropped = {peer for peer in dropped if not self._dropped.was_dropped_earlier(peer.id)}
+        return _PeerChange(before, after, after - before, dropped, just_dropped)
+
+    def _classify(self, link: Link, change: _PeerChange) -> _Loss:
+        end = self._context.schema.kinds[link.holder.kind].relationships[link.field]
+        limit = 1 if end.cardinality == "one" else end.max_count
+        is_replaceable = bool(limit) or self._composition.is_exclusive_member(link)  # A new tag replaces no other.
+        if not change.gained or not is_replaceable:
+            return _Loss.REMOVED
+        if link.peer not in change.dropped:
+            return _Loss.MOVED
+
         # If the far end of a cable is plugged into another port, that port does not replace the deleted end as well.
-        replaced = lost - dropped
-        further_peers = len(gained) - len(replaced)
-        if further_peers > 0 and not self._has_room(kind, name, len(after | dropped)):
-            replaced |= dropped
-        else:
-            # With room for all, only a swap within one pass is a move. A later peer has nothing to do with the delete.
-            just_dropped = {peer for peer in dropped if not self._wanted.was_dropped_earlier(peer.id)}
-            if further_peers >= len(just_dropped):
-                replaced |= just_dropped
-        return {peer for peer in replaced if self._has_places(kind, name, peer)}
+        size_with_dropped = len(change.after) + len(change.dropped)
+        growth = size_with_dropped - len(change.before)
+        if growth <= 0:
+            return _Loss.REMOVED
+        is_swap = link.peer in change.just_dropped and growth >= len(change.just_dropped)
+        if is_swap:
+            return _Loss.MOVED
 
-    def _has_room(self, kind: str, name: str, peer_count: int) -> bool:
-        end = self._context.schema.kinds[kind].relationships[name]
-        if end.cardinality == "one":
-            return peer_count <= 1
-        if end.max_count:
-            return peer_count <= end.max_count
-        # Schemas rarely limit a cable to two ends. A port or a LAG, which is a component, can list any number.
-        return peer_count <= _CABLE_ENDS or self._composition.is_component(kind)
+        # To keep the old port beside the new one would show a connection that may never have existed.
+        is_cable = self._composition.is_cable_end(link) and len(change.before) <= _CABLE_ENDS
+        can_keep_all = not is_cable and (not limit or size_with_dropped <= limit)
+        if can_keep_all:
+            return _Loss.REMOVED
+        fills_all_places = len(change.after) >= (limit or _CABLE_ENDS)
+        return _Loss.MOVED if fills_all_places else _Loss.UNCLEAR
 
-    def _has_places(self, kind: str, name: str, peer: PeerPointer) -> bool:
-        """Return whether a new peer can replace a lost one, as at the end of a cable. A new tag replaces none."""
-        end = self._context.schema.kinds[kind].relationships[name]
-        if end.cardinality == "one" or end.max_count:
-            return True
-        reverse = self._context.mapping.get_reverse(kind, name, peer.kind)
-        return reverse is not None and reverse.cardinality == "one" and reverse.optional
+
+class _PeerChange(NamedTuple):
+    """The peers of one relationship before and after an update.
+
+    Attributes:
+        dropped: The lost peers that the sync wants to delete.
+        just_dropped: Those of them that the source still had in its last pass.
+    """
+
+    before: Set[PeerPointer]
+    after: Set[PeerPointer]
+    gained: Set[PeerPointer]
+    dropped: Set[PeerPointer]
+    just_dropped: Set[PeerPointer]
+
+
+def _find_former_lists(context: PlanningContext, drafts: Sequence[Draft]) -> dict[str, set[str]]:
+    """Return for each updated node the others whose lists give up a member to it, by node id."""
+    composition = Composition(context.schema)
+    former_holders, gains = {}, []
+    for draft in drafts:
+        if draft.node is None:
+            continue
+        holder = PeerPointer(draft.node.kind, draft.node.id)
+        for name in draft.list_changed_links():
+            before, after = set(draft.node.get_pointers(name)), set(draft.links[name])
+            gains += [Link(holder, name, peer) for peer in after - before]
+            for peer in before - after:
+                former_holders[name, peer] = holder.id
+
+    former_lists = defaultdict(set)
+    for link in gains:
+        former_id = former_holders.get((link.field, link.peer))
+        if former_id is not None and composition.is_exclusive_member(link):
+            former_lists[link.holder.id].add(former_id)
+    return former_lists
 
 
 def _iter_derived_renames(
@@ -162,13 +211,13 @@ def _iter_derived_renames(
     names: DerivedNames,
     draft: Draft,
     node: NodeRecord,
-    removed: Sequence[Unlink],
+    unlinks: Iterable[Unlink],
 ) -> Iterator[Unlink]:
     if node.ref is None or node.ref == draft.row.ref or has_doubted_id(matches, draft.record):
         return
     if node.ref in matches.refs:  # Another row takes the old name, so it cannot stay.
         return
-    unlinked = {unlink.peer.id for unlink in removed}
+    unlinked = {unlink.peer.id for unlink in unlinks}
     claim = context.claims.get_last_claim(node.id)
     for name in draft.row.ref.identity:
         is_own_name = claim is not None and (claim.identity or {}).get(name) == node.values.get(name)
@@ -259,13 +308,13 @@ class _Fates:
         self,
         context: PlanningContext,
         matches: Matches,
-        wanted: DroppedNodes,
+        dropped: DroppedNodes,
         ordered: OrderedChanges,
         unlinks: Sequence[Unlink],
     ) -> None:
         self._context = context
         self._matches = matches
-        self._wanted = wanted
+        self._dropped = dropped
         self._ordered = ordered
         self._unlinks = unlinks
 
@@ -278,11 +327,11 @@ class _Fates:
             return _IN_GRACE
         if node_id in plan.blocked:
             return _BLOCKED
-        if node_id not in self._wanted:
+        if node_id not in self._dropped:
             return None
-        if request := self._wanted.requests.get(node_id):
+        if request := self._dropped.requests.get(node_id):
             return _describe_request(request)
-        if self._wanted.is_in_grace(node_id):
+        if self._dropped.is_in_grace(node_id):
             return _IN_GRACE
         return _BLOCKED if self._context.options.prune_mode else _SCHEDULED
 
@@ -370,9 +419,20 @@ def keep_unlinked_peers(context: PlanningContext, resolution: Resolution) -> Res
         if name in item.row.ref.identity:
             item, claim = item.with_identifier(name), claim.with_identifier(name)
         else:
+            if skipped.delays_new_peers:
+                item, claim = _omit_new_peers(matches, node, item, name), _omit_new_peers(matches, node, claim, name)
             item = item.with_peer(name, matches.name_peer(peer))
             if context.claims.has_own_link(node, name, peer):
                 claim = claim.with_peer(name, matches.name_peer(peer))
         written[node.id] = replace(item, skipped_unlinks=(*item.skipped_unlinks, skipped))
         claimed[node.id] = claim
     return replace(resolution, written=written, claimed=claimed)
+
+
+def _omit_new_peers(matches: Matches, node: NodeRecord, item: DesiredObject, name: str) -> DesiredObject:
+    if name not in item.peers:
+        return item
+    present = set()
+    for peer in node.get_pointers(name):
+        present.update([matches.name_peer(peer), matches.get_final_ref(peer.id)])
+    return item.with_field(name, tuple(ref for ref in item.peers[name] if ref in present))

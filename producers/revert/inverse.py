@@ -15,6 +15,7 @@ from ledger.infrahub.cascades import Link
 from ledger.infrahub.nodes import PeerPointer, is_readable
 from ledger.ownership.rules import find_link_protector
 from producers.planner.declared import DeclaredObject
+from producers.planner.order.belonging import Composition
 from producers.revert.model import ChangedRelationship, Note, RevertConflict, RevertContext, build_conflict, list_ends
 
 
@@ -85,8 +86,10 @@ def _restore_links(
     merge = _LinkMerge(context, inverse)
     for node in undeletable:
         merge.freeze_references_of(node)
+    occupied_cables = _find_occupied_cables(context, undeletable)
     for relationship in relationships:
-        merge.freeze_unlinks_from(undeletable, relationship)
+        merge.freeze_links_to_undeletable(relationship, undeletable)
+        merge.freeze_returns_to(relationship, occupied_cables)
         merge.freeze_links_to_deleted_peers(relationship, recreated)
         if _needs_previous_peer(context, relationship):
             merge.freeze_edited_or_claimed_single(relationship)
@@ -107,6 +110,20 @@ def _list_relationships(context: RevertContext, recreated: Set[PeerPointer]) -> 
     return relationships
 
 
+def _find_occupied_cables(context: RevertContext, undeletable: Set[PeerPointer]) -> set[PeerPointer]:
+    """Return the cables that the run has plugged into a port which must stay, and that are still there."""
+    composition = Composition(context.schema)
+    cables = set()
+    for port in undeletable:
+        for relationship in context.links.get_relationships(port):
+            present = context.get_peers(relationship)
+            standing = [link for link in relationship.added if link.peer in present]
+            for link in list_ends(context.schema, standing) & context.changes.added_as_written:
+                if link.peer == port and composition.is_cable_end(link):
+                    cables.add(link.holder)
+    return cables
+
+
 class _LinkMerge:
     """Undoes the changes to links, apart from the *frozen* ones. These stay as they are now, at both of their ends."""
 
@@ -115,20 +132,27 @@ class _LinkMerge:
         self._inverse = inverse
         self._frozen: set[Link] = set()
 
-    def freeze_references_of(self, undeletable: PeerPointer) -> None:
+    def freeze_references_of(self, node: PeerPointer) -> None:
         """Let a created object that must stay keep the references that the run wrote on it."""
-        for relationship in self._context.links.get_relationships(undeletable):
+        for relationship in self._context.links.get_relationships(node):
             written = relationship.added & self._context.changes.added_as_written
             self._freeze(link for link in written if link.is_dependency(self._context.schema))
 
-    def freeze_unlinks_from(self, undeletable: Set[PeerPointer], relationship: ChangedRelationship) -> None:
-        """Let a created cable that must stay keep the older port that it lists, unless that returns to another."""
-        if relationship.is_single and relationship.dropped:
+    def freeze_links_to_undeletable(self, relationship: ChangedRelationship, undeletable: Set[PeerPointer]) -> None:
+        """Let a created cable that must stay keep the older port that it lists."""
+        returns_to_previous_peer = relationship.is_single and bool(relationship.dropped)
+        if returns_to_previous_peer:
             return
         for link in relationship.added:
             is_listed_by_peer = link not in self._context.changes.added_as_written
             if link.peer in undeletable and is_listed_by_peer:
                 self._freeze([link])
+
+    def freeze_returns_to(self, relationship: ChangedRelationship, occupied_cables: Set[PeerPointer]) -> None:
+        """Plug no port back into a cable on which its successor must stay, because that would make three ends."""
+        is_returning = _needs_previous_peer(self._context, relationship)
+        if is_returning and not occupied_cables.isdisjoint(relationship.previous_peers):
+            self._freeze_as_conflict(relationship, relationship.links, claimant=None)
 
     def freeze_links_to_deleted_peers(self, relationship: ChangedRelationship, recreated: Set[PeerPointer]) -> None:
         """Give up the previous peers that are gone. A single end then keeps the peer that it has now."""

@@ -12,6 +12,7 @@ from ledger.app.sync.passes import SyncResult
 from ledger.app.sync.schedules import declare_sync, forget_sync
 from ledger.app.tokens import Role, create_token
 from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
 from ledger.plan.coverage import CoverageLine
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.network import CABLE, POWER, Network, cli, get_request, net
@@ -25,6 +26,24 @@ slow = pytest.mark.slow
 
 def read_lines(result: SyncResult) -> dict[str, CoverageLine]:
     return {line.identity["name"]: line for line in read_coverage(result.plan.run_dir) if line.action != "none"}
+
+
+async def drop_switch(net: Network, fate: str) -> None:
+    """Drop sw1 so that its delete is ``waiting``, ``rejected``, ``in grace`` or ``blocked``."""
+    if fate == "in grace":
+        net.config["prune_after"] = "7d"
+    elif fate == "blocked":
+        net.cli.sandbox.store.create("LabPort", {"name": "by hand", "device": net.find("sw1")})
+    net.delete("sw1", hold=fate in ("waiting", "rejected"))
+    result = await net.sync()
+    if fate == "rejected":
+        await net.reject(result)
+
+
+async def revert_run(net: Network, result: SyncResult) -> None:
+    assert result.run is not None
+    revert = await net.app.revert(result.run.run_id)
+    await net.app.apply(revert.run_id, expected_checksum=None, policy=Policy(allow_deletes=True))
 
 
 # While the delete waits
@@ -151,9 +170,7 @@ async def test_selected_delete_brings_its_unlinks_and_one_revert_undoes_all(net:
     result = await net.sync(PlanOptions(prune=True, only=("LabDevice",)))
     assert {"sw1", CABLE, POWER}.isdisjoint(net.read())
 
-    assert result.run is not None
-    revert = await net.app.revert(result.run.run_id)
-    await net.app.apply(revert.run_id, expected_checksum=None)
+    await revert_run(net, result)
     assert net.read() == before
 
 
@@ -316,39 +333,47 @@ async def test_moving_the_far_end_of_a_cable_does_not_unplug_a_rejected_switch(n
 
 @slow
 @pytest.mark.parametrize("fate", ["waiting", "rejected", "in grace", "blocked"])
-async def test_new_port_takes_the_free_end_of_a_cable_whose_switch_is_to_be_deleted(net: Network, fate: str) -> None:
+async def test_port_that_could_be_at_either_end_of_a_cable_waits_for_the_delete(net: Network, fate: str) -> None:
     net.rows["c1"] |= {"ends": ["sw1:1"], "label": "patch-77"}
     await net.sync()
-    if fate == "in grace":
-        net.config["prune_after"] = "7d"
-    if fate == "blocked":
-        net.cli.sandbox.store.create("LabPort", {"name": "by hand", "device": net.find("sw1")})
-    net.delete("sw1", hold=fate in ("waiting", "rejected"))
-    result = await net.sync()
-    if fate == "rejected":
-        await net.reject(result)
-
+    await drop_switch(net, fate)
     net.rows["c1"]["ends"] = ["sw3:1"]
     for _ in range(2):
-        await net.sync()
-        assert net.read()["sw1:1"]["cable"] == ["patch-77"]
-    if fate != "waiting":
-        assert net.read()["patch-77"]["ends"] == ["sw1:1", "sw3:1"]
+        assert "patch-77" in read_lines(await net.sync())
+        assert net.read()["patch-77"]["ends"] == ["sw1:1"]
     assert await net.list_drift() == []
 
 
 @slow
-async def test_far_end_that_moves_in_two_passes_does_not_unplug_a_rejected_switch(net: Network) -> None:
-    net.delete("sw1")
+@pytest.mark.parametrize("spared", [["sw1"], ["sw1", "sw2"]])
+async def test_cable_leaves_its_spared_switches_only_when_it_has_two_other_ends(
+    net: Network, spared: list[str]
+) -> None:
+    net.delete(*spared)
     await net.reject(await net.sync())
     for ends in ([], ["sw3:1"]):
         net.rows["c1"]["ends"] = ends
         await net.sync()
-        assert net.read()[CABLE]["ends"] == ["sw1:1", *ends]
+        assert net.read()[CABLE]["ends"] == [f"{name}:1" for name in spared]
 
     net.rows["c1"]["ends"] = ["sw3:1", "sw4:1"]
     await net.sync()
     assert net.read()["sw3:1 <-> sw4:1"]["ends"] == ["sw3:1", "sw4:1"]
+
+
+@slow
+async def test_member_stays_in_its_former_list_while_its_new_one_waits_with_a_delete(net: Network) -> None:
+    net.add_racks("sw1", lists_devices=True)
+    net.rows["r2"]["devices"] = ["sw3"]
+    await net.sync()
+    await drop_switch(net, "waiting")
+    net.rows["r1"]["devices"], net.rows["r2"]["devices"] = ["sw3"], []
+    request = await net.sync()
+    assert net.read()["sw3"]["rack"] == ["r2"]
+
+    await net.reject(request)
+    await net.sync()
+    assert net.read()["r1"]["devices"] == ["sw1", "sw3"]
 
 
 @slow
@@ -580,22 +605,29 @@ async def test_switch_that_cannot_be_deleted_keeps_its_dropped_address_and_cable
 
 
 @slow
-async def test_revert_leaves_both_ends_on_the_cable_of_a_switch_that_it_cannot_delete(net: Network) -> None:
+@pytest.mark.parametrize(("cable", "far_end"), [("new cable", "sw5:1"), ("c1", "sw2:1")])
+async def test_revert_leaves_two_ends_on_the_cable_of_a_switch_that_it_cannot_delete(
+    net: Network, cable: str, far_end: str
+) -> None:
+    net.rows["c1"]["label"] = "c1"
+    await net.sync()
+    before = net.read()
     net.add("devices", "sw6", tags=[])
     net.add("ports", "sw6:1", device="sw6")
-    net.add("cables", "c3", label="uplink", ends=["sw5:1", "sw6:1"], unmapped_ends=[])
+    net.add("cables", cable, label=cable, ends=[far_end, "sw6:1"], unmapped_ends=[])
     net.rows["sw5"]["note"] = "has an uplink"
     result = await net.sync()
-    net.cli.sandbox.store.create("LabPort", {"name": "by hand", "device": net.find("sw6")})
+    by_hand = net.cli.sandbox.store.create("LabPort", {"name": "by hand", "device": net.find("sw6")})
     expected = net.read()
     expected["sw5"]["note"] = None
 
-    assert result.run is not None
-    revert = await net.app.revert(result.run.run_id)
-    await net.app.apply(revert.run_id, expected_checksum=None)
-
+    await revert_run(net, result)
     assert net.read() == expected
     assert await net.list_drift() == []
+
+    net.cli.sandbox.store.delete(by_hand)
+    await revert_run(net, result)
+    assert net.read() == before
 
 
 @slow

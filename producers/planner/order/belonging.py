@@ -41,6 +41,21 @@ class Composition:
         """Return whether a link leads from a lone object, such as an address or a service, to a port or a device."""
         return self._is_lone(link.holder.kind) and not self._is_lone(link.peer.kind)
 
+    def is_cable_end(self, link: Link) -> bool:
+        """Return whether a link has the shape of one from a cable to a port.
+
+        Schemas rarely limit a cable to two ends, but they do limit a port to one cable. A LAG differs in being a
+        component itself, and a stack in listing whole devices.
+        """
+        lists_components = self.is_component(link.peer.kind) and not self.is_component(link.holder.kind)
+        return lists_components and self.is_exclusive_member(link)
+
+    def is_exclusive_member(self, link: Link) -> bool:
+        """Return whether a link is in a list, and its peer can be in one such list or in none."""
+        end = self._schema.kinds[link.holder.kind].relationships[link.field]
+        reverse = self._schema.find_reverse(end, link.peer.kind)
+        return end.cardinality == "many" and reverse is not None and reverse.cardinality == "one" and reverse.optional
+
     def _is_lone(self, kind: str) -> bool:
         return not self.is_component(kind) and not self.has_components(kind)
 
