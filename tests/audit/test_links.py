@@ -17,11 +17,12 @@ from ledger.audit.state import list_state_changes, list_states
 from ledger.database.log import BindingRow
 from ledger.plan.describe import format_name
 from ledger.plan.records import list_references
+from ledger.projections.names import Name
 from ledger.store.ledger import Ledger
 from producers.planner.result import Plan
 from tests.revert.lab import RevertLab
 from tests.support.harness.delivery import PROPOSE, DeliveryLab
-from tests.support.harness.lab import BY_NAME, NAME
+from tests.support.harness.lab import BY_NAME, NAME, Inventory
 from tests.support.harness.pipeline import Pipeline
 from tests.support.ledgers.feed_copy import build_copy, read_operations
 from tests.support.plans.planning import entry, mapped, write_config
@@ -289,6 +290,23 @@ async def test_feed_has_the_id_of_a_peer_that_was_renamed_by_hand(network: Netwo
 
     *_, create = await read_operations(network.ledger, await network.read_binding())
     assert create["peer_ids"] == {"host": [network.find("sw9").id]}
+
+
+async def test_switch_does_not_get_the_name_of_the_one_to_which_its_port_was_moved_by_hand(network: Network) -> None:
+    async def sync(cable: str) -> None:
+        ports = {"eth0": {"id": 1, "host": "sw1", "cable": cable}}
+        inventory: Inventory = {"Host": {"sw1": {}}, "Cable": {"c1": {}, "c2": {}}, "Port": ports}
+        config = {"track_renames": True, "on_drift": "keep"}
+        await network.sync("netbox", inventory, config=config, settings={"cable": {"reference": "LabCable"}})
+
+    await sync("c1")
+    network.edit("eth0", host=network.pipeline.add("LabHost", name="by hand"))
+    await sync("c2")
+
+    assert network.get_peers("eth0", "cable") == {"c2"}
+    key = Name.build("LabHost", {"name": "by hand"}).key
+    holders = await network.ledger.find_nodes_by_key((await network.read_binding()).id, [key])
+    assert holders[key] == [network.find("by hand").id]
 
 
 async def test_peer_that_the_ledger_meets_later_is_followed(network: Network) -> None:

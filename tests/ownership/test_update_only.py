@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+import asyncpg
 import pytest
 
 from ledger.core.exit_codes import ExitCode
@@ -23,6 +24,7 @@ from tests.support.harness.lab import Lab, is_settled
 from tests.support.harness.pipeline import open_branch, operations
 from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
+from tests.support.servers.postgres import get_shared_dsns
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.slow
@@ -447,6 +449,18 @@ async def test_losing_value_is_not_new_when_its_entry_returns(team: AssetTeam, h
     assert team.read("serial")["sw1"] == "F1"
     await team.sync_sheet({"name": "sw1", "serial": "F9"})
     assert team.read("serial")["sw1"] == "F9"
+
+
+async def test_removed_entry_has_no_row_in_the_view_of_claims(team: AssetTeam) -> None:
+    await team.sync_sheet({"name": "sw1", "serial": "F1"})
+    await team.sync_sheet(mapping=[enrich("LabTag", ["name"], mapped("name"))])
+
+    connection = await asyncpg.connect(get_shared_dsns()["reader"])
+    try:
+        rows = await connection.fetch("select source from ledger.claim where node_id = $1", team.lab.find("sw1").id)
+    finally:
+        await connection.close()
+    assert [row["source"] for row in rows] == ["netbox"]
 
 
 # Deletes

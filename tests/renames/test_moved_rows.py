@@ -9,6 +9,7 @@ from ledger.app.context import Context
 from ledger.app.sync.passes import SyncResult
 from ledger.core.exit_codes import ExitCode
 from producers.planner.request import PlanOptions
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.installation import Installation
 from tests.support.plans.planning import entry, mapped, write_config
 
@@ -145,3 +146,19 @@ async def test_value_of_a_withdrawn_request_is_held_for_the_next_object(site: In
 
         await sync_sheet(site, a="F9", b="F3")
         assert site.read()["a"] == "F9"
+
+
+@pytest.mark.slow
+async def test_value_of_a_failed_run_is_held_for_the_next_object(site: Installation) -> None:
+    store, branch = site.cli.sandbox.store, site.cli.branch
+    store.create("BuiltinTag", {"name": "a"}, branch=branch)
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401, mutation="BuiltinTagUpsert"))
+    await sync_sheet(site, a="F1")
+    assert site.read() == {"a": None}
+    store.delete(site.find("a"), branch=branch)
+    store.create("BuiltinTag", {"name": "a"}, branch=branch)
+
+    result = await sync_sheet(site, a="F1")
+
+    assert site.read() == {"a": None}
+    assert [hold.cause for hold in result.plan.holds] == ["reassigned_ids"]
