@@ -8,6 +8,7 @@ also recognises one that overlaps it, such as the same serial along with a new d
 from __future__ import annotations
 
 import hashlib
+from collections import defaultdict
 from collections.abc import Collection, Container, Sequence, Set
 from dataclasses import dataclass
 
@@ -29,7 +30,7 @@ from ledger.plan.holds import Hold, select_holds
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact
-from ledger.plan.split import find_dependants
+from ledger.plan.split import find_dependants, find_reachable
 from ledger.plan.values import omit_blanks
 
 
@@ -255,7 +256,8 @@ def split_rejections(rejected: Sequence[HeldItem]) -> tuple[list[HeldChange], li
 def list_rejected_unlinks(rejected: Sequence[HeldItem]) -> list[HeldChange]:
     """Return the updates that were in a rejected request only because they give up a link to what it deletes.
 
-    The rejection of the delete keeps that link. Their other values would have been applied without anybody's decision.
+    The rejection of the delete keeps that link. Their other values would have been applied without anybody's decision,
+    and so would the writes that only waited for them, such as a new port of the same LAG. These are included.
     """
     deletes = {(item.approval.run_id, item.recorded_target): item.change for item in rejected if item.change.cascade}
     needed_by_deletes = {(run_id, needed) for (run_id, _), delete in deletes.items() for needed in delete.needs}
@@ -270,7 +272,27 @@ def list_rejected_unlinks(rejected: Sequence[HeldItem]) -> list[HeldChange]:
                 deleted_ids.update(member.id for member in delete.cascade)
         if item.change.action == "update" and deleted_ids and not _is_rejected_for_itself(item, deleted_ids):
             unlinks.append(item)
-    return unlinks
+    return [*unlinks, *_list_bystanders(rejected, unlinks)]
+
+
+def _list_bystanders(rejected: Sequence[HeldItem], unlinks: Sequence[HeldChange]) -> list[HeldChange]:
+    """Return the writes that need some ``unlinks``, and need nothing else that a person has decided about."""
+    unlink_keys = {(item.approval.run_id, item.recorded_target) for item in unlinks}
+    writes = {}
+    decided: list[tuple[str, TargetId]] = []
+    needed_by = defaultdict(list)
+    for item in rejected:
+        key = (item.approval.run_id, item.recorded_target)
+        if isinstance(item, HeldClaim) or key in unlink_keys:
+            continue
+        writes[key] = item
+        if item.hold is not None or item.is_picked_out or item.change.action == "delete":
+            decided.append(key)
+        for needed in item.change.needs:
+            needed_by[item.approval.run_id, needed].append(key)
+    followers = find_reachable(needed_by, unlink_keys)
+    covered = find_reachable(needed_by, decided)
+    return [item for key, item in writes.items() if key in followers and key not in covered]
 
 
 def _is_rejected_for_itself(update: HeldChange, deleted_ids: Set[str]) -> bool:

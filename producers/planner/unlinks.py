@@ -28,12 +28,12 @@ from ledger.plan.coverage import AFTER_RELEASE
 from ledger.plan.dispositions import Disposition
 from ledger.plan.ids import TargetId
 from ledger.plan.split import find_reachable
+from producers.planner.composition import Composition
 from producers.planner.diff import is_removable
 from producers.planner.extract.records import NodeRecord
 from producers.planner.match.derived_names import DerivedNames
 from producers.planner.match.renames import has_doubted_id, rests_on_doubted_id
 from producers.planner.model import DesiredObject, Draft, Matches, Need, PlanningContext, SkippedUnlink, Unlink
-from producers.planner.order.belonging import Composition
 from producers.planner.order.changes import OrderedChanges
 from producers.planner.order.grace import find_due_dates
 from producers.planner.order.links import is_required_by_peer
@@ -64,9 +64,10 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
     candidates: dict[Unlink, _Loss] = {}
     for draft in ordered.drafts:
         if draft.node is not None:
-            unlinks = classifier.find_unmoved(draft, draft.node)
-            renames = _iter_derived_renames(context, matches, names, draft, draft.node, unlinks)
-            candidates |= unlinks | dict.fromkeys(renames, _Loss.REMOVED)
+            unlinks = classifier.find_unlinks(draft, draft.node)
+            candidates.update(unlinks)
+            for rename in _iter_derived_renames(context, matches, names, draft, draft.node, unlinks):
+                candidates[rename] = _Loss.REMOVED
 
     fates = _Fates(context, matches, dropped, ordered, list(candidates))
     known = {item.unlink for item in matches.skipped_unlinks}  # Each is skipped only once, so the rounds end.
@@ -121,54 +122,55 @@ class _LossClassifier:
         self._doubted = doubted
         self._composition = Composition(context.schema)
 
-    def find_unmoved(self, draft: Draft, node: NodeRecord) -> dict[Unlink, _Loss]:
+    def find_unlinks(self, draft: Draft, node: NodeRecord) -> dict[Unlink, _Loss]:
         """Return the links that the update of a node gives up, apart from those that clearly move."""
-        losses = {}
+        unlinks = {}
         for name in draft.list_changed_links():
             if name in draft.row.ref.identity:
                 continue
-            change = self._compare(set(node.get_pointers(name)), set(draft.links[name]))
-            for peer in sorted(change.before - change.after):
+            peers = self._compare(set(node.get_pointers(name)), set(draft.links[name]))
+            for peer in sorted(peers.lost):
                 unlink = Unlink(PeerPointer(node.kind, node.id), name, peer)
-                loss = self._classify(Link(*unlink), change)
+                loss = self._classify(Link(*unlink), peers)
                 is_unmoved = loss is not _Loss.MOVED and peer.id in self._context.destination.nodes
                 if is_unmoved or unlink in self._matches.excluded_links:
-                    losses[unlink] = loss
-        return losses
+                    unlinks[unlink] = loss
+        return unlinks
 
-    def _compare(self, before: set[PeerPointer], after: set[PeerPointer]) -> _PeerChange:
+    def _compare(self, before: set[PeerPointer], after: set[PeerPointer]) -> _Peers:
         dropped = {peer for peer in before - after if peer.id in self._dropped or peer.id in self._doubted}
         just_dropped = {peer for peer in dropped if not self._dropped.was_dropped_earlier(peer.id)}
-        return _PeerChange(before, after, after - before, dropped, just_dropped)
+        return _Peers(before, after, after - before, before - after, dropped, just_dropped)
 
-    def _classify(self, link: Link, change: _PeerChange) -> _Loss:
+    def _classify(self, link: Link, peers: _Peers) -> _Loss:
         end = self._context.schema.kinds[link.holder.kind].relationships[link.field]
         limit = 1 if end.cardinality == "one" else end.max_count
-        is_replaceable = bool(limit) or self._composition.is_exclusive_member(link)  # A new tag replaces no other.
-        if not change.gained or not is_replaceable:
+        # A new tag replaces no other, and neither does a new device among those of a platform.
+        is_part = self._composition.is_exclusive_member(link) and not self._composition.is_whole(link.peer.kind)
+        is_replaceable = bool(limit) or is_part
+        if not peers.gained or not is_replaceable:
             return _Loss.REMOVED
-        if link.peer not in change.dropped:
+        if link.peer not in peers.dropped:
             return _Loss.MOVED
 
         # If the far end of a cable is plugged into another port, that port does not replace the deleted end as well.
-        size_with_dropped = len(change.after) + len(change.dropped)
-        growth = size_with_dropped - len(change.before)
-        if growth <= 0:
+        unplaced_count = len(peers.gained) - (len(peers.lost) - len(peers.dropped))
+        if unplaced_count <= 0:
             return _Loss.REMOVED
-        is_swap = link.peer in change.just_dropped and growth >= len(change.just_dropped)
-        if is_swap:
+        is_swap = link.peer in peers.just_dropped and unplaced_count >= len(peers.just_dropped)
+        if is_swap:  # As when one pass finds a switch replaced, and its cables on the new one.
             return _Loss.MOVED
 
         # To keep the old port beside the new one would show a connection that may never have existed.
-        is_cable = self._composition.is_cable_end(link) and len(change.before) <= _CABLE_ENDS
-        can_keep_all = not is_cable and (not limit or size_with_dropped <= limit)
-        if can_keep_all:
+        is_cable = self._composition.is_cable_end(link) and len(peers.before) <= _CABLE_ENDS
+        can_keep_all = not is_cable and (not limit or len(peers.after) + len(peers.dropped) <= limit)
+        if can_keep_all:  # As when a port joins a LAG some days after another was deleted.
             return _Loss.REMOVED
-        fills_all_places = len(change.after) >= (limit or _CABLE_ENDS)
+        fills_all_places = len(peers.after) >= (limit or _CABLE_ENDS)
         return _Loss.MOVED if fills_all_places else _Loss.UNCLEAR
 
 
-class _PeerChange(NamedTuple):
+class _Peers(NamedTuple):
     """The peers of one relationship before and after an update.
 
     Attributes:
@@ -179,6 +181,7 @@ class _PeerChange(NamedTuple):
     before: Set[PeerPointer]
     after: Set[PeerPointer]
     gained: Set[PeerPointer]
+    lost: Set[PeerPointer]
     dropped: Set[PeerPointer]
     just_dropped: Set[PeerPointer]
 
@@ -420,7 +423,8 @@ def keep_unlinked_peers(context: PlanningContext, resolution: Resolution) -> Res
             item, claim = item.with_identifier(name), claim.with_identifier(name)
         else:
             if skipped.delays_new_peers:
-                item, claim = _omit_new_peers(matches, node, item, name), _omit_new_peers(matches, node, claim, name)
+                item = _omit_new_peers(matches, node, item, name)
+                claim = _omit_new_peers(matches, node, claim, name)
             item = item.with_peer(name, matches.name_peer(peer))
             if context.claims.has_own_link(node, name, peer):
                 claim = claim.with_peer(name, matches.name_peer(peer))
@@ -434,5 +438,6 @@ def _omit_new_peers(matches: Matches, node: NodeRecord, item: DesiredObject, nam
         return item
     present = set()
     for peer in node.get_pointers(name):
+        # A kept peer may be named by its id, and a listed one has the name that this plan gives it.
         present.update([matches.name_peer(peer), matches.get_final_ref(peer.id)])
     return item.with_field(name, tuple(ref for ref in item.peers[name] if ref in present))

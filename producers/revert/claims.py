@@ -24,6 +24,7 @@ from ledger.plan.model import NODE_ID
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.declared import DeclaredObject
 from producers.planner.declared_planner import DeclaredPlan
+from producers.revert.inverse import Inverse
 from producers.revert.model import RevertConflict, RevertContext
 from producers.revert.ownership import OwnershipHistory
 
@@ -34,12 +35,11 @@ The plan's claims use the id of that operation in place of a node id.
 """
 
 
-def restore_claims(
-    context: RevertContext, plan: DeclaredPlan, writes: Mapping[PeerPointer, DeclaredObject]
-) -> list[ClaimChange]:
-    """Return the changes of claims for a revert's plan, which was made from ``writes``."""
-    history = context.history
+def restore_claims(context: RevertContext, plan: DeclaredPlan, inverse: Inverse) -> list[ClaimChange]:
+    """Return the changes of claims for a revert's plan, which was made from ``inverse``."""
+    history, writes = context.history, inverse.objects
     skipped = {node_id for node_id in plan.rows if plan.is_skipped(node_id)}
+    skipped.update(node.id for node in inverse.left_alone if node not in writes)
     create_ids: dict[str, str | None] = {}
     for node in context.changes.removed:
         if node.id not in context.nodes:

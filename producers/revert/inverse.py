@@ -14,18 +14,22 @@ from dataclasses import dataclass, field
 from ledger.infrahub.cascades import Link
 from ledger.infrahub.nodes import PeerPointer, is_readable
 from ledger.ownership.rules import find_link_protector
+from producers.planner.composition import Composition
 from producers.planner.declared import DeclaredObject
-from producers.planner.order.belonging import Composition
 from producers.revert.model import ChangedRelationship, Note, RevertConflict, RevertContext, build_conflict, list_ends
 
 
 @dataclass(slots=True)
 class Inverse:
-    """The objects that a revert writes, and what it skips. An object that it creates again has its old id."""
+    """The objects that a revert writes, and what it skips. An object that it creates again has its old id.
+
+    ``left_alone`` has the cables and ports that stay connected as the run left them, and so keep its claims.
+    """
 
     objects: dict[PeerPointer, DeclaredObject] = field(default_factory=dict)
     conflicts: list[RevertConflict] = field(default_factory=list)
     notes: list[Note] = field(default_factory=list)
+    left_alone: set[PeerPointer] = field(default_factory=set)
 
     def declare(self, node: PeerPointer) -> DeclaredObject:
         """Return the fields to write on a node, which are empty at first."""
@@ -36,8 +40,13 @@ def compute_inverse(context: RevertContext, undeletable: Set[PeerPointer]) -> In
     """Return the writes that undo a run. ``undeletable`` has the objects that it created and that must stay."""
     inverse = Inverse()
     recreated = _recreate_deleted_objects(context, inverse)
+    # To give such a cable its former port would make three ends, and its former name would then be wrong too.
+    occupied_cables = _find_occupied_cables(context, undeletable)
+    for cable in sorted(occupied_cables):
+        inverse.left_alone.add(cable)
+        inverse.notes.append(Note(cable, "it is connected to an object that cannot be deleted"))
     _restore_values(context, inverse)
-    _restore_links(context, inverse, recreated, undeletable)
+    _restore_links(context, inverse, recreated, undeletable, occupied_cables)
     return inverse
 
 
@@ -61,7 +70,7 @@ def _recreate_deleted_objects(context: RevertContext, inverse: Inverse) -> set[P
 
 def _restore_values(context: RevertContext, inverse: Inverse) -> None:
     changes = context.changes
-    for node in changes.identities.keys() - changes.created - changes.removed.keys():
+    for node in changes.identities.keys() - changes.created - changes.removed.keys() - inverse.left_alone:
         if node.id not in context.nodes:
             inverse.notes.append(Note(node, "it has been deleted since the run"))
             continue
@@ -80,16 +89,19 @@ def _restore_values(context: RevertContext, inverse: Inverse) -> None:
 
 
 def _restore_links(
-    context: RevertContext, inverse: Inverse, recreated: Set[PeerPointer], undeletable: Set[PeerPointer]
+    context: RevertContext,
+    inverse: Inverse,
+    recreated: Set[PeerPointer],
+    undeletable: Set[PeerPointer],
+    occupied_cables: Set[PeerPointer],
 ) -> None:
     relationships = _list_relationships(context, recreated)
     merge = _LinkMerge(context, inverse)
     for node in undeletable:
         merge.freeze_references_of(node)
-    occupied_cables = _find_occupied_cables(context, undeletable)
     for relationship in relationships:
         merge.freeze_links_to_undeletable(relationship, undeletable)
-        merge.freeze_returns_to(relationship, occupied_cables)
+        merge.freeze_ends_of(relationship, occupied_cables)
         merge.freeze_links_to_deleted_peers(relationship, recreated)
         if _needs_previous_peer(context, relationship):
             merge.freeze_edited_or_claimed_single(relationship)
@@ -111,7 +123,7 @@ def _list_relationships(context: RevertContext, recreated: Set[PeerPointer]) -> 
 
 
 def _find_occupied_cables(context: RevertContext, undeletable: Set[PeerPointer]) -> set[PeerPointer]:
-    """Return the cables that the run has plugged into a port which must stay, and that are still there."""
+    """Return the older cables that the run has plugged into a port which must stay, and that are still there."""
     composition = Composition(context.schema)
     cables = set()
     for port in undeletable:
@@ -121,7 +133,7 @@ def _find_occupied_cables(context: RevertContext, undeletable: Set[PeerPointer])
             for link in list_ends(context.schema, standing) & context.changes.added_as_written:
                 if link.peer == port and composition.is_cable_end(link):
                     cables.add(link.holder)
-    return cables
+    return cables - context.changes.created
 
 
 class _LinkMerge:
@@ -139,20 +151,19 @@ class _LinkMerge:
             self._freeze(link for link in written if link.is_dependency(self._context.schema))
 
     def freeze_links_to_undeletable(self, relationship: ChangedRelationship, undeletable: Set[PeerPointer]) -> None:
-        """Let a created cable that must stay keep the older port that it lists."""
+        """Let a created object that must stay keep the older ones that it lists, as a cable keeps its far port."""
         returns_to_previous_peer = relationship.is_single and bool(relationship.dropped)
-        if returns_to_previous_peer:
+        if returns_to_previous_peer:  # That is a move, which does not depend on the delete.
             return
-        for link in relationship.added:
-            is_listed_by_peer = link not in self._context.changes.added_as_written
-            if link.peer in undeletable and is_listed_by_peer:
+        for link in list_ends(self._context.schema, relationship.added):
+            if link.holder in undeletable and link in self._context.changes.added_as_written:
                 self._freeze([link])
 
-    def freeze_returns_to(self, relationship: ChangedRelationship, occupied_cables: Set[PeerPointer]) -> None:
-        """Plug no port back into a cable on which its successor must stay, because that would make three ends."""
-        is_returning = _needs_previous_peer(self._context, relationship)
-        if is_returning and not occupied_cables.isdisjoint(relationship.previous_peers):
-            self._freeze_as_conflict(relationship, relationship.links, claimant=None)
+    def freeze_ends_of(self, relationship: ChangedRelationship, cables: Set[PeerPointer]) -> None:
+        """Neither plug a port back into one of some cables, nor take it off."""
+        if any(link.peer in cables for link in relationship.links):
+            self._freeze(relationship.links)
+            self._inverse.left_alone.add(relationship.holder)
 
     def freeze_links_to_deleted_peers(self, relationship: ChangedRelationship, recreated: Set[PeerPointer]) -> None:
         """Give up the previous peers that are gone. A single end then keeps the peer that it has now."""

@@ -82,7 +82,7 @@ async def make_revert_plan(run: PlanningRun, stored: StoredRun, history: Ownersh
     def finish(plan: DeclaredPlan) -> ComputedPlan:
         """Add the restored claims, and the report of what is skipped."""
         _require_first_deletes(first, plan)
-        claims = restore_claims(context, plan, inverse.objects)
+        claims = restore_claims(context, plan, inverse)
         conflicts = [*created.edits, *inverse.conflicts, *list_forced_fields(claims, present_claims)]
         notes = [*changes.notes, *inverse.notes, *explain_skipped_creates(context, plan)]
         outer_causes = find_outer_causes(graph, dict.fromkeys(node.id for node in blocked))

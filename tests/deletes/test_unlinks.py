@@ -18,7 +18,7 @@ from tests.support.harness.cli import CommandLine
 from tests.support.harness.network import CABLE, POWER, Network, cli, get_request, net
 from tests.support.ledgers.clock import LedgerClock
 from tests.support.plans.artifacts import read_coverage
-from tests.support.plans.planning import mapped
+from tests.support.plans.planning import entry, mapped
 
 __all__ = ["cli", "net"]
 slow = pytest.mark.slow
@@ -377,27 +377,50 @@ async def test_member_stays_in_its_former_list_while_its_new_one_waits_with_a_de
 
 
 @slow
-async def test_new_member_of_a_list_does_not_replace_a_spared_one(net: Network) -> None:
+async def test_new_switch_in_a_list_neither_replaces_a_spared_one_nor_is_rejected_with_it(net: Network) -> None:
     net.add_racks("sw1", "sw2", lists_devices=True)
     await net.sync()
     net.delete("sw1")
+    net.add("devices", "sw6", tags=[])
+    net.add("ports", "sw6:1", device="sw6")
+    net.rows["r1"]["devices"].append("sw6")
     await net.reject(await net.sync())
-    net.rows["r1"]["devices"].append("sw3")
     await net.sync()
 
-    assert net.read()["r1"]["devices"] == ["sw1", "sw2", "sw3"]
+    assert net.read()["r1"]["devices"] == ["sw1", "sw2", "sw6"]
+    assert net.read()["sw6"]["ports"] == ["sw6:1"]
 
 
 @slow
-async def test_one_new_member_of_a_list_does_not_replace_two(net: Network) -> None:
-    net.add_racks("sw1", "sw2", lists_devices=True)
+@pytest.mark.parametrize(("spared", "joins_later"), [(["sw1:2"], True), (["sw1:2", "sw1:3"], False)])
+async def test_port_that_joins_a_lag_replaces_neither_one_that_left_earlier_nor_two(
+    net: Network, spared: list[str], joins_later: bool
+) -> None:
+    fields = [mapped("name"), mapped("device", reference="LabDevice"), mapped("members", reference="LabPort")]
+    net.extra_entries.append(entry("LabLag", "lags", ["name"], *fields))
+    for name in spared:
+        net.add("ports", name, device="sw1")
+    net.add("lags", "po1", device="sw1", members=spared)
     await net.sync()
-    net.delete("sw1", "sw2")
-    net.rows["r1"]["devices"].append("sw3")
+    net.delete(*spared)
+    if joins_later:
+        await net.sync()
+    net.rows["po1"]["members"] = ["sw1:1"]
     await net.reject(await net.sync())
     await net.sync()
 
-    assert net.read()["r1"]["devices"] == ["sw1", "sw2", "sw3"]
+    assert net.read()["po1"]["members"] == ["sw1:1", *spared]
+
+
+@slow
+async def test_new_port_stays_rejected_if_it_was_picked_out_with_the_delete(net: Network) -> None:
+    net.delete("sw1")
+    net.add("ports", "spare port", device="sw3")
+    net.rows["c1"] |= {"ends": ["spare port"], "label": "patch-77"}
+    await net.reject(await net.sync(), "sw1", "spare port")
+    await net.sync()
+
+    assert "spare port" not in net.read()
 
 
 @slow
@@ -570,6 +593,22 @@ async def test_switch_that_returns_in_its_grace_period_needs_no_write(net: Netwo
 
 
 @slow
+async def test_only_end_of_a_cable_moves_when_the_grace_period_is_over(
+    net: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock = LedgerClock(monkeypatch)
+    net.rows["c1"] |= {"ends": ["sw1:1"], "label": "patch-77"}
+    await net.sync()
+    await drop_switch(net, "in grace")
+    net.rows["c1"]["ends"] = ["sw3:1"]
+    await net.sync()
+    clock.advance(days=8)
+    await net.sync()
+
+    assert net.read()["patch-77"]["ends"] == ["sw3:1"]
+
+
+@slow
 async def test_links_share_the_problem_of_a_blocked_delete(net: Network) -> None:
     by_hand = net.cli.sandbox.store.create("LabAddress", {"name": "by hand", "port": net.find("sw1:1")})
     expected = net.read()
@@ -605,16 +644,14 @@ async def test_switch_that_cannot_be_deleted_keeps_its_dropped_address_and_cable
 
 
 @slow
-@pytest.mark.parametrize(("cable", "far_end"), [("new cable", "sw5:1"), ("c1", "sw2:1")])
+@pytest.mark.parametrize(("cable", "far_end"), [("new cable", "sw5:1"), ("c1", "sw2:1"), ("c1", "sw5:1")])
 async def test_revert_leaves_two_ends_on_the_cable_of_a_switch_that_it_cannot_delete(
     net: Network, cable: str, far_end: str
 ) -> None:
-    net.rows["c1"]["label"] = "c1"
-    await net.sync()
     before = net.read()
     net.add("devices", "sw6", tags=[])
     net.add("ports", "sw6:1", device="sw6")
-    net.add("cables", cable, label=cable, ends=[far_end, "sw6:1"], unmapped_ends=[])
+    net.add("cables", cable, label="", ends=[far_end, "sw6:1"], unmapped_ends=[])
     net.rows["sw5"]["note"] = "has an uplink"
     result = await net.sync()
     by_hand = net.cli.sandbox.store.create("LabPort", {"name": "by hand", "device": net.find("sw6")})

@@ -167,7 +167,7 @@ def find_withdrawals(
     for change in [*earlier.waiting, *earlier.forbidden]:
         by_fate[_judge_write(wanted, change, safe_targets, held_targets)].append(change)
     lasting = {(item.approval.run_id, item.recorded_target) for item in by_fate["kept"] if item.change.cascade}
-    for unlink in earlier.rejected_unlinks:  # It ends with the last of its deletes.
+    for unlink in earlier.rejected_unlinks:  # It ends with the last of its deletes. A bystander has none.
         if not any((unlink.approval.run_id, needed) in lasting for needed in unlink.change.needs):
             by_fate["ended"].append(unlink)
     renames: list[HeldItem] = list(earlier.doubted_renames)

@@ -148,7 +148,12 @@ def cli(tmp_path: Path, cli_database: Path) -> Iterator[CommandLine]:
             relationship("tags", "LabTag", "tag", cardinality="many"),
             relationship("ports", "LabPort", "port", cardinality="many", on_delete="cascade"),
         ],
+        "Lag": [
+            relationship("device", "LabDevice", "lag", kind="Parent", optional=False),
+            relationship("members", "LabPort", "member", cardinality="many"),
+        ],
         "Port": [
+            relationship("lag", "LabLag", "member"),
             relationship("device", "LabDevice", "port", optional=False),
             relationship("cable", "LabCable", "end"),
             relationship("role", "LabTag", "role"),
