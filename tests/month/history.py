@@ -227,7 +227,7 @@ class History:
         self._owners: dict[tuple[str, str], str] = {}
         self._edits: dict[tuple[str, str], Edit] = {}
         self._undone_edits: dict[tuple[str, str], Edit] = {}  # A revert can bring them back.
-        self._overruled: dict[tuple[str, str], tuple[str, Any]] = {}  # The source and value that a person has refused.
+        self._overruled: dict[tuple[str, str], dict[str, Any]] = {}  # The values that a person has refused, by source.
         self._chosen: dict[tuple[str, str], Any] = {}
         self._edited_nodes: set[str] = set()
         self._approved_names: dict[str, str] = {}  # By node id, for the renames that could not be written at once.
@@ -263,7 +263,10 @@ class History:
         """Note that a person has preferred a value to that of ``loser``. The field may change its owner."""
         self._owners.pop((node.id, field), None)
         self._chosen[node.id, field] = chosen
-        self._overruled[node.id, field] = loser, overruled
+        self._overruled[node.id, field] = {loser: overruled}
+        for row, matched in self.sheet.matches.certain.items():  # A choice also settles the conflict with the sheet.
+            if matched.id == node.id and row.values.get(field) is not None:
+                self._overruled[node.id, field][ASSETS] = row.values[field]
 
     def note_approved_name(self, node_id: str, name: str) -> None:
         """Note the approval of a rename that a later pass will write."""
@@ -561,7 +564,7 @@ class History:
         return self._owners.get((node.id, field))
 
     def is_overruled(self, source: str, node: Node, field: str, value: Any) -> bool:
-        return self._overruled.get((node.id, field)) == (source, value)
+        return (source, value) in self._overruled.get((node.id, field), {}).items()
 
     def has_chosen_value(self, node: Node, field: str) -> bool:
         return (node.id, field) in self._chosen and self._chosen[node.id, field] == node.values[field]

@@ -385,7 +385,7 @@ def no_value_of_the_sheet_is_lost(history: History, outcome: Outcome) -> Violati
             is_due = value is not None or (field == ASSET_TAG and is_own)
             if not is_due or node.values[field] == value or history.may_keep_edit(ASSETS, node, field):
                 continue
-            if outcome.report.keeps_value(node, field):
+            if outcome.report.keeps_value(node, field) or history.is_overruled(ASSETS, node, field, value):
                 continue
             if outcome.state == "in_sync" or not outcome.report.explains_value(node, field, value):
                 quote = outcome.report.quote(Difference(None, node))
@@ -438,12 +438,15 @@ def infrahub_equals_the_network(history: History, nodes: Nodes) -> Violations:
         wanted[f"{item.kind} {model.merge_values(item)} in {item.parent and item.parent.serial}"] += 1
     found: Counter[str] = Counter()
     for node in nodes.values():
-        if node.id not in pinned or model.find(node.identity):
+        # For as long as the delete of a place is blocked, it keeps its sensors and their links.
+        place = nodes.get(node.peer_ids.get("place", ""))
+        has_blocked_place = place is not None and place.id in pinned and not model.find(place.identity)
+        may_stay = node.id in pinned or has_blocked_place
+        if not may_stay or model.find(node.identity):
             parent = nodes[node.parent_id].identity.serial if node.parent_id else None
             values = _omit_asset_tag(node)
-            place = nodes.get(node.peer_ids.get("place", ""))
-            if place is not None and place.id in pinned and not model.find(place.identity):
-                values["place"] = None  # The link stays for as long as the delete of that place is blocked.
+            if has_blocked_place:
+                values["place"] = None
             found[f"{node.kind} {values} in {parent}"] += 1
     yield from (f"Missing: {text}" for text in wanted - found)
     yield from (f"Surplus: {text}" for text in found - wanted)

@@ -231,12 +231,19 @@ class Explanations:
         return f"Its lines in the plan: {lines}"
 
     def _find_lines(self, difference: Difference) -> list[CoverageLine]:
+        item = difference.item
+        parent_names = self._list_names(item.parent) if item and item.parent else []
         lines = []
         for line in self._coverage:
             is_about_node = difference.node is not None and line.destination_id == difference.node.id
-            if is_about_node or (difference.item is not None and _is_line_of(line, difference.item)):
+            if is_about_node or (item is not None and _is_line_of(line, item, parent_names)):
                 lines.append(line)
         return lines
+
+    def _list_names(self, item: Item) -> list[str]:
+        """Return the name of an object, and the one that a person has given to its node. A plan may keep that."""
+        nodes = [node for node in self._nodes.values() if node.identity == item.identity]
+        return [item.name, *(node.name for node in nodes if self._history.is_edited(node, "name"))]
 
     def _is_skipped_for_listed_reason(self, line: CoverageLine) -> bool:
         if line.reason is None:
@@ -354,7 +361,7 @@ def _has_planned_key(node: Node, identity: Mapping[str, Any], nodes: Nodes) -> b
     return identity["name"] == node.name and has_parent
 
 
-def _is_line_of(line: CoverageLine, item: Item) -> bool:
+def _is_line_of(line: CoverageLine, item: Item, parent_names: Sequence[str]) -> bool:
     """Return whether a line of a plan is about the row of an object."""
     if line.kind != item.kind:
         return False
@@ -362,5 +369,5 @@ def _is_line_of(line: CoverageLine, item: Item) -> bool:
         return bool(line.identity["_source_id"] == str(item.row_id))
     if any(conflict.value == item.serial for conflict in line.conflicts):  # Another source may own its name.
         return True
-    has_parent = item.parent is None or repr(item.parent.name) in repr(line.identity)
+    has_parent = item.parent is None or any(repr(name) in repr(line.identity) for name in parent_names)
     return line.identity.get("name") == item.name and has_parent
