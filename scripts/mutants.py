@@ -52,7 +52,7 @@ MUTANTS = (
     Mutant(
         "a waiting delete unplugs its cables",
         "producers/planner/pipeline.py",
-        "needs += unlinks.list_needs()",
+        "needs += list_unlink_needs(context, ordered.drafts, unlinks.planned)",
         "pass",
         "tests/deletes/test_unlinks.py::test_unlinks_wait_with_the_delete_and_are_applied_with_it",
     ),
