@@ -87,7 +87,7 @@ async def test_changes_that_waited_with_kept_names_and_links_are_applied(net: Ne
     await require_left_alone(net)
 
     nodes = net.read()
-    assert nodes["mine"] == {"note": "later", "tags": ["new", "spare"], "ports": ["sw1:1", "sw1:2"]}
+    assert nodes["mine"] == {"note": "later", "tags": ["new", "spare"], "ports": ["sw1:1", "sw1:2"], "rack": []}
     assert (nodes["ip"]["port"], nodes[CABLE]["ends"]) == (["sw3:1"], ["sw1:1", "sw4:1"])
 
 
