@@ -13,6 +13,7 @@ from ledger.app.sync.schedules import declare_sync, forget_sync
 from ledger.app.tokens import Role, create_token
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
+from ledger.plan import read_saved_plan
 from ledger.plan.coverage import CoverageLine
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.network import CABLE, POWER, Network, cli, get_request, net
@@ -665,6 +666,35 @@ async def test_revert_leaves_two_ends_on_the_cable_of_a_switch_that_it_cannot_de
     net.cli.sandbox.store.delete(by_hand)
     await revert_run(net, result)
     assert net.read() == before
+
+
+@slow
+async def test_revert_keeps_the_claims_on_a_cable_and_a_port_that_it_leaves_alone(net: Network) -> None:
+    net.add("devices", "sw6", tags=[])
+    net.add("ports", "sw6:1", device="sw6")
+    net.rows["c1"]["ends"] = ["sw2:1", "sw6:1"]
+    result = await net.sync()
+    net.cli.sandbox.store.create("LabPort", {"name": "by hand", "device": net.find("sw6")})
+
+    assert result.run is not None
+    revert = await net.app.revert(result.run.run_id)
+
+    assert not read_saved_plan(revert.run_dir).claims
+
+
+@slow
+async def test_revert_returns_a_port_to_its_former_cable_even_if_the_new_one_must_stay(net: Network) -> None:
+    net.add("devices", "sw6", tags=[])
+    net.add("ports", "sw6:1", device="sw6")
+    net.delete("c1", hold=False)
+    net.add("cables", "c3", label="uplink", ends=["sw2:1", "sw6:1"], unmapped_ends=[])
+    result = await net.sync()
+    net.cli.sandbox.store.create("LabPort", {"name": "by hand", "device": net.find("sw6")})
+
+    await revert_run(net, result)
+
+    assert net.read()[CABLE]["ends"] == ["sw1:1", "sw2:1"]
+    assert net.read()["uplink"]["ends"] == ["sw6:1"]
 
 
 @slow
