@@ -39,7 +39,7 @@ from ledger.core.credentials import read_secret_file
 from ledger.core.errors import ConfigurationError
 from ledger.core.telemetry import LogLevel
 from ledger.core.text import with_close_match
-from ledger.events.catalog import DEFAULT_MAX_DELETES, ApprovalPolicy, ApprovalRules, Precedence, Scopes
+from ledger.events.catalog import DEFAULT_MAX_DELETES, ApprovalPolicy, ApprovalRules, DeleteExemption, Precedence, Scopes
 from ledger.events.commit import Delivery, SourceName
 from ledger.kafka.settings import KafkaSettings
 from producers.run_directory import CACHE_VARIABLE, get_cache_root
@@ -599,7 +599,8 @@ def _describe_problem(error_type: str, location: tuple[int | str, ...], message:
     if error_type != "extra_forbidden":
         return f"{'.'.join(map(str, location)) or 'settings'}: {message}"
     *tables, key = (str(part) for part in location)
-    suggestion = with_close_match(key, _get_table_model(tables).model_fields)
+    known_keys = [field.alias or name for name, field in _get_table_model(tables).model_fields.items()]
+    suggestion = with_close_match(key, known_keys)
     return f"{'.'.join([*tables, suggestion])}: unknown key"
 
 
@@ -609,6 +610,8 @@ def _get_table_model(path: list[str]) -> type[BaseModel]:
         return Settings
     if path[-1] == "precedence":
         return Precedence
+    if path[-1] == "deletes":
+        return DeleteExemption
     if "require_approval" in path:
         return ApprovalRules
     return _TABLES.get(path[0], Settings)

@@ -325,11 +325,26 @@ class Precedence(BaseModel):
         return self.rank(source, kind, field) < self.rank(other, kind, field)
 
 
+class DeleteExemption(BaseModel):
+    """The table in ``deletes = { except = ["DcimCable"] }``: the kinds that may be deleted without an approval."""
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True, serialize_by_alias=True)
+
+    kinds: list[str] = Field(alias="except")
+
+
+DeleteRule = Annotated[
+    Annotated[bool, Tag("value")] | Annotated[DeleteExemption, Tag("rules")],
+    Discriminator(lambda value: "rules" if isinstance(value, dict | DeleteExemption) else "value"),
+]
+"""The ``deletes`` rule. Like ``True``, an exemption turns the rule on."""
+
+
 class ApprovalRules(BaseModel):
     """The plans that need an approval. One matching rule is enough.
 
     Attributes:
-        deletes: Plans that execute a delete.
+        deletes: Plans that execute a delete, unless all that it removes is of an exempt kind.
         forced_conflicts: Plans that take a field from its owner with ``--force-conflicts``, or after ``resolve``.
         more_than: Plans that change more objects than this, cascades included.
         kinds: Plans that change an object of these kinds. A generic stands for all of its kinds.
@@ -337,7 +352,7 @@ class ApprovalRules(BaseModel):
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
-    deletes: bool = False
+    deletes: DeleteRule = False
     forced_conflicts: bool = False
     more_than: int | None = Field(default=None, ge=0, lt=2**31)
     kinds: list[str] = Field(default_factory=list)
@@ -396,6 +411,8 @@ class PolicyChanged(Body):
             return self.require_approval
         if self.require_approval == "never":
             return ApprovalRules(deletes=True)
+        if self.require_approval.deletes:  # Its exemption also applies to the schedule.
+            return self.require_approval
         return self.require_approval.model_copy(update={"deletes": True})
 
 

@@ -3,18 +3,21 @@
 With ``require_approval = {deletes = true}``, a plan that deletes device sw1 needs an approver, because "it deletes 1
 object". A plan is judged by its operations and claims, never by its summary.
 
+With ``deletes = {except = ["DcimCable"]}``, the delete of a cable is *exempt* from that rule (ADR 0098). Only the kinds
+in its cascade count, which the writer compares with the destination.
+
 ``max_deletes`` is one more rule, which applies even under ``"never"`` (ADR 0089). With 100, a plan may delete 100
 switches without an approver, and 5,000 objects if their ports and all else in their cascades count.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence, Set
 
 from ledger.core.errors import ConfigurationError, RefusalError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, with_close_match
-from ledger.events.catalog import ApprovalPolicy, ApprovalRules
+from ledger.events.catalog import ApprovalPolicy, ApprovalRules, DeleteExemption
 from ledger.plan.changes import Change
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
@@ -85,13 +88,29 @@ def build_deletes_forbidden_error() -> RefusalError:
     )
 
 
+def get_exempt_kinds(required: ApprovalPolicy) -> frozenset[str]:
+    """Return the kinds that ``deletes`` exempts. They match by exact name, so a generic exempts nothing."""
+    if isinstance(required, ApprovalRules) and isinstance(required.deletes, DeleteExemption):
+        return frozenset(required.deletes.kinds)
+    return frozenset()
+
+
+def is_exempt_delete(change: Change, exempt_kinds: Set[str]) -> bool:
+    """Return whether a change is a delete that removes only objects of the exempt kinds."""
+    return bool(change.cascade) and all(item.kind in exempt_kinds for item in change.cascade)
+
+
 def _match_rules(
     changes: Sequence[Change], schema: DestinationSchema | None, rules: ApprovalRules, postponed: Sequence[Change]
 ) -> Iterator[tuple[str, set[TargetId]]]:
-    removed = {item.id for change in changes for item in change.cascade}
-    if rules.deletes and removed:
-        deletes = {change.target for change in changes if change.cascade}
-        yield f"it deletes {format_count(len(removed), 'object')}", deletes
+    exempt_kinds = get_exempt_kinds(rules)
+    deletes = [change for change in changes if change.cascade and not is_exempt_delete(change, exempt_kinds)]
+    if rules.deletes and deletes:
+        removed = {item.id for change in deletes for item in change.cascade}
+        reason = f"it deletes {format_count(len(removed), 'object')}"
+        if exempt_kinds:
+            reason += ", not counting exempt deletes"
+        yield reason, {change.target for change in deletes}
 
     forced = list_forced_fields(changes)
     if rules.forced_conflicts and forced:

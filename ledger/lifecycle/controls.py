@@ -14,6 +14,7 @@ from fnmatch import fnmatchcase
 
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import ApprovalPolicy, ApprovalRules, PolicyChanged, Precedence
+from ledger.lifecycle.approval_rules import get_exempt_kinds
 from ledger.lifecycle.scopes import is_administrative
 
 _BRANCH_CONTROLS = ("max_deletes", "require_approval", "require_authentication", "require_scope", "scopes")
@@ -46,9 +47,10 @@ def list_weaker_settings(
 
     sources = {*policy.scopes, *reference.scopes, *reference.approve_deletes} if source is None else {source}
     for name in sources:
-        holds_deletes = _covers_approvals(policy.get_approval_policy(name), ApprovalRules(deletes=True))
+        holds_deletes = _covers_deletes(policy.get_approval_policy(name), reference.get_approval_policy(name))
         if name in reference.approve_deletes and not holds_deletes:
-            weaker.add("approve_deletes")
+            # If both have the schedule's rule, only an exemption can have weakened it.
+            weaker.add("require_approval" if name in policy.approve_deletes else "approve_deletes")
         if name in policy.scopes or name in reference.scopes:
             allowed = _get_scope(reference, name)
             if not all(_is_within(entry, allowed, node_kinds) for entry in _get_scope(policy, name)):
@@ -80,13 +82,20 @@ def _covers_approvals(rules: ApprovalPolicy, required: ApprovalPolicy) -> bool:
         return True
     if rules == "never" or required == "always":
         return False
-    if required.deletes and not rules.deletes:
+    if required.deletes and not _covers_deletes(rules, required):
         return False
     if required.forced_conflicts and not rules.forced_conflicts:
         return False
     if required.more_than is not None and (rules.more_than is None or rules.more_than > required.more_than):
         return False
     return set(required.kinds) <= set(rules.kinds)
+
+
+def _covers_deletes(rules: ApprovalPolicy, required: ApprovalPolicy) -> bool:
+    """Return whether ``rules`` hold all deletes, apart from those that ``required`` exempts."""
+    if not isinstance(rules, ApprovalRules):
+        return rules == "always"
+    return bool(rules.deletes) and get_exempt_kinds(rules) <= get_exempt_kinds(required)
 
 
 def _get_scope(policy: PolicyChanged, source: str) -> Sequence[str]:

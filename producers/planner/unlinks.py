@@ -57,7 +57,7 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
     """Return the unlinks in the updates of a sync. A document or a revert spells out each change, and has none."""
     if not context.is_sync or not context.records_deletes or not (matches.unmatched or matches.holds.writes):
         return Unlinks()
-    doubted = _find_doubted_nodes(matches)
+    doubted = find_doubted_nodes(matches)
     names = DerivedNames([*matches.unmatched, *doubted.values()])
     dropped = DroppedNodes(context, matches, problems)
     classifier = _LossClassifier(context, matches, dropped, doubted)
@@ -375,7 +375,7 @@ class _Fates:
         return needless - needed
 
 
-def _find_doubted_nodes(matches: Matches) -> dict[str, NodeRecord]:
+def find_doubted_nodes(matches: Matches) -> dict[str, NodeRecord]:
     """Return the nodes that have a row only thanks to a doubted id, by node id. A rejection leaves them dropped."""
     if not matches.holds.writes:
         return {}

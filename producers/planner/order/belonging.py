@@ -67,6 +67,13 @@ def iter_belonging_needs(context: PlanningContext, content: PlanContent) -> Iter
                 yield Need(dependant=TargetId(link.holder.id), needed=TargetId(link.peer.id))
 
 
+def iter_wholes(context: PlanningContext, composition: Composition, change: Change) -> Iterator[PeerPointer]:
+    """Yield the nodes to which the objects of a delete belong, such as the ports of a cable."""
+    for link in _iter_lost_links(context, change):
+        if _belongs_to_peer(context, composition, link):
+            yield link.peer
+
+
 def _iter_lost_links(context: PlanningContext, change: Change) -> Iterator[Link]:
     for item in change.cascade:
         yield from iter_links(item)

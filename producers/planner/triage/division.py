@@ -41,6 +41,7 @@ from producers.planner.triage.decisions import (
     find_lasting_holds,
     find_rejected,
 )
+from producers.planner.triage.exemptions import hold_parts_of_dropped_objects
 from producers.planner.triage.guards import find_guard_holds
 from producers.planner.triage.losses import hold_mass_losses, record_held_loss
 from producers.planner.triage.parts import PlanPart, divide_changes
@@ -265,6 +266,7 @@ def _find_holds(
         *find_guard_holds(context, content),
         *stage_holds,
         *_find_rule_holds(context, content, standing),
+        *hold_parts_of_dropped_objects(wanted, content),
     ]
     if context.ledger.deliver == "proposed_change":
         agnostic = find_agnostic_targets(content.changes, context.schema)

@@ -1,0 +1,55 @@
+"""An exemption from the approval of deletes takes nothing from a device whose own delete is undecided (ADR 0098).
+
+Suppose that cables are exempt, and that a source drops switch sw1 with its cable.
+
+* If the plan deletes both, the cable's delete needs that of sw1 (see ``belonging``), and so waits or is rejected with
+  it. That is the usual case, and needs nothing from this module.
+* The plan can also lack the delete of sw1. For example, sw1 is in its grace period, but the cable must go now because a
+  new one takes its other port. There is then nothing to need, so the cable loses its exemption.
+
+The writer cannot check this, because it does not know what a source has dropped. It does enforce the hold.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from ledger.lifecycle.approval_rules import get_exempt_kinds, is_exempt_delete
+from ledger.plan.changes import PlanContent
+from ledger.plan.holds import Hold
+from ledger.plan.ids import TargetId
+from ledger.plan.model import collect_removed
+from producers.planner.composition import Composition
+from producers.planner.order.belonging import iter_wholes
+from producers.planner.order.prune import is_protected_as_adopted
+from producers.planner.triage.wanted import WantedPlan
+from producers.planner.unlinks import DroppedNodes, find_doubted_nodes
+
+_PART_OF_DROPPED = Hold(cause="approval_rule", reason="it deletes what belongs to a dropped object that stays for now")
+
+
+def hold_parts_of_dropped_objects(wanted: WantedPlan, content: PlanContent) -> Iterator[tuple[TargetId, Hold]]:
+    """Hold each exempt delete in ``content`` whose object belongs to one that only a later plan could delete."""
+    context, computed = wanted.context, wanted.computed
+    exempt_kinds = get_exempt_kinds(context.ledger.approval)
+    if not exempt_kinds or not context.is_sync:  # A document spells out what it deletes.
+        return
+    composition = Composition(context.schema)
+    dropped = DroppedNodes(context, computed.matches, computed.problems)
+    doubted = find_doubted_nodes(computed.matches)
+    removed = collect_removed(wanted.content.deletes)
+
+    def may_be_deleted_later(node_id: str) -> bool:
+        if node_id in removed:
+            return False
+        if node_id in doubted:  # The rejection of its rename would leave it dropped.
+            return True
+        if not dropped.is_dropped(node_id):
+            return False
+        return node_id in dropped.requests or not is_protected_as_adopted(context, node_id)
+
+    for change in content.changes:
+        if not is_exempt_delete(change, exempt_kinds):
+            continue
+        if any(may_be_deleted_later(whole.id) for whole in iter_wholes(context, composition, change)):
+            yield change.target, _PART_OF_DROPPED
