@@ -75,7 +75,7 @@ class MergedRunCheck:
         for merge in self._merges.get(run.outcome_binding_id, ()):
             if run.proposal is not None:  # Its branch is its own.
                 return merge
-            if any(merge.opened_position <= position <= merge.head_position for position in _list_admissions(run)):
+            if any(merge.opened_position <= position <= merge.head_position for position in list_admissions(run)):
                 return merge
         return None
 
@@ -83,7 +83,7 @@ class MergedRunCheck:
         # Every branch is written to directly. What counts is how its writes have reached the default branch.
         deliver = "proposed_change" if merge.proposal_id else "direct"
         policies = []
-        for position in _list_admissions(run):
+        for position in list_admissions(run):
             _, policy = await self._ledger.get_last_policy(run.binding_id, until=position)
             policies.append(policy.model_copy(update={"deliver": deliver}))
         return policies
@@ -101,7 +101,7 @@ class MergedRunCheck:
             until = position - 1
 
 
-def _list_admissions(run: Run) -> list[int]:
-    """Return their positions in the log to which the run was committed. For a proposal, that is the default branch."""
+def list_admissions(run: Run) -> list[int]:
+    """Return their positions in the log to which a run was committed. For a proposal, that is the default branch."""
     kinds = {*START_KINDS, EventKind.DELIVERY_STARTED}
     return [step.position for step in run.timeline if step.kind in kinds]

@@ -23,7 +23,7 @@ from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, label_eq
 from ledger.audit.checkpoint import parse_checkpoint_event
 from ledger.audit.evidence import EvidenceEnd, find_ledger_end, get_export_end
 from ledger.audit.freezes import Halt, list_halts
-from ledger.audit.merged_runs import MergedRunCheck, WeakerRun
+from ledger.audit.merged_runs import MergedRunCheck, WeakerRun, list_admissions
 from ledger.audit.refusals import Refusal, RefusedWrite, list_refusals, list_refused_writes
 from ledger.audit.verify import VerifyReport
 from ledger.core.principal import Principal
@@ -39,6 +39,7 @@ from ledger.events.catalog import (
     StoredEvent,
 )
 from ledger.events.loaded import parse_body
+from ledger.lifecycle.approval_rules import get_exempt_kinds
 from ledger.lifecycle.run import Run
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import describe_source_edits
@@ -80,14 +81,16 @@ class SignedHead(NamedTuple):
 
 @dataclass
 class ObjectSample:
-    """A number of objects that a run has written, and a change of each of the first few."""
+    """A number of objects that a run has written, their kinds, and a change of each of the first few."""
 
     count: int = 0
+    kinds: set[str] = field(default_factory=set)
     examples: list[FieldChange] = field(default_factory=list)
 
     def add(self, change: FieldChange) -> None:
         """Count the object of a change."""
         self.count += 1
+        self.kinds.add(change.kind)
         if self.count <= MAX_EXAMPLES:
             self.examples.append(change)
 
@@ -146,6 +149,7 @@ class Summary:
 
     Attributes:
         counts: The number of writes of each action, and of their ``fields``, by day and source.
+        exempt_deletes: The number of objects that the policy allowed to delete without an approver.
         claimed_names: The number of runs, by the name that was claimed and the role in which it was.
         first_rules, last_rules: The text of each setting at the start and at the end of the period.
     """
@@ -153,6 +157,7 @@ class Summary:
     runs: set[LoggedRun] = field(default_factory=set)
     counts: dict[tuple[date, str], Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
     unapproved_deletes: dict[LoggedRun, ObjectSample] = field(default_factory=lambda: defaultdict(ObjectSample))
+    exempt_deletes: int = 0
     misnamed: dict[LoggedRun, ObjectSample] = field(default_factory=lambda: defaultdict(ObjectSample))
     released_guards: list[ReleasedGuards] = field(default_factory=list)
     forced_conflicts: list[ForcedConflict] = field(default_factory=list)
@@ -270,6 +275,9 @@ async def _add_runs(ledger: Ledger, selection: Selection, summary: Summary) -> N
                 continue
             if logged not in summary.runs and not selection.includes_reason(run.reason, run.approval_reason):
                 continue
+            deletes = summary.unapproved_deletes.get(logged)
+            if deletes is not None and await _are_exempt(ledger, run, deletes.kinds):
+                summary.exempt_deletes += summary.unapproved_deletes.pop(logged).count
             forced = await _list_forced_conflicts(ledger, selection, run)
             summary.forced_conflicts += forced
             if selects_all_objects or forced or logged in summary.runs:
@@ -279,6 +287,16 @@ async def _add_runs(ledger: Ledger, selection: Selection, summary: Summary) -> N
                 old_values = summary.unchecked_values[logged]
                 if logged in unchecked or old_values:
                     summary.unchecked_runs.append(UncheckedRun(run, logged in unchecked, old_values))
+
+
+async def _are_exempt(ledger: Ledger, run: Run, kinds: set[str]) -> bool:
+    """Return whether each policy under which a run was admitted exempts the deletes of all these kinds."""
+    positions = list_admissions(run)
+    for position in positions:
+        _, policy = await ledger.get_last_policy(run.binding_id, until=position)
+        if not kinds <= get_exempt_kinds(policy.require_approval):
+            return False
+    return bool(positions)
 
 
 async def _list_waived_holds(ledger: Ledger, run: Run) -> Sequence[Hold]:
@@ -370,7 +388,9 @@ def _describe_setting(value: Any) -> str:
 
 def _describe_approval_rules(rules: ApprovalRules) -> str:
     clauses = []
-    if rules.deletes:
+    if exempt_kinds := get_exempt_kinds(rules):
+        clauses.append(f"deletes, except of {', '.join(sorted(exempt_kinds))}")
+    elif rules.deletes:
         clauses.append("deletes")
     if rules.forced_conflicts:
         clauses.append("forced conflicts")

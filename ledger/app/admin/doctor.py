@@ -36,7 +36,7 @@ from ledger.infrahub.gateway import InfrahubGateway, open_gateway
 from ledger.infrahub.permissions import PermissionDecision, read_permissions
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.versions import NEWEST_TESTED_SERIES, format_series, parse_series, require_supported_version
-from ledger.lifecycle.approval_rules import validate_approval_kinds
+from ledger.lifecycle.approval_rules import get_exempt_kinds, validate_approval_kinds
 from ledger.lifecycle.scopes import list_unknown_entries
 from ledger.ownership.precedence import resolve_precedence
 from ledger.store.ledger import Ledger
@@ -169,11 +169,29 @@ async def _check_server(gateway: InfrahubGateway, destination: DestinationSettin
     validate_approval_kinds(destination.require_approval, schema)
     resolve_precedence(destination.precedence, schema)
     yield _ok(f"Branch {destination.branch!r} is readable and has {format_count(len(schema.kinds), 'kind')}.")
+    for result in _check_exempt_kinds(destination, schema):
+        yield result
     for source, entries in destination.scopes.items():
         if unknown := [with_close_match(entry, schema.kinds) for entry in list_unknown_entries(entries, schema)]:
             yield _warn(
                 f"The scope of source {source!r} names a kind that the schema lacks: {', '.join(unknown)}.",
                 "Correct or remove the entry in apply-ledger.toml, and restart any worker.",
+            )
+
+
+def _check_exempt_kinds(destination: DestinationSettings, schema: DestinationSchema) -> Iterator[CheckResult]:
+    for kind in sorted(get_exempt_kinds(destination.require_approval)):
+        if kind not in schema.kinds:
+            yield _warn(
+                f"require_approval exempts nothing with a kind that the schema lacks: "
+                f"{with_close_match(kind, schema.kinds)}.",
+                "Correct or remove the entry in apply-ledger.toml, and restart any worker.",
+            )
+        elif schema.node(kind) is None:
+            members = ", ".join(sorted(schema.concrete_kinds(kind))) or "it has none"
+            yield _warn(
+                f"require_approval exempts nothing with {kind}, because that is a generic.",
+                f"List its kinds instead ({members}) in apply-ledger.toml, and restart any worker.",
             )
 
 

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from itertools import chain
 from typing import Literal, NamedTuple
 
+from ledger.lifecycle.approval_rules import get_exempt_kinds, is_exempt_delete
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.held_changes import (
     HeldChange,
@@ -166,6 +167,7 @@ def find_withdrawals(
     by_fate: dict[_Fate, list[HeldItem]] = defaultdict(list)
     for change in [*earlier.waiting, *earlier.forbidden]:
         by_fate[_judge_write(wanted, change, safe_targets, held_targets)].append(change)
+    by_fate["ended"] += _list_freed_deletes(wanted, by_fate["kept"], by_fate["ended"])
     lasting = {(item.approval.run_id, item.recorded_target) for item in by_fate["kept"] if item.change.cascade}
     for unlink in earlier.rejected_unlinks:  # It ends with the last of its deletes. A bystander has none.
         if not any((unlink.approval.run_id, needed) in lasting for needed in unlink.change.needs):
@@ -205,6 +207,23 @@ def _judge_write(
             return "kept"  # Otherwise the row would be created unasked when it returns.
         return "ended" if repeat is None and wanted.ends_rejection(change) else "kept"
     return "ended" if wanted.is_outdated(change) else "kept"
+
+
+def _list_freed_deletes(wanted: WantedPlan, kept: Sequence[HeldItem], ended: Sequence[HeldItem]) -> list[HeldItem]:
+    """Return the exempt deletes that were rejected only along with a delete whose rejection now ends.
+
+    If a spared switch returns without its old cable, nobody has to lift a rejection to be rid of that cable.
+    """
+    exempt_kinds = get_exempt_kinds(wanted.context.ledger.approval)
+    ended_deletes = {(item.approval.run_id, item.recorded_target) for item in ended if item.change.cascade}
+    freed: list[HeldItem] = []
+    for item in kept:
+        is_bystander = isinstance(item, HeldChange) and item.is_rejected and not item.hold and not item.is_picked_out
+        if not is_bystander or not is_exempt_delete(item.change, exempt_kinds):
+            continue
+        if any((item.approval.run_id, needed) in ended_deletes for needed in item.change.needs):
+            freed.append(item)
+    return freed
 
 
 def _is_doubted_claim(wanted: WantedPlan, target: TargetId, held_targets: Set[TargetId]) -> bool:
