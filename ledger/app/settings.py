@@ -39,7 +39,14 @@ from ledger.core.credentials import read_secret_file
 from ledger.core.errors import ConfigurationError
 from ledger.core.telemetry import LogLevel
 from ledger.core.text import with_close_match
-from ledger.events.catalog import DEFAULT_MAX_DELETES, ApprovalPolicy, ApprovalRules, DeleteExemption, Precedence, Scopes
+from ledger.events.catalog import (
+    DEFAULT_MAX_DELETES,
+    ApprovalPolicy,
+    ApprovalRules,
+    DeleteExemption,
+    Precedence,
+    Scopes,
+)
 from ledger.events.commit import Delivery, SourceName
 from ledger.kafka.settings import KafkaSettings
 from producers.run_directory import CACHE_VARIABLE, get_cache_root

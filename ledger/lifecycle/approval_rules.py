@@ -107,10 +107,8 @@ def _match_rules(
     deletes = [change for change in changes if change.cascade and not is_exempt_delete(change, exempt_kinds)]
     if rules.deletes and deletes:
         removed = {item.id for change in deletes for item in change.cascade}
-        reason = f"it deletes {format_count(len(removed), 'object')}"
-        if exempt_kinds:
-            reason += ", not counting exempt deletes"
-        yield reason, {change.target for change in deletes}
+        note = ", not counting exempt deletes" if exempt_kinds else ""
+        yield f"it deletes {format_count(len(removed), 'object')}{note}", {change.target for change in deletes}
 
     forced = list_forced_fields(changes)
     if rules.forced_conflicts and forced:

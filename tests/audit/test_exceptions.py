@@ -7,20 +7,23 @@ import re
 from collections.abc import Iterator
 from copy import deepcopy
 from pathlib import Path
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
 from consumers.writer.writer import publish_policy
 from ledger.audit.changes import ChangeFilter
 from ledger.audit.report import stream_report
-from ledger.events.catalog import Body, DeliveryFailed
+from ledger.audit.verify import verify_binding
+from ledger.events.catalog import ApprovalRules, Body, DeliveryFailed
+from ledger.events.commit import Policy
 from ledger.store.runs import RunFilter
 from scripts.servers.sandbox import FaultAnswer
 from tests.audit.test_evidence import ALL, read_changes, select
 from tests.support.harness.delivery import PROPOSE, DeliveryLab, hosts
 from tests.support.harness.lab import BY_NAME, NAME, NODES, SCHEMA, Inventory, Lab
 from tests.support.harness.pipeline import Pipeline, open_branch
+from tests.support.plans.operations import delete_nodes
 from tests.support.plans.sandbox_schema import attribute, kind
 from tests.support.servers.sandbox import RunningSandbox
 
@@ -99,6 +102,27 @@ async def test_proposal_is_an_exception_only_if_a_rule_was_tightened_since(
     await lab.admit_anything()
     weaker = re.findall(r"\w+ was \w+ instead of \w+", (await read_sections(lab)).get("weaker", ""))
     assert weaker == (["max_deletes was 100 instead of 5"] if limit_at_merge == 5 else [])
+
+
+@pytest.mark.slow
+async def test_only_deletes_of_a_kind_that_was_exempt_at_the_time_are_no_exceptions(lab: DeliveryLab) -> None:
+    async def delete(node_id: str) -> None:
+        operation = delete_nodes(lab.pipeline.sandbox.store.branches["main"], node_id)
+        await lab.pipeline.apply(lab.pipeline.hand_made(operation), policy=Policy(allow_deletes=True))
+
+    await delete(lab.pipeline.add("LabTag", name="earlier"))
+    lab.pipeline.require_approval = ApprovalRules.model_validate({"deletes": {"except": ["LabTag"]}})
+    await delete(lab.pipeline.add("LabTag", name="exempt"))
+    with patch("consumers.writer.run.check_approval", AsyncMock(return_value=None)):
+        await delete(lab.pipeline.add("LabHost", name="smuggled"))
+
+    report = await read_sections(lab)
+    assert report["exempt"].startswith("Exempt deletes: 1 ")
+    assert report["deletes"].count("LabTag") == report["deletes"].count("LabHost") == 1
+    assert "deletes, except of LabTag" in report["rules"]
+    async with lab.pipeline.open_ledger() as ledger:
+        [problem] = (await verify_binding(ledger, lab.pipeline.binding)).problems
+    assert "none was requested, although it deletes 1 object" in problem.message
 
 
 @pytest.mark.parametrize("is_on_branch", [False, pytest.param(True, marks=pytest.mark.slow)])

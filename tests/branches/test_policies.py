@@ -28,6 +28,8 @@ WEAK_AND_STRICT: list[tuple[str, Any, Any]] = [
     ("require_approval", {"deletes": True}, {"deletes": True, "forced_conflicts": True}),
     ("require_approval", {"deletes": True}, {"deletes": True, "more_than": 0}),
     ("require_approval", {"more_than": 9}, {"more_than": 9, "deletes": True}),
+    ("require_approval", {"deletes": {"except": ["LabTag"]}}, {"deletes": True}),
+    ("require_approval", {"deletes": {"except": ["LabHost", "LabTag"]}}, {"deletes": {"except": ["LabTag"]}}),
     ("require_approval", {"more_than": 9}, {"more_than": 8}),
     ("require_approval", {"kinds": ["LabTag"]}, {"kinds": ["LabHost", "LabTag"]}),
     ("approve_deletes", [], ["a"]),
@@ -52,6 +54,13 @@ def test_setting_is_weaker_in_one_direction(name: str, weak: Any, strict: Any) -
     for source in (None, "a"):
         assert list_weaker_settings(weaker, stricter, source=source, node_kinds=["LabTag"]) == [name]
         assert list_weaker_settings(stricter, weaker, source=source, node_kinds=["LabTag"]) == []
+
+
+def test_exemption_weakens_the_rule_of_a_pruning_schedule() -> None:
+    strict = build_policy(approve_deletes=["a"])
+    exempting = build_policy(approve_deletes=["a"], require_approval={"deletes": {"except": ["LabTag"]}})
+    assert list_weaker_settings(exempting, strict) == ["require_approval"]
+    assert list_weaker_settings(exempting, exempting) == []
 
 
 def test_every_control_of_a_policy_is_compared() -> None:

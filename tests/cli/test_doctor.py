@@ -197,6 +197,14 @@ def test_mistakes_in_a_sync_are_reported_with_the_error_that_planning_would_give
     assert "BuiltinTagg" in problem
 
 
+def test_exemption_of_an_unknown_kind_or_a_generic_gets_a_warning(cli: CommandLine) -> None:
+    cli.declare('require_approval = { deletes = { except = ["BuiltinTagg", "BuiltinIPAddress", "IpamNamespace"] } }')
+    report = " ".join(cli.expect(0, "doctor").split())
+    assert "BuiltinTagg (did you mean BuiltinTag?)" in report
+    assert "BuiltinIPAddress, because that is a generic" in report
+    assert "IpamNamespace" not in report
+
+
 def test_scope_entry_that_matches_no_kind_gets_a_warning(cli: CommandLine) -> None:
     cli.declare('scopes = { tags = ["BuiltinTagg", "Dcmi*", "Builtin*", "DcimCableEnd"] }')
     problem = cli.expect(0, "doctor")

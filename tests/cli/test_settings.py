@@ -167,6 +167,10 @@ def test_known_and_empty_variables_are_accepted(tmp_path: Path, monkeypatch: pyt
             '[[destination]]\nurl = "http://a"\nbrnch = "canary-value"',
             "destination.0.brnch (did you mean branch?)",
         ),
+        (
+            '[[destination]]\nurl = "http://a"\nrequire_approval = { deletes = { exept = ["canary-value"] } }',
+            "destination.0.require_approval.deletes.exept (did you mean except?)",
+        ),
         ('[writer]\nlease_tll = "canary-value"', "writer.lease_tll (did you mean lease_ttl?): unknown key"),
         ('[kafka]\nfrobnicate = "canary-value"', "kafka.frobnicate: unknown key"),
         ('[elsewhere]\nkey = "canary-value"', "elsewhere: unknown key"),

@@ -89,6 +89,14 @@ def get_note(lab: Lab) -> str:
     ("rules", "inventory", "options", "reasons"),
     [
         ({"deletes": True}, hosts(a="1"), PRUNE, ["it deletes 1 object"]),
+        ({"deletes": {"except": ["LabHost"]}}, hosts(a="1"), PRUNE, None),
+        (
+            {"deletes": {"except": ["LabHots"]}},
+            hosts(a="1"),
+            PRUNE,
+            ["it deletes 1 object, not counting exempt deletes"],
+        ),
+        ({"deletes": {"except": ["LabHost"]}, "kinds": ["LabHost"]}, hosts(a="1"), PRUNE, ["it changes LabHost"]),
         ({"deletes": True, "more_than": 1}, hosts(a="2"), {}, None),
         ({"more_than": 1}, hosts(a="2"), PRUNE, ["it changes 2 objects, more than 1"]),
         ({"kinds": ["LabLabel"]}, {"Tag": {"t": {}}}, {}, ["it changes LabTag"]),

@@ -10,6 +10,7 @@ import pytest
 
 from consumers.writer.recovery.checks import check_leftover_writes
 from ledger.core.exit_codes import ExitCode
+from ledger.events.catalog import ApprovalRules
 from ledger.events.commit import Policy
 from ledger.infrahub.errors import StaleDestinationIdError
 from ledger.plan.model import PlannedOperation
@@ -261,3 +262,16 @@ async def test_not_found_for_another_kind_is_not_success(lab: Pipeline) -> None:
     (host,) = remove(lab, "spare").cascade or []
     with pytest.raises(StaleDestinationIdError):
         await lab.write_alone(executed_delete(host.model_copy(update={"kind": "LabTag"})))
+
+
+@pytest.mark.parametrize(
+    ("port", "ending"), [("listed", "approval.requested"), ("omitted", "plan.refused"), ("disguised", "plan.refused")]
+)
+async def test_exempt_object_takes_no_other_kind_with_it(lab: Pipeline, port: str, ending: str) -> None:
+    lab.require_approval = ApprovalRules.model_validate({"deletes": {"except": ["LabHost", "LabTag"]}})
+    host, member = remove(lab, "old", "eth0").cascade or []
+    members = {"listed": [member], "omitted": [], "disguised": [member.model_copy(update={"kind": "LabTag"})]}
+    plan = lab.hand_made(executed_delete(host, *members[port]))
+    outcome = await lab.apply(plan, policy=Policy(allow_deletes=True, freshness="none"))
+
+    assert (outcome.ending, lab.mutations()) == (ending, [])
