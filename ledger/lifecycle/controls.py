@@ -68,7 +68,9 @@ def inherit_policy(base: PolicyChanged, former: PolicyChanged | None) -> PolicyC
     if former is None:
         return inherited
     defaults = PolicyChanged(precedence=Precedence())
-    weaker = list_weaker_settings(former, inherited)
+    # The branch gets the rules of these schedules anyway, and its own exemptions must not weaken them.
+    with_schedules = former.model_copy(update={"approve_deletes": base.approve_deletes})
+    weaker = list_weaker_settings(with_schedules, inherited)
     kept = {}
     for name in _BRANCH_CONTROLS:
         value = getattr(former, name)
