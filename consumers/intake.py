@@ -100,7 +100,7 @@ class Intake:
         with span("intake", parent=commit.traceparent, attributes={"apply_ledger.run_id": commit.run_id}):
             commit = await self._match_upload(commit)
             binding_id = await self._ledger.register_binding(commit.binding)
-            await self._ledger.submit_commit(binding_id, commit)
+            await self._ledger.submit_commit(binding_id, commit, record_if_frozen=True)
 
     async def _match_upload(self, commit: PlanCommit) -> PlanCommit:
         """Return a commit in its uploader's name, or unchanged if its plan was not uploaded."""

@@ -533,6 +533,13 @@ MUTANTS = (
         "tests/writer/test_freezes.py::test_freeze_lets_only_the_operation_in_flight_finish",
     ),
     Mutant(
+        "a commit is queued during a freeze",
+        "sql/migrations/0031_freeze_refusals.sql",
+        "elsif p_refusal is null then",
+        "elsif p_refusal is null then return v_receipt;",
+        "tests/writer/test_freezes.py::test_inbox_refuses_new_commits_and_resumes_but_acknowledges_duplicates",
+    ),
+    Mutant(
         "a branch-agnostic write gets around a freeze",
         "sql/migrations/0025_freezes.sql",
         "(stops_all_writes or not p_stays_on_branch)",

@@ -18,7 +18,8 @@
 --     It is durable before the request is sent, and only that operation's outcome removes it.
 --   * No request during a settle period. After a lost response, the request may still be running in Infrahub, so no
 --     marker can be set before `settle_until`.
---   * No write during a freeze. A freeze is appended under the same lock, and no marker can be set after it.
+--   * No write during a freeze. A freeze is appended under the same lock. After it, no marker can be set, and no
+--     run is queued.
 --   * Append-only (G8). Triggers refuse UPDATE, DELETE and TRUNCATE, and each event contains the hash of the previous
 --     one. A superuser can drop a trigger and recompute a chain. Checkpoints that are kept elsewhere reveal that.
 --
@@ -730,9 +731,9 @@ end
 $$;
 
 -- Add a commit to the inbox and append its plan.committed event. p_body is the commit in canonical JSON.
-create function ledger.submit_commit(p_binding_id bigint, p_command_id uuid, p_event_id uuid, p_body text)
+create function ledger.insert_commit(p_binding_id bigint, p_command_id uuid, p_event_id uuid, p_body text)
 returns ledger.receipt
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql as $$
 declare
     v_binding ledger.binding := ledger.lock_binding(p_binding_id);
     v_run_id text := p_body::jsonb ->> 'run_id';
@@ -747,6 +748,29 @@ begin
     v_position := ledger.insert_event(
         v_binding, null, p_event_id, 'plan.committed', v_run_id, '{"commit":' || p_body || '}');
     return ledger.insert_command(p_binding_id, p_command_id, 'commit', v_run_id, p_body, v_position);
+end
+$$;
+
+-- Accept a commit, unless it is new and the binding is frozen. A sender on Kafka waits for no answer, so its commit is
+-- recorded even then, and its run ends at once with p_refusal as the body of plan.refused. Other callers pass null.
+create function ledger.submit_commit(
+    p_binding_id bigint, p_command_id uuid, p_event_id uuid, p_body text, p_refusal text default null)
+returns ledger.receipt
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+declare
+    v_receipt ledger.receipt := ledger.insert_commit(p_binding_id, p_command_id, p_event_id, p_body);
+begin
+    if not v_receipt.first then
+        return v_receipt;
+    elsif p_refusal is null then
+        perform ledger.check_not_frozen(p_binding_id, p_stays_on_branch => true);
+    elsif exists (select from ledger.standing_freeze where binding_id = p_binding_id and stops_all_writes) then
+        perform ledger.insert_event(
+            ledger.lock_binding(p_binding_id), null, gen_random_uuid(), 'plan.refused', p_body::jsonb ->> 'run_id',
+            p_refusal);
+        perform ledger.set_command_state(p_binding_id, v_receipt.inbox_id, 'refused');
+    end if;
+    return v_receipt;
 end
 $$;
 
@@ -801,6 +825,8 @@ begin
     end if;
     perform ledger.check_run_accepts(p_binding_id, p_run_id, p_kind);
     if p_kind = 'resume' then
+        -- This also refuses an approval, which queues its run with a resume.
+        perform ledger.check_not_frozen(p_binding_id, p_stays_on_branch => true);
         -- A stop that came too late for the run's last attempt must not stop this one.
         update ledger.inbox set state = 'done', closed_at = clock_timestamp()
         where binding_id = p_binding_id and run_id = p_run_id and kind = 'stop' and state = 'open';
@@ -1840,7 +1866,7 @@ begin
     perform ledger.insert_event(v_binding, null, gen_random_uuid(), 'plan.narrowed', p_run_id,
                                 ledger.encode_json(jsonb_build_object('remainder', v_remainder)));
     if v_remainder is not null then
-        v_receipt := ledger.submit_commit(p_binding_id, gen_random_uuid(), gen_random_uuid(), p_commit);
+        v_receipt := ledger.insert_commit(p_binding_id, gen_random_uuid(), gen_random_uuid(), p_commit);
         perform ledger.insert_event(
             ledger.lock_binding(p_binding_id), null, gen_random_uuid(), 'approval.requested', v_remainder, p_request);
         perform ledger.set_command_state(p_binding_id, v_receipt.inbox_id, 'done');

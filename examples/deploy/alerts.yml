@@ -67,7 +67,16 @@ groups:
           summary: The sync {{ $labels.sync }} to {{ $labels.url }} [{{ $labels.branch }}] has been behind for 3 days.
           description: "`apply-ledger syncs NAME` names the request, proposal or rejection, and what to do."
 
-      # The commands that a freeze has kept waiting get their half hour after it.
+      # The rules for stale syncs and waiting commands are silent during a freeze. `for` is longer than a weekend.
+      - alert: ApplyLedgerFreezeForgotten
+        expr: max by (url, branch) (apply_ledger_frozen{branch!~"apply-ledger-.*"}) == 1
+        for: 3d
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.url }} [{{ $labels.branch }}] has been frozen for 3 days."
+          description: "`apply-ledger status` says who froze it and why. End the freeze, or silence this until it ends."
+
+      # The commands from before a freeze get their half hour after it.
       - alert: ApplyLedgerCommandsWaiting
         expr: >-
           max by (url, branch) (apply_ledger_oldest_open_command_age_seconds) > 1800

@@ -30,7 +30,6 @@ async def commit_plan(
     reason: str = "",
     policy: Policy = Policy(),
     target: Target = Target(),
-    queue_if_frozen: bool = True,
 ) -> Receipt:
     """Queue a saved plan for the writer of its destination.
 
@@ -41,10 +40,9 @@ async def commit_plan(
         reason: Why the plan is applied.
         policy: How the writer handles deletes, unknown outcomes, crashes and a stale plan.
         target: Where to write. The address defaults to ``INFRAHUB_ADDRESS``, then to the plan's.
-        queue_if_frozen: False for a caller who wants the plan applied now, and not after a freeze.
 
     Raises:
-        DestinationFrozenError: Without ``queue_if_frozen``, the destination is frozen. Nothing was committed.
+        DestinationFrozenError: The destination is frozen. Nothing was committed.
         RefusalError: The plan is altered, is not the reviewed one, or is for another destination.
         ApplyLedgerError: The plan is missing, its destination is not declared, or the commit could not be sent.
     """
@@ -59,8 +57,6 @@ async def commit_plan(
             policy=policy,
             target=target,
         )
-        if not queue_if_frozen:
-            await get_backend(context).require_unfrozen(destination.binding)
         span.set_attribute("apply_ledger.run_id", commit.run_id)
         commit = commit.model_copy(update={"traceparent": span.traceparent or context.traceparent})
         return await get_backend(context).submit(commit, destination)
@@ -93,13 +89,7 @@ async def apply_plan(
 ) -> Run:
     """Commit a saved plan and wait for the result. See ``commit_plan`` and :func:`wait_for_run`."""
     receipt = await commit_plan(
-        context,
-        run,
-        expected_checksum=expected_checksum,
-        reason=reason,
-        policy=policy,
-        target=target,
-        queue_if_frozen=False,
+        context, run, expected_checksum=expected_checksum, reason=reason, policy=policy, target=target
     )
     return await wait_for_run(context, receipt, wait, target)
 
@@ -115,7 +105,7 @@ async def wait_for_run(
     Raises:
         UnavailableError: The run is still open after the timeout, or no intake has consumed its commit.
         RefusalError: The intake refused the commit.
-        DestinationFrozenError: The run stays queued until the destination is unfrozen.
+        DestinationFrozenError: A freeze has begun since the commit. The run goes on after it.
     """
     stop, detach = wait.stop or asyncio.Event(), wait.detach or asyncio.Event()
     loop = asyncio.get_running_loop()

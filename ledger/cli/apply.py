@@ -272,7 +272,6 @@ def apply(
             reason=reason,
             policy=policy,
             target=target,
-            queue_if_frozen=False,
         )
         return await _wait_and_print(app, receipt, saved, target, wait_timeout, output, verbose=verbose)
 

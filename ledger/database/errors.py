@@ -81,7 +81,7 @@ class SettlePeriodError(StoreError):
 
 
 class DestinationFrozenError(StoreError):
-    """Somebody has frozen the destination, so nothing is written to it until it is unfrozen."""
+    """Somebody has frozen the destination, so nothing is written to it, and no run is queued."""
 
     exit_code = ExitCode.BUSY
 

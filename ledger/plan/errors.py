@@ -133,6 +133,12 @@ class DefaultBranchFrozenError(RefusalError):
     exit_code = ExitCode.BUSY
 
 
+class CommitDuringFreezeError(RefusalError):
+    """A commit arrived through Kafka while its destination was frozen."""
+
+    exit_code = ExitCode.BUSY
+
+
 class StoppedBeforeStartError(RefusalError):
     """The run was stopped before it started."""
 
@@ -148,7 +154,7 @@ def get_refusal_exit_code(findings: Sequence[Finding]) -> ExitCode:
     codes = {finding.code for finding in findings}
     if codes == {StoppedBeforeStartError.code}:
         return ExitCode.INTERRUPTED
-    if codes == {DefaultBranchFrozenError.code}:
+    if codes in ({DefaultBranchFrozenError.code}, {CommitDuringFreezeError.code}):
         return ExitCode.BUSY
     if codes and codes <= {StalePlanError.code, OwnershipConflictError.code}:
         return ExitCode.STALE

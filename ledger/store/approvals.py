@@ -58,6 +58,9 @@ class ApprovalQueries(SourceQueries, PlanQueries):
         """Append a decision of this event kind. ``by`` is an approver's token, or a committer.
 
         An approval also queues the run. A rejection of only some ``targets`` queues a command to narrow the request.
+
+        Raises:
+            DestinationFrozenError: The approval is new, and the binding is frozen. Nothing was recorded.
         """
         token = by.get_secret_value() if isinstance(by, SecretStr) else None
         principal = json.dumps(by.to_fields()) if isinstance(by, Principal) else None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from datetime import datetime
 
 from ledger.core.principal import Principal, read_principal
 from ledger.database.connections import Record
@@ -42,6 +43,11 @@ class FreezeQueries(BindingQueries):
         """Return the freeze that stops all writes to a binding. A proposal's branch has that of the default branch."""
         freezes = _parse_freezes(await self._session.fetch_all("freezes_of_binding", binding_id))
         return freezes[0] if freezes else None
+
+    async def get_unfrozen_at(self, binding_id: int) -> datetime | None:
+        """Return when the last freeze of a binding ended, or None if none has."""
+        unfrozen_at: datetime | None = await self._session.fetch_value("last_unfrozen_at", binding_id)
+        return unfrozen_at
 
     async def is_base_frozen(self, binding_id: int) -> bool:
         """Return whether a freeze of the default branch stops the branch-agnostic writes of another branch."""

@@ -25,6 +25,7 @@ from ledger.events.catalog import EventKind, PlanRefused, derive_event_id, new_e
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
 from ledger.lifecycle.run import describe_command
 from ledger.plan.canonical import canonical_json_text
+from ledger.plan.errors import CommitDuringFreezeError
 
 CommandKind = Literal["commit", "resume", "stop", "narrow"]
 CommandState = Literal["done", "refused"]
@@ -114,12 +115,20 @@ class InboxQueries(BindingQueries):
         fields = await self._session.fetch_value("attribute", json.dumps(principal.to_fields()))
         return read_principal(json.loads(fields))
 
-    async def submit_commit(self, binding_id: int, commit: PlanCommit) -> StoredCommand:
+    async def submit_commit(
+        self, binding_id: int, commit: PlanCommit, *, record_if_frozen: bool = False
+    ) -> StoredCommand:
         """Add a commit to the inbox and append ``plan.committed``, in one transaction.
 
         A duplicate gets the first receipt, even if its time, actor, reason or trace differs (G7).
 
+        Args:
+            binding_id: The commit's binding.
+            commit: The commit.
+            record_if_frozen: During a freeze, record a refused run instead of raising. It can be resumed later.
+
         Raises:
+            DestinationFrozenError: The commit is new, and the binding is frozen. Nothing was stored.
             CommandRefusedError: The commit is too large, or the run was committed with different content.
             StoreError: ``binding_id`` is not the commit's binding.
         """
@@ -134,7 +143,8 @@ class InboxQueries(BindingQueries):
         event_id = derive_event_id(
             EventKind.PLAN_COMMITTED, url=row.url, branch=row.branch, key=commit.commit_id, run_id=commit.run_id
         )
-        arguments = (binding_id, uuid.uuid4(), event_id, commit.canonical_bytes().decode())
+        refusal = _build_freeze_refusal(commit).canonical_bytes().decode() if record_if_frozen else None
+        arguments = (binding_id, uuid.uuid4(), event_id, commit.canonical_bytes().decode(), refusal)
         return StoredCommand(
             **await self._session.fetch_one("submit_commit", *arguments, action=f"commit run {commit.run_id}")
         )
@@ -163,6 +173,7 @@ class InboxQueries(BindingQueries):
 
         Raises:
             CommandRefusedError: The run cannot be resumed, or an open resume command has a different policy.
+            DestinationFrozenError: The command is new, and the binding is frozen.
         """
         body = principal.to_fields() | {"policy": policy.model_dump(mode="json"), "reason": reason}
         return await self._submit(binding_id, command_id, "resume", run_id, body)
@@ -268,6 +279,17 @@ class InboxQueries(BindingQueries):
             "message_refusal", location.topic, location.partition, location.offset, digest
         )
         return None if reason is None else str(reason)
+
+
+def _build_freeze_refusal(commit: PlanCommit) -> PlanRefused:
+    error = CommitDuringFreezeError(
+        f"{commit.binding} was frozen when the commit arrived.",
+        checked=f"the destination of run {commit.run_id}",
+        expected="a destination that is not frozen",
+        found="a freeze",
+        next_action=f"when it is unfrozen, sync again or run `apply-ledger resume {commit.run_id}`",
+    )
+    return PlanRefused(findings=list(error.findings))
 
 
 def _check_text_sizes(actor: str, reason: str) -> None:

@@ -25,3 +25,8 @@ order by f.frozen_binding_id, f.position;
 -- name: is_base_frozen
 -- Whether a freeze of the default branch stops the branch-agnostic writes of binding $1.
 select exists (select from ledger.standing_freeze where binding_id = $1 and not stops_all_writes offset 0);
+
+-- name: last_unfrozen_at
+-- When the last freeze of a binding ended.
+select recorded_at from ledger.event where binding_id = $1 and kind = 'destination.unfrozen'
+order by position desc limit 1;

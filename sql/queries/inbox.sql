@@ -1,6 +1,6 @@
 -- name: submit_commit
--- Put a commit into the inbox and its plan.committed into the log.
-select command_id, inbox_id, first, "position" from ledger.submit_commit($1, $2, $3, ledger.attribute($4));
+-- Put a commit into the inbox and its plan.committed into the log. During a freeze, fail or record the refusal $5.
+select command_id, inbox_id, first, "position" from ledger.submit_commit($1, $2, $3, ledger.attribute($4), $5);
 
 -- name: submit_command
 -- Put a resume or a stop into the inbox.

@@ -7,10 +7,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from pydantic import SecretStr
 
 from ledger.app.admin.freezes import freeze_destination, unfreeze_destination
 from ledger.app.sync.schedules import trigger_sync
+from ledger.app.tokens import Role, create_token
+from ledger.database.errors import DestinationFrozenError
 from scripts.servers.sandbox import FaultRule
+from tests.held_changes.test_decisions import hold_deletes
 from tests.schedules.test_workers import wait_until
 from tests.support.harness.cli import SYNC, CommandLine, make_tags, reviewed
 from tests.support.harness.installation import NAME, Installation
@@ -40,17 +44,20 @@ def test_freeze_halts_all_writes_and_is_recorded_like_a_pause(own: CommandLine) 
     own.expect(0, "freeze", "--reason", "FREEZE-1", "--actor", "ada")
     own.expect(0, "syncs", "pause", "tags", "--reason", 'PAUSE-1 "é"\n')
     planned = own.plan()
-    for code, command in ((8, SYNC), (8, ("apply", *reviewed(planned))), (0, ("status",))):
+    for code, command in (
+        (8, SYNC),
+        (8, ("apply", *reviewed(planned))),
+        (8, ("commit", *reviewed(planned))),
+        (0, ("status",)),
+    ):
         output = own.expect(code, *command)
         assert "frozen by ada (claimed)" in output
         assert "FREEZE-1" in output
     assert own.read(0, "runs") == []
-    assert "stay queued" in own.expect(0, "commit", *reviewed(planned))
-    assert "FREEZE-1" in own.expect(0, "runs", "show", planned["run_id"])
     assert own.mutations() == 0
 
     own.expect(0, "syncs", "unpause", "tags", "--reason", "PAUSE-OVER")
-    assert planned["run_id"] in own.expect(0, "unfreeze", "--reason", "FREEZE-OVER")
+    assert own.read(0, "unfreeze", "--reason", "FREEZE-OVER")["queued_runs"] == []
     own.sync()
     assert own.mutations() == 3
     own.expect(0, "verify")
@@ -98,12 +105,13 @@ def test_sync_that_is_writing_exits_with_8_and_the_rest_is_checked_afterwards(ow
     run = freeze_during_sync(own)
     assert [item["status"] for item in own.read(0, "runs")] == ["frozen", "applied"]
     assert "Nothing waits" not in own.expect(0, "status")
+    assert "INC-1" in own.expect(0, "runs", "show", run["run_id"])
     own.plan()
 
     for node in list(own.sandbox.store.branches[own.branch].nodes.values()):
         if node.values.get("description") == "old":
             own.sandbox.store.update(node.id, {"description": "by hand"}, branch=own.branch)
-    own.expect(0, "unfreeze", "--reason", "over")
+    assert run["run_id"] in own.expect(0, "unfreeze", "--reason", "over")
     own.expect(6, "apply", run["run_id"], "--expected-checksum", run["plan_checksum"])
     assert own.mutations() == 4
 
@@ -121,3 +129,36 @@ async def test_scheduled_pass_waits_for_the_end_of_a_freeze_and_does_not_fail(si
 
     await unfreeze_destination(site.context, reason="over")
     assert await ledger.claim_pass(NAME, "a", 60, future)
+
+
+async def test_approval_is_refused_during_a_freeze_so_a_returned_object_keeps_its_node(site: Installation) -> None:
+    run = await hold_deletes(site)
+    node_id = site.find("d")
+    token = (await create_token(site.context, "grace", Role.APPROVER)).text
+    await freeze_destination(site.context, reason="INC-1")
+    site.write("abcde")
+
+    with pytest.raises(DestinationFrozenError, match="INC-1"):
+        await site.app.approve(run, reason="retired", token=SecretStr(token))
+    site.cli.expect(8, "approve", run, "--reason", "retired", "--no-wait", APPLY_LEDGER_APPROVER_TOKEN=token)
+    assert (await unfreeze_destination(site.context, reason="over")).queued_runs == []
+    await site.sync()
+    assert ((await site.app.get_run(run)).state, site.find("d")) == ("superseded", node_id)
+
+
+async def test_request_may_be_out_of_date_from_a_freeze_until_the_next_pass(site: Installation) -> None:
+    run = await hold_deletes(site)
+    await freeze_destination(site.context, reason="INC-1")
+    assert "during the freeze" in str((await site.app.review(run)).ledger.outdated)
+    await unfreeze_destination(site.context, reason="over")
+    assert "since the freeze" in str((await site.app.review(run)).ledger.outdated)
+    assert (await site.sync()).waiting_run == run
+    assert (await site.app.review(run)).ledger.outdated is None
+
+
+async def test_part_of_a_request_can_be_rejected_during_a_freeze(site: Installation) -> None:
+    run = await hold_deletes(site)
+    token = SecretStr((await create_token(site.context, "grace", Role.APPROVER)).text)
+    await freeze_destination(site.context, reason="INC-1")
+    rejection = await site.app.reject(run, reason="in use", only=["d"], token=token)
+    assert (await site.app.get_run(str(rejection.remainder))).state == "waiting"

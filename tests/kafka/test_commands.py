@@ -116,7 +116,7 @@ def add_source(cli: CommandLine, name: str, count: int, **variables: str) -> Com
 
 
 @pytest.mark.timeout(400)
-def test_freeze_outlasts_its_writer_and_holds_every_kind_of_commit(
+def test_freeze_outlasts_its_writer_and_refuses_every_kind_of_commit(
     cli: CommandLine, private_cli_database: Path
 ) -> None:
     cli.data_dir = private_cli_database
@@ -155,26 +155,26 @@ def test_freeze_outlasts_its_writer_and_holds_every_kind_of_commit(
         restarted = processes.enter_context(run_worker(cli))
         cli.expect(0, "syncs", "trigger", "tags")
         assert "INC-2041" in by_token.expect(8, *SYNC)
-        by_token.expect(0, "commit", *reviewed(by_token.plan()))
-        assert "published" in by_kafka.expect(0, "commit", *reviewed(by_kafka.plan()))
+        for producer in (by_token, by_kafka):
+            assert "INC-2041" in producer.expect(8, "commit", *reviewed(producer.plan()))
         approval = by_token.expect(
             8, "approve", request, "--reason", "CHG-1", APPLY_LEDGER_APPROVER_TOKEN=tokens[Role.APPROVER]
         )
-        assert "stays queued" in approval
-        wait_until(lambda: restarted.read_metric("open_commands", branch=cli.branch) == 4)
+        assert "INC-2041" in approval
+        wait_until(lambda: restarted.read_metric("open_commands", branch=cli.branch) == 1)
         wait_until(lambda: bool(list_events("write.observed")))
         assert restarted.read_metric("frozen", branch=cli.branch) == 1
         assert cli.read(0, "syncs", "tags")["last_check"] is None
         assert cli.mutations() == 5 + 100
 
         queued = by_token.read(0, "unfreeze", "--reason", "INC-2041 is closed")["queued_runs"]
-        assert {run["source"] for run in queued} == {"bulk", "token", "kafka", "pruning"}
-        wait_until(lambda: restarted.read_metric("runs", branch=cli.branch, status="applied") == 6)
+        assert [run["source"] for run in queued] == ["bulk"]
+        wait_until(lambda: restarted.read_metric("runs", branch=cli.branch, status="applied") == 3)
 
     applied = [(event["run_id"], event["operation_id"]) for event in list_events("operation.applied")]
-    assert len(applied) == len(set(applied)) == 5 + 500 + 2 + 1 + 1 + 1
+    assert len(applied) == len(set(applied)) == 5 + 500 + 2
     nodes = cli.sandbox.store.branches[cli.branch].nodes.values()
-    assert sum(node.kind.name == "BuiltinTag" for node in nodes) == 4 + 500 + 2 + 1 + 1
+    assert sum(node.kind.name == "BuiltinTag" for node in nodes) == 5 + 500 + 2
     cli.expect(0, "verify")
     cli.expect(0, "export", "evidence")
     report = cli.expect(0, "history", "--export", "evidence", "--output", "html")

@@ -1,7 +1,7 @@
 # Unit tests of examples/deploy/alerts.yml, for `promtool test rules`.
 rule_files: [../../examples/deploy/alerts.yml]
 tests:
-  - name: A freeze raises no alert, and leaves time to catch up
+  - name: A short freeze raises no alert, and leaves time to catch up
     interval: 1m
     input_series:
       - {series: 'apply_ledger_frozen{url="u", branch="main"}', values: 1x300 0x100}
@@ -16,6 +16,17 @@ tests:
         exp_samples:
           - {labels: '{alertname="ApplyLedgerSyncStale"}', value: 1}
           - {labels: '{alertname="ApplyLedgerCommandsWaiting"}', value: 1}
+
+  - name: A freeze that outlasts a weekend is reported once for all workers
+    interval: 1m
+    input_series:
+      - {series: 'apply_ledger_frozen{url="u", branch="main", instance="a"}', values: 1x4400}
+      - {series: 'apply_ledger_frozen{url="u", branch="main", instance="b"}', values: 1x4400}
+    promql_expr_test:
+      - {expr: 'ALERTS{url="u", alertstate="firing"}', eval_time: 60h, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{url="u", alertstate="firing"})
+        eval_time: 73h
+        exp_samples: [{labels: '{alertname="ApplyLedgerFreezeForgotten"}', value: 1}]
 
   - name: A refused value is a warning and not critical
     interval: 1m

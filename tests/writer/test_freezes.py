@@ -7,15 +7,22 @@ from functools import partial
 
 import pytest
 
+from consumers.intake import Intake
+from consumers.writer.recovery.checks import check_leftover_writes
+from consumers.writer.recovery.outages import OutageRecovery
 from ledger.audit.verify import verify_binding
+from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal
-from ledger.database.errors import CommandRefusedError
+from ledger.database.errors import CommandRefusedError, DestinationFrozenError
 from ledger.events.commit import Policy
+from ledger.kafka.messages import encode_commit
+from ledger.kafka.settings import KafkaSettings
 from ledger.plan.model import PlannedOperation
+from ledger.store.inbox import MessageLocation
 from ledger.store.ledger import Ledger
 from tests.support.fakes.scripted_destination import unknown
 from tests.support.ledgers.tampering import edit
-from tests.support.plans.committed import tag
+from tests.support.plans.committed import commit_of, in_order, save, tag
 from tests.support.waiting import until_true
 from tests.writer.harness import RUN, Harness
 from tests.writer.test_worker import serving, wait_until_applied, wait_until_idle
@@ -89,6 +96,57 @@ async def test_stop_overtakes_a_frozen_queue(harness: Harness) -> None:
         await harness.stop()
         await until_true(partial(has_step, harness, "run.stopped"))
     assert harness.scripted.received == [a]
+
+
+async def test_inbox_refuses_new_commits_and_resumes_but_acknowledges_duplicates(harness: Harness) -> None:
+    [a] = await harness.plan(tag("a"))
+    harness.answer(a, unknown())
+    await harness.drain()
+    await freeze(harness)
+    binding_id, head = await harness.binding_id(), await harness.head()
+
+    with pytest.raises(DestinationFrozenError):
+        await harness.plan(tag("b"), run_id="run-2", source="other")
+    with pytest.raises(DestinationFrozenError):
+        await harness.ledger.submit_resume(binding_id, run_id=RUN, principal=ADA, reason="", policy=Policy())
+    commit = await harness.ledger.get_run_commit(binding_id, RUN)
+    assert commit is not None
+    assert not (await harness.ledger.submit_commit(binding_id, commit)).first
+    assert (await harness.head(), await harness.open_commands()) == (head, [])
+
+
+async def test_commit_from_kafka_is_recorded_as_refused_and_can_be_resumed_after_the_freeze(harness: Harness) -> None:
+    binding_id = await harness.ledger.register_binding(harness.binding)
+    run_dir = save(harness.root, RUN, in_order([tag("a")]), binding=harness.binding)
+    message = encode_commit(commit_of(harness.root, run_dir, binding=harness.binding))
+    intake = Intake(KafkaSettings(), harness.ledger, harness.binding.same_as)
+    await freeze(harness)
+    await intake.handle(message, MessageLocation("commits", 0, 0))
+    await unfreeze(harness)
+    await intake.handle(message, MessageLocation("commits", 0, 1))  # A redelivery does not start it.
+
+    run = await harness.ledger.get_run(binding_id, RUN)
+    assert run is not None
+    assert (run.state, run.exit_code, await harness.open_commands()) == ("refused", ExitCode.BUSY, [])
+    await harness.ledger.submit_resume(binding_id, run_id=RUN, principal=ADA, reason="", policy=Policy())
+    await harness.drain()
+    assert await harness.steps() == ["plan.refused", "run.started", "operation.applied", "run.applied"]
+    assert (await verify_binding(harness.ledger, harness.binding)).problems == []
+
+
+async def test_run_that_an_outage_has_interrupted_is_continued_after_the_freeze(harness: Harness) -> None:
+    [a] = await harness.plan(tag("a"))
+    harness.answer(a, unknown())
+    await harness.drain()
+    async with harness.create_writer().claim() as session:
+        await check_leftover_writes(session)
+    recovery = OutageRecovery(harness.ledger, harness.binding, harness.settings)
+    await freeze(harness)
+    await recovery.continue_runs()
+    assert await harness.open_commands() == []
+    await unfreeze(harness)
+    await recovery.continue_runs()
+    assert await harness.open_commands() == ["resume"]
 
 
 async def test_unfreeze_does_not_lift_a_freeze_that_was_repeated_meanwhile(harness: Harness) -> None:

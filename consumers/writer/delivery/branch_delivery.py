@@ -21,7 +21,7 @@ from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, RefusalError, Remedy
 from ledger.core.principal import WRITER
-from ledger.database.errors import LeaseHeldError, StoreError
+from ledger.database.errors import DestinationFrozenError, LeaseHeldError, StoreError
 from ledger.events.catalog import DeliveryFailed, EventKind, RunProposed
 from ledger.events.commit import NAMESPACE, PlanCommit
 from ledger.events.run_state import RunState
@@ -170,6 +170,9 @@ class BranchDelivery:
                     return await self._execute_queued(branch, execute)
             except LeaseHeldError:  # By a dead writer, or by a worker that has found the command.
                 await self._wait()
+            except DestinationFrozenError:
+                await self._control.raise_if_stopped()  # A stop does not wait for the end of the freeze.
+                raise
 
     async def _open_proposal(self) -> ProposedChange:
         async with self._session.open_branches() as branches:

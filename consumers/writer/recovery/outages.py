@@ -13,7 +13,7 @@ from consumers.writer.history import RunHistory, read_history
 from consumers.writer.settings import WriterSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.principal import WRITER
-from ledger.database.errors import CommandRefusedError
+from ledger.database.errors import CommandRefusedError, DestinationFrozenError
 from ledger.events.commit import NAMESPACE
 from ledger.events.run_state import RunState
 from ledger.store.inbox import InterruptedRun
@@ -42,13 +42,19 @@ class OutageRecovery:
             min_age=timedelta(seconds=self._settings.settle_seconds),  # An overloaded server gets this pause too.
             max_age=MAX_AGE,
         )
+        judged = []
         for run in runs:
-            if run in self._judged or run.continuations >= MAX_CONTINUATIONS:
-                continue
-            events = self._ledger.iter_events(run.outcome_binding_id, run_id=run.run_id)
-            if self._may_continue(run, await read_history(run.run_id, events)):
-                await self._resume(run)
-        self._judged = runs
+            with suppress(DestinationFrozenError):  # The run is judged again after the freeze.
+                if run not in self._judged and run.continuations < MAX_CONTINUATIONS:
+                    await self._judge(run)
+                judged.append(run)
+        self._judged = judged
+
+    async def _judge(self, run: InterruptedRun) -> None:
+        await self._ledger.require_unfrozen(run.binding_id)  # Otherwise every poll of a freeze would read the history.
+        events = self._ledger.iter_events(run.outcome_binding_id, run_id=run.run_id)
+        if self._may_continue(run, await read_history(run.run_id, events)):
+            await self._resume(run)
 
     def _may_continue(self, interrupted: InterruptedRun, history: RunHistory) -> bool:
         run = history.run

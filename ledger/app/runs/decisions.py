@@ -17,6 +17,7 @@ from ledger.app.lookup import (
 )
 from ledger.app.runs.branches import try_noticing_endings
 from ledger.app.runs.submit import (
+    naming_freeze,
     naming_successor,
     parse_checksum,
     refuse_if_superseded,
@@ -67,6 +68,7 @@ async def approve_plan(
         UsageError: The reason is empty or too long.
         ForbiddenError: The decision needs an approver's token, or the token's owner committed the plan.
         ConflictError: The run's state does not allow the decision, or it has another checksum.
+        DestinationFrozenError: The destination is frozen. The request goes on waiting.
     """
     validate_decision_reason(context, reason)
     ledger = await context.get_ledger()
@@ -89,7 +91,7 @@ async def approve_plan(
     # The database refuses to approve a run that is rejected after this check.
     kind = EventKind.REJECTION_LIFTED if is_lift else EventKind.PLAN_APPROVED
     checksum = select_checksum(approval.request.plan_checksum, expected_checksum)
-    async with naming_successor(ledger, row.id, run_id):
+    async with naming_successor(ledger, row.id, run_id), naming_freeze(ledger, row.id):
         await ledger.decide_plan(row.id, run_id, kind, checksum, reason=reason, by=_get_decider(context, token))
     return await _get_approval(ledger, row, run_id)
 
@@ -211,17 +213,31 @@ def _resolve_names(names: Sequence[str], plan: PlanArtifact, run: str) -> list[T
 
 
 async def describe_outdated_request(ledger: Ledger, binding_id: int, approval: Approval) -> str | None:
-    """Return a warning if a request is waiting and its source is failing. A pass that fails withdraws nothing."""
+    """Return a warning if a request is waiting, and a failure or a freeze has kept passes from withdrawing it."""
     request = approval.request
     if approval.state != "waiting" or request.reverts is not None:
         return None
     planned_at = datetime.fromisoformat(request.created_at)
+    cause = await _explain_missing_pass(ledger, binding_id, request.source, planned_at)
+    if cause is None:
+        return None
+    age = format_duration((datetime.now(UTC) - planned_at).total_seconds())
+    return (
+        f"This request is {age} old and may be out of date. {cause}, so the source may no longer ask for these changes."
+    )
+
+
+async def _explain_missing_pass(ledger: Ledger, binding_id: int, source: str, planned_at: datetime) -> str | None:
+    if await ledger.get_freeze(binding_id) is not None:
+        return "No pass runs during the freeze"
+    checked_at = planned_at
     for sync in await ledger.list_syncs():
-        is_same_source = (sync.binding_id, sync.source) == (binding_id, request.source)
-        if is_same_source and sync.error and sync.last_check is not None and sync.last_check > planned_at:
-            age = format_duration((datetime.now(UTC) - planned_at).total_seconds())
-            return (
-                f"This request is {age} old and may be out of date. The last pass of {sync.name} has failed since,"
-                " so the source may no longer ask for these changes."
-            )
+        is_same_source = (sync.binding_id, sync.source) == (binding_id, source)
+        if is_same_source and sync.last_check is not None and sync.last_check > planned_at:
+            if sync.error:
+                return f"The last pass of {sync.name} has failed since"
+            checked_at = sync.last_check
+    unfrozen_at = await ledger.get_unfrozen_at(binding_id)
+    if unfrozen_at is not None and unfrozen_at > checked_at:
+        return f"No pass of {source} has run since the freeze"
     return None

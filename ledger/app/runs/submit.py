@@ -27,7 +27,7 @@ from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.core.errors import ConfigurationError, ConflictError, Finding, NotFoundError, RefusalError, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.models import View
-from ledger.database.errors import GET_WRITE_ACCESS, CommandRefusedError, LedgerPermissionError
+from ledger.database.errors import GET_WRITE_ACCESS, CommandRefusedError, DestinationFrozenError, LedgerPermissionError
 from ledger.database.log import BindingRow
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.plan.errors import DeletesNotAllowedError, get_refusal_exit_code
@@ -124,7 +124,7 @@ async def resume_run(
     await require_single_binding(ledger, destination.binding, destination.alias_bindings)
     commit = await ledger.get_run_commit(row.id, run_id)  # If there is none, the inbox refuses the command.
     merged = policy.apply_to(Policy() if commit is None else commit.policy)
-    async with naming_successor(ledger, row.id, run_id):
+    async with naming_successor(ledger, row.id, run_id), naming_freeze(ledger, row.id):
         stored = await ledger.submit_resume(
             row.id, run_id=run_id, principal=context.principal, reason=reason, policy=merged, command_id=command_id
         )
@@ -157,6 +157,23 @@ async def naming_successor(ledger: Ledger, binding_id: int, run_id: str) -> Asyn
     except CommandRefusedError:
         await refuse_if_superseded(ledger, binding_id, run_id)
         raise
+
+
+@asynccontextmanager
+async def naming_freeze(ledger: Ledger, binding_id: int) -> AsyncIterator[None]:
+    """Say in the error who has frozen the destination and why, if the database refuses a command for that reason."""
+    try:
+        yield
+    except DestinationFrozenError:
+        await ledger.require_unfrozen(binding_id)
+        raise
+
+
+async def refuse_if_frozen(ledger: Ledger, commit: PlanCommit) -> None:
+    """Raise ``DestinationFrozenError`` if the inbox would, but before the plan is uploaded or the commit published."""
+    row = await ledger.get_binding(commit.binding)
+    if row is not None and await ledger.get_run_commit(row.id, commit.run_id) is None:
+        await ledger.require_unfrozen(row.id)
 
 
 async def refuse_if_superseded(ledger: Ledger, binding_id: int, run_id: str) -> None:
@@ -333,8 +350,6 @@ async def send_commit(context: Context, commit: PlanCommit, destination: Destina
     if row is None and commit.policy.allow_destination_change:  # Otherwise the planner has checked this address.
         await check_new_address(context, destination)
     if row is not None:
-        if freeze := await ledger.get_freeze(row.id):
-            context.reporter.warning(f"{freeze.describe()} Commits stay queued until it is unfrozen.")
         earlier = await ledger.get_run_commit(row.id, commit.run_id)
         if earlier is not None:  # Only the inbox can say at once what a repeat does.
             stored = await _repeat_or_resume(context, row, commit, earlier)

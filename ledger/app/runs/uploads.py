@@ -13,7 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from ledger.app.context import Context
-from ledger.app.runs.submit import DryRunResult, Receipt, send_commit, validate_reason
+from ledger.app.runs.submit import DryRunResult, Receipt, refuse_if_frozen, send_commit, validate_reason
 from ledger.app.settings import DestinationSettings
 from ledger.core.errors import ApplyLedgerError, ConflictError, UsageError
 from ledger.events.commit import PlanCommit
@@ -35,8 +35,12 @@ async def upload_plan(context: Context, commit: PlanCommit) -> None:
     """Copy a plan from ``cache_dir`` to the database, where a writer in any folder or on any host finds it.
 
     A process that expects to write the run does so too. It may be killed, and the run may be approved or resumed later.
+
+    Raises:
+        DestinationFrozenError: The commit is new, and its destination is frozen.
     """
     ledger = await context.get_ledger()
+    await refuse_if_frozen(ledger, commit)
     with suppress(PlanArtifactUnreadableError):  # The writer records the refusal, with all its reasons (G11).
         files = await asyncio.to_thread(read_run_files, context.settings.cache_dir, commit)
         await ledger.store_upload(commit, files, sent=commit)
@@ -53,11 +57,13 @@ async def accept_upload(
     Raises:
         UsageError, RefusalError, ErrorGroup: The commit is invalid, or the files are not its plan.
         ConflictError: The token has too many uploads whose commits have not arrived.
+        DestinationFrozenError: The commit is new, and its destination is frozen.
     """
     validate_reason(context, sent.reason)
     commit, destination = _adopt_commit(context, sent)
     ledger = await context.get_ledger()
     await context.witness.check(ledger, commit.binding)
+    await refuse_if_frozen(ledger, commit)
     if await ledger.count_uncommitted_uploads(commit) >= MAX_UNCOMMITTED_UPLOADS:
         raise ConflictError(
             f"This token has uploaded {MAX_UNCOMMITTED_UPLOADS} plans that were never committed.",

@@ -705,7 +705,6 @@ class Pass:
                 reason=self.reason,
                 policy=self.policy.model_copy(update={"allow_deletes": allow_deletes}),
                 target=Target(self._binding.url, self._binding.branch),
-                queue_if_frozen=False,
             )
         return await self._record_and_wait(receipt, plan)
 
