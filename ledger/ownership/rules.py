@@ -306,10 +306,11 @@ class ObjectOwnership(BaseModel):
     def collect_unconfirmed(self) -> dict[str, Claim]:
         """Return the values, links and peers that no source states now, each under one source that supplied it.
 
-        An orphan has none, because it is reported as a whole. Neither do the identifiers of a silent row count.
+        An orphan has none, because it is reported as a whole. So is an object whose rows are missing, as while its
+        delete waits or is rejected. Neither do the identifiers of a silent row count.
         """
         unstated = {} if self.orphan_of else self.collect_unstated()
-        if not unstated:
+        if not unstated or self._are_rows_missing():
             return {}
         covered = Claim(**dict(self.combine_claims()))
         by_source = {}
@@ -321,6 +322,14 @@ class ObjectOwnership(BaseModel):
                 by_source[source] = unconfirmed
                 covered = add_values(covered, unconfirmed)
         return by_source
+
+    def _are_rows_missing(self) -> bool:
+        """Return whether the sources that map the object are silent about all of it, even about its identifiers."""
+        for source in self.claimants:
+            claim = self.claims[source]
+            if claim.stated.all_fields or set(claim.unstated).isdisjoint(claim.identity or ()):
+                return False
+        return bool(self.claimants)
 
     def _find_conflict(self, source: str, field: str, value: Any) -> Conflict | None:
         owner = self.owners.get(field)

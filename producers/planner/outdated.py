@@ -11,8 +11,9 @@ them to a :class:`ColumnWatch`, which warns that ``init --update`` would now map
 
 1. Read from the lock what ``init`` saw of each entry. Without a usable lock, nothing is watched.
 2. Note the columns that are *filled*, which were empty or unknown and now have a value. Also note those that are
-   *outgrown*, which are mapped and now have a value that does not fit their field.
-3. Warn about both, except where the user has decided about the column by editing the mapping.
+   *outgrown*, which are mapped and now have a value that does not fit their field. An incremental read shows
+   only the changed rows, so it also recalls what the earlier reads have noted.
+3. Warn about both, with an example of each, except where the user has decided about the column by editing the mapping.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ import shlex
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Set
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
@@ -31,7 +32,7 @@ import yaml
 from ledger.core.binding import DEFAULT_BRANCH
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema, Kind
-from ledger.core.text import escape_text
+from ledger.core.text import escape_text, shorten_text
 from ledger.plan.values import is_blank
 from producers.config.filters import CompiledFilter, compile_filter
 from producers.config.generated import (
@@ -47,11 +48,15 @@ from producers.config.paths import split_path
 from producers.config.secret_names import find_secret_key, is_secret_column
 from producers.config.transforms import CompiledTransform, apply_transforms, compile_transform, find_transform_paths
 from producers.planner.extract.cells import convert_for_filter
+from producers.sources.cache import LostColumn
 from producers.sources.context import find_entry_paths
 from producers.sources.object_types import is_same_type, normalize_endpoint
 
 _CUSTOM_FIELDS = "custom_fields"
 CUSTOM_PREFIX = f"{_CUSTOM_FIELDS}."
+
+_NAME_COLUMNS = ("device", "virtual_machine", "name", "address", "prefix", "cid", "model")
+"""The columns that name a row of NetBox or Nautobot, with the parents first."""
 
 
 # Advice for errors
@@ -151,23 +156,25 @@ class _WatchedEntry:
     """An entry that ``init`` wrote, and what its rows have shown since.
 
     Attributes:
+        position: That of the entry in the mapping.
         filters: Select the rows of the entry.
         known: The columns that ``init`` saw.
         empty: The columns in which ``init`` saw no value.
         misfit_tests: For some mapped columns, a test that is true for a value that would get lost.
         tested_columns: The columns that those tests read.
-        filled: The empty or unknown columns that now have a value.
-        outgrown: The columns for which a test has been true.
+        filled: The empty or unknown columns that now have a value, each with the name of such a row.
+        outgrown: The columns for which a test has been true, each with the name of such a row.
     """
 
     entry: EntryTable
+    position: int
     filters: list[CompiledFilter]
     known: set[str]
     empty: set[str]
     misfit_tests: list[CompiledTransform]
     tested_columns: set[str]
-    filled: set[str] = field(default_factory=set)
-    outgrown: set[str] = field(default_factory=set)
+    filled: dict[str, str] = field(default_factory=dict)
+    outgrown: dict[str, str] = field(default_factory=dict)
 
 
 class ColumnWatch:
@@ -183,17 +190,17 @@ class ColumnWatch:
         self._is_server = loaded.config.source.name in ("netbox", "nautobot")
         self._lock = _read_usable_lock(loaded.path)
         self._entries: dict[str, list[_WatchedEntry]] = {}  # By endpoint.
-        for entry in loaded.config.schema_mapping:
+        for position, entry in enumerate(loaded.config.schema_mapping):
             # An entry that only updates leaves columns out on purpose.
             if not entry.mapping or entry.for_each or loaded.config.is_update_only(entry):
                 continue
-            watched = self._watch(entry, entry.mapping)
+            watched = self._watch(entry, position, entry.mapping)
             if watched is not None:
                 self._entries.setdefault(entry.mapping, []).append(watched)
 
     # Step 1: what init saw
 
-    def _watch(self, entry: EntryTable, endpoint: str) -> _WatchedEntry | None:
+    def _watch(self, entry: EntryTable, position: int, endpoint: str) -> _WatchedEntry | None:
         """Return what to watch for an entry, or None if ``init`` did not write it or it does not compile."""
         if endpoint not in self._lock.kinds:  # The user may have added a query.
             endpoint = normalize_endpoint(endpoint)
@@ -218,7 +225,7 @@ class ColumnWatch:
             for parts in find_transform_paths(test):
                 tested_columns.add(parts[0])
         empty = set(columns.empty.get(entry.name, ()))
-        return _WatchedEntry(entry, filters, set(columns.names), empty, compiled_tests, tested_columns)
+        return _WatchedEntry(entry, position, filters, set(columns.names), empty, compiled_tests, tested_columns)
 
     def _find_known_columns(self, endpoint: str) -> KnownColumns | None:
         columns = self._lock.columns.get(endpoint)
@@ -246,7 +253,7 @@ class ColumnWatch:
         return fields
 
     def observe(self, endpoint: str, row: Mapping[str, Any]) -> None:
-        """Note the watched columns that have a value in a row. No value is kept."""
+        """Note the watched columns that have a value in a row. Of the row, only its name is kept."""
         if endpoint not in self._entries:
             return
         columns = list_columns(row, is_text=self._is_text)
@@ -256,11 +263,56 @@ class ColumnWatch:
             if filled and self._is_selected(watched, row):
                 for path in filled:
                     if not _holds_secret(endpoint, columns, path):
-                        watched.filled.add(path)
+                        watched.filled[path] = self._name_row(watched.entry, columns)
 
             outgrown = _find_outgrown_columns(watched, row)
             if outgrown and self._is_selected(watched, row):
-                watched.outgrown.update(outgrown)
+                for path in outgrown:
+                    watched.outgrown[path] = self._name_row(watched.entry, columns)
+
+    def recall(self, columns: Iterable[LostColumn]) -> None:
+        """Note what an earlier read with the same mapping has found, unless the lock has changed for that column."""
+        for column in columns:
+            for watched in self._entries.get(column.endpoint, ()):
+                if watched.position != column.entry:
+                    continue
+                if column.cause == "filled" and (column.path in watched.empty or column.path not in watched.known):
+                    watched.filled.setdefault(column.path, column.example)
+                elif column.cause == "outgrown" and any(test.field == column.path for test in watched.misfit_tests):
+                    watched.outgrown.setdefault(column.path, column.example)
+
+    def list_lost_columns(self) -> list[LostColumn]:
+        """Return all that is noted, for :meth:`recall` in the next read."""
+        columns = []
+        for endpoint, entries in self._entries.items():
+            for watched in entries:
+                build_column = partial(LostColumn, endpoint=endpoint, entry=watched.position)
+                for path, example in watched.filled.items():
+                    columns.append(build_column(path=path, cause="filled", example=example))
+                for path, example in watched.outgrown.items():
+                    columns.append(build_column(path=path, cause="outgrown", example=example))
+        return columns
+
+    def _name_row(self, entry: EntryTable, columns: Mapping[str, Any]) -> str:
+        """Return text such as ``'sw1 / eth0', id 12``. It is empty for a row of a file whose key is computed."""
+        paths: Iterable[str] = _NAME_COLUMNS
+        if not self._is_server:
+            identifiers = entry.identifiers or ["name"]
+            paths = [mapped.mapping for mapped in entry.fields if mapped.name in identifiers and mapped.mapping]
+        names = []
+        for path in paths:
+            value = columns.get(path)
+            if isinstance(value, dict):
+                value = value.get("name")
+            if _has_value(value):
+                names.append(str(value))
+
+        parts = []
+        if names:
+            parts.append(f"'{shorten_text(' / '.join(names))}'")
+        if _has_value(columns.get("id")):
+            parts.append(f"id {shorten_text(str(columns['id']))}")
+        return ", ".join(parts)
 
     def _list_possibly_new_columns(self, row: Mapping[str, Any], columns: Mapping[str, Any]) -> Set[str]:
         if not self._is_server:
@@ -280,18 +332,18 @@ class ColumnWatch:
 
     def list_warnings(self, schema: DestinationSchema) -> list[str]:
         """Return a warning if ``init --update`` would map some of the columns that now have values."""
-        filled: dict[str, set[str]] = defaultdict(set)
-        outgrown: dict[str, set[str]] = defaultdict(set)
+        filled: dict[tuple[str, str], str] = {}  # An example, by endpoint and column.
+        outgrown: dict[tuple[str, str], str] = {}
         for endpoint, entries in self._entries.items():
             for watched in entries:
                 kind = schema.kinds[watched.entry.name]
-                for path in watched.filled:
+                for path, example in watched.filled.items():
                     is_mappable = path in watched.empty or self._can_map(kind, path)
                     if is_mappable and not self._is_decided(watched.entry, path):
-                        filled[endpoint].add(path)
-                for path in watched.outgrown:
+                        filled.setdefault((endpoint, path), example)
+                for path, example in watched.outgrown.items():
                     if not self._is_decided(watched.entry, path):
-                        outgrown[endpoint].add(path)
+                        outgrown.setdefault((endpoint, path), example)
 
         command = _format_update_command(self._loaded)
         warnings = []
@@ -353,7 +405,7 @@ def _find_filled_columns(watched: _WatchedEntry, columns: Mapping[str, Any], pos
 def _find_outgrown_columns(watched: _WatchedEntry, row: Mapping[str, Any]) -> list[str]:
     outgrown = []
     for test in watched.misfit_tests:
-        if _is_misfit(test, row):
+        if test.field not in watched.outgrown and _is_misfit(test, row):
             outgrown.append(test.field)
     return outgrown
 
@@ -372,10 +424,14 @@ def _is_misfit(test: CompiledTransform, row: Mapping[str, Any]) -> bool:
         return False
 
 
-def _format_columns(paths_by_endpoint: Mapping[str, set[str]]) -> str:
+def _format_columns(examples: Mapping[tuple[str, str], str]) -> str:
+    paths_by_row: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for (endpoint, path), example in sorted(examples.items()):
+        paths_by_row[endpoint, example].append(path)
     parts = []
-    for endpoint, paths in paths_by_endpoint.items():
-        parts.append(f"{', '.join(sorted(paths))} of {endpoint}")
+    for (endpoint, example), paths in paths_by_row.items():
+        part = f"{', '.join(paths)} of {endpoint}"
+        parts.append(f"{part} (such as {example})" if example else part)
     return escape_text("; ".join(parts))
 
 

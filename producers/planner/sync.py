@@ -125,7 +125,8 @@ async def _plan(
             explain=request.explain,
         )
         if run.source_cache is not None:
-            await run.reporter.run_in_thread(run.source_cache.save)
+            watch.recall(run.source_cache.earlier_lost_columns)
+            await run.reporter.run_in_thread(run.source_cache.save, watch.list_lost_columns())
         run.details.filtered_rows = {entry.label: extracted.filtered[entry.index] for entry in mapping.entries}
         run.details.source_rows = extracted.rows
         if extracted.has_list_filter:
@@ -150,8 +151,9 @@ async def _plan(
             log_time=log_time,
             is_mapping_changed=is_mapping_changed,
         )
-    run.warnings += extracted.collect_warnings(mapping)
+    # The status of a sync keeps only the first warnings.
     run.warnings += await run.reporter.run_in_thread(watch.list_warnings, schema)
+    run.warnings += extracted.collect_warnings(mapping)
     return await run.save(
         context,
         decided,

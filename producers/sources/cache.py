@@ -14,11 +14,11 @@ from __future__ import annotations
 import json
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
-from typing import Any
+from typing import Any, Literal
 
-from pydantic import Field
+from pydantic import BaseModel, Field
 
 from ledger.core.text import escape_text
 from ledger.plan.files import translate_write_errors
@@ -34,12 +34,29 @@ _OBJECT_URL = re.compile(r'/api/([a-z_-]+/[a-z0-9_-]+)/([0-9a-f-]+)/"')
 _MIN_ENTRY_LIMIT = 1000  # Up to this many entries, the log is used however few rows there are.
 
 
+class LostColumn(BaseModel):
+    """A column with values that the mapping does not deliver. The cached rows lack it, so the cache keeps this instead.
+
+    Attributes:
+        entry: The position of the entry in the mapping.
+        cause: ``filled`` if the column is not mapped, or ``outgrown`` if a value does not fit its field.
+        example: The name of a row that has such a value.
+    """
+
+    endpoint: str
+    entry: int
+    path: str
+    cause: Literal["filled", "outgrown"]
+    example: str
+
+
 class _Cache(CacheFile):
     """What one read saw.
 
     Attributes:
         fingerprints: Those of the settings and the mapping. They reveal no credential.
         rows: The rows as JSON, by endpoint and id.
+        lost_columns: Those that the reads have noticed since each endpoint was last read in full.
     """
 
     FILE_NAME = "source-cache.json.gz"
@@ -47,6 +64,7 @@ class _Cache(CacheFile):
     fingerprints: dict[str, str]
     cursor: LogCursor
     rows: dict[str, dict[str, str]] = Field(default_factory=dict)
+    lost_columns: list[LostColumn] = Field(default_factory=list)
 
 
 class CachingSource:
@@ -58,6 +76,7 @@ class CachingSource:
         mode: ``incremental`` if :meth:`open` found a usable cache, and the log says what has changed since.
         cursor: The end of the log before the rows were read, or None if the log cannot be used.
         expiry: When the cache that :meth:`save` has written stops being usable.
+        earlier_lost_columns: What the previous read has saved, except for the endpoints that this one has read in full.
     """
 
     VERIFIES_READS = True
@@ -66,6 +85,7 @@ class CachingSource:
         self.mode: ReadMode = "full"
         self.cursor: LogCursor | None = None
         self.expiry: datetime | None = None
+        self.earlier_lost_columns: list[LostColumn] = []
         self._source = source
         self._policy = policy
         self._on_row = on_row
@@ -111,13 +131,14 @@ class CachingSource:
             self._rows_read += 1
             yield json.loads(text)
 
-    def save(self) -> None:
+    def save(self, lost_columns: Iterable[LostColumn] = ()) -> None:
         """Replace the cache file with what was read, or raise ``ApplyLedgerError``."""
         if self._current is None:  # A later read must not go back to rows that are older than those of this one.
             path = self._policy.directory / _Cache.FILE_NAME
             with translate_write_errors(path):
                 path.unlink(missing_ok=True)
             return
+        self._current.lost_columns = list(lost_columns)
         self._current.save(self._policy)
         self.expiry = self._current.get_expiry(self._policy)
         self._current = None  # Planning needs the memory.
@@ -145,6 +166,7 @@ class CachingSource:
         self.mode = "incremental"
         self._changes = changes
         self._previous_rows = previous.rows
+        self.earlier_lost_columns = previous.lost_columns
 
     def _try_refresh(self, endpoint: str) -> dict[str, str] | None:
         """Return the current rows of an endpoint by id. If that takes a full read, note why and return None."""
@@ -152,6 +174,7 @@ class CachingSource:
             return self._refresh(endpoint, self._previous_rows.pop(endpoint, {}))
         except FullReadRequiredError as exc:
             self._full_endpoints[exc.reason].append(endpoint)
+            self.earlier_lost_columns = [column for column in self.earlier_lost_columns if column.endpoint != endpoint]
             return None
 
     def _refresh(self, endpoint: str, cached: dict[str, str]) -> dict[str, str]:

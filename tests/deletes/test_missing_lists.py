@@ -102,9 +102,11 @@ async def test_only_a_missing_list_keeps_its_objects(poller: Poller, nested: Row
     assert poller.names == "a a1 a2 b c c1"
     (warning,) = result.plan.warnings
     assert "leaves 3 objects alone, because the list is missing in hosts row 1" in warning
-    assert await poller.list_unconfirmed() == ["a1.host", "a2.host", "c1.host"]
+    assert await poller.list_unconfirmed() == []  # The warning reports these objects as a whole, in every pass.
+    again = await poller.sync(host("a", error="timeout"), host("b", ""), host("c", ports=None), host("e", ""))
+    assert again.plan.warnings == (warning,)
 
-    plan = (await poller.sync(host("a", "a1 a2"), host("b", ""), host("c", "c1"))).plan
+    plan = (await poller.sync(host("a", "a1 a2"), host("b", ""), host("c", "c1"), host("e", ""))).plan
     assert (plan.counts["create"], plan.counts["update"], await poller.list_unconfirmed()) == (0, 0, [])
 
 

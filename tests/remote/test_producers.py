@@ -157,7 +157,8 @@ def test_second_source_sees_what_the_first_owns(producer: CommandLine) -> None:
     producer.source(*make_tags("a", "other"), name="rival")
     planned = producer.plan()
     assert planned["conflicts"]["open"] == 1
-    assert "reads the same source as 'tags'" in planned["warnings"][0]
+    producer.source(*make_tags("abc"), name="renamed")
+    assert "reads the same source as 'tags'" in producer.plan()["warnings"][0]
 
 
 def test_dropped_row_is_recorded_once_and_then_pruned(producer: CommandLine) -> None:

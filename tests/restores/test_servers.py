@@ -384,3 +384,15 @@ async def test_renamed_sync_is_told_to_transfer_its_claims(site: Installation) -
     assert "ownership transfer tags renamed" in site.cli.expect(0, *PLAN)
     write(site, "xy", source="unrelated")
     assert "ownership transfer" not in site.cli.expect(0, *PLAN)
+
+
+async def test_sync_of_another_file_or_of_other_objects_is_not_taken_for_a_renamed_one(site: Installation) -> None:
+    await sync(site, "abc")
+    write(site, "axy", source="branch-office")
+    assert "ownership transfer" not in site.cli.expect(0, *PLAN)
+
+    write(site, "abc", source="assets")
+    config, data = site.cli.folder / "config.yml", site.cli.folder / "data"
+    (data / "tags.jsonl").rename(data / "assets.jsonl")
+    config.write_text(config.read_text().replace("mapping: tags", "mapping: assets"))
+    assert "ownership transfer" not in site.cli.expect(0, *PLAN)

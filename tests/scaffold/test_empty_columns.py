@@ -9,6 +9,8 @@ import yaml
 
 from tests.scaffold.conftest import Trial, choice, kind, row
 from tests.support.plans.lab_schema import attribute, relationship
+from tests.support.servers.logged_source import LoggedServer
+from tests.support.servers.rest_source import TOKEN, serve_rows
 
 pytestmark = pytest.mark.slow
 
@@ -43,10 +45,30 @@ def test_empty_column_of_a_server_is_named_until_the_update(trial: Trial, source
     assert not read_advice(trial)
 
     device |= {"serial": "A1", "last_updated": "2026-01-01"}
-    assert read_advice(trial) == read_advice(trial, "doctor") == "serial of dcim.devices"
+    assert read_advice(trial) == read_advice(trial, "doctor") == "serial of dcim.devices (such as 'sw1', id 1)"
     init(trial, "--update")
     assert not read_advice(trial)
     assert trial.list_creates("AcmeDevice")["sw1"]["serial"] == "A1"
+
+
+def test_column_stays_named_until_a_full_read_finds_it_empty(trial: Trial) -> None:
+    server = LoggedServer("netbox")
+    first, second = server.create("dcim.sites", [{"name": name, "facility": ""} for name in ("ams", "fra")])
+    trial.stack.enter_context(serve_rows(server))
+    trial.environment |= {"NETBOX_URL": server.url, "NETBOX_TOKEN": TOKEN}
+    trial.serve_kinds(kind("Site"))
+    init(trial)
+    assert not read_advice(trial)
+
+    server.update("dcim.sites", {"id": first, "facility": "AM7"})
+    assert read_advice(trial) == "facility of dcim.sites (such as 'ams', id 1)"
+    for name in ("fra2", "fra3"):
+        server.update("dcim.sites", {"id": second, "name": name})
+        assert read_advice(trial) == "facility of dcim.sites (such as 'ams', id 1)"
+
+    server.update("dcim.sites", {"id": first, "facility": ""})
+    assert "facility" not in trial.run("plan", "--config-file", "config.yml", "--full-extract")
+    assert not read_advice(trial)
 
 
 def test_column_is_watched_for_each_kind_of_an_endpoint(trial: Trial) -> None:
@@ -60,7 +82,7 @@ def test_column_is_watched_for_each_kind_of_an_endpoint(trial: Trial) -> None:
     assert not read_advice(trial)
 
     lag["mtu"] = 9000
-    assert read_advice(trial) == "mtu of dcim.interfaces"
+    assert read_advice(trial) == "mtu of dcim.interfaces (such as 'sw1 / po1', id 2)"
 
 
 def test_columns_of_a_file_are_named_if_they_have_a_field_and_the_user_has_not_decided(trial: Trial) -> None:
@@ -73,7 +95,7 @@ def test_columns_of_a_file_are_named_if_they_have_a_field_and_the_user_has_not_d
     (trial.folder / "config.yml").write_text(yaml.safe_dump(config))
     sheet.write_text("name,serial,note,Cost centre,password,token,mgmt.host,spare\nsw1,a,b,c,d,e,f,\n")
 
-    assert read_advice(trial) == read_advice(trial, "doctor") == "Cost centre of devices"
+    assert read_advice(trial) == read_advice(trial, "doctor") == "Cost centre of devices (such as 'sw1')"
     init(trial, "--update")
     assert not read_advice(trial, "doctor")
 
@@ -84,7 +106,7 @@ def test_without_an_extension_only_a_column_that_has_a_field_is_named(trial: Tri
     init(trial, *CSV, "--no-extension")
     (trial.folder / "devices.csv").write_text("name,owner,Notes,Serial,rank\nsw1,Kim,old,A1,1\n")
 
-    assert read_advice(trial) == "Notes, Serial of devices"
+    assert read_advice(trial) == "Notes, Serial of devices (such as 'sw1')"
 
 
 def test_lock_of_an_earlier_release_still_reveals_a_new_custom_field(trial: Trial) -> None:
@@ -97,4 +119,4 @@ def test_lock_of_an_earlier_release_still_reveals_a_new_custom_field(trial: Tria
     (trial.folder / "config.init.lock").write_text(yaml.safe_dump(lock))
     device["custom_fields"] = {"rank": 1, "owner": "Kim", "spare": None}
 
-    assert read_advice(trial) == "custom_fields.owner of dcim.devices"
+    assert read_advice(trial) == "custom_fields.owner of dcim.devices (such as 'sw1', id 1)"

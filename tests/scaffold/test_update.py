@@ -207,7 +207,9 @@ def test_plan_names_each_next_step(trial: Trial, cli_database: Path) -> None:
     trial.load_extension()
 
     add_custom_field(rows, "owner")
-    assert f"now have values are not mapped: custom_fields.owner of dcim.devices. Add them with {update}" in plan(0)
+    output = plan(0)
+    assert "now have values are not mapped: custom_fields.owner of dcim.devices (such as" in output
+    assert f"Add them with {update}" in output
     trial.run(*UPDATE)
     assert load in plan(3)
     trial.load_extension()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Sequence
 from difflib import get_close_matches
 from itertools import product
@@ -29,24 +30,34 @@ def warn_about_misspelt_source(context: Context, source: str, ownership: Ownersh
 
 
 async def find_renamed_sync(
-    backend: Backend, bindings: Sequence[DestinationBinding], plan: Plan, ownership: Ownership
+    backend: Backend, bindings: Sequence[DestinationBinding], plan: Plan, ownership: Ownership, *, source_type: str
 ) -> str | None:
-    """Return a known sync that maps some objects of a new sync's plan, and reads them from the same address."""
+    """Return a known sync that reads the same data as a new one, if the new one's plan maps most of its objects."""
     manifest = read_manifest(plan.run_dir)
-    address = (manifest.source_fingerprints or {}).get("address")
-    if address is None or not ownership.objects:
+    fingerprints = manifest.source_fingerprints
+    if not fingerprints or not ownership.objects:
         return None
-    claimants = await asyncio.to_thread(_collect_claimants, plan, ownership)
+    compared = ["address"]
+    if source_type not in ("netbox", "nautobot"):
+        compared.append("mapped kinds")  # The address is only a folder or an API. This one covers the files in it.
+    claimants = await asyncio.to_thread(_list_covered_claimants, plan, ownership)
     for name, binding in product(sorted(claimants - {manifest.source}), bindings):
         status = await backend.read_source(binding, name)
-        if status.fingerprints.get("address") == address:
+        if all(status.fingerprints.get(key) == fingerprints[key] for key in compared):
             return name
     return None
 
 
-def _collect_claimants(plan: Plan, ownership: Ownership) -> set[str]:
-    claimants: set[str] = set()
+def _list_covered_claimants(plan: Plan, ownership: Ownership) -> set[str]:
+    """Return the sources of whose objects a plan maps more than half. Two sites' syncs share only a few platforms."""
+    shared: Counter[str] = Counter()
     for change in load_plan_artifact(plan.run_dir).claims or ():
-        if change.node in ownership.objects:
-            claimants.update(ownership.objects[change.node].claimants)
-    return claimants
+        is_mapped = change.claim is not None and not change.claim.update_only
+        if is_mapped and change.node in ownership.objects:
+            shared.update(ownership.objects[change.node].claimants)
+    if not shared:
+        return set()
+    totals: Counter[str] = Counter()
+    for owned in ownership.objects.values():
+        totals.update(owned.claimants)
+    return {source for source, count in shared.items() if 2 * count > totals[source]}

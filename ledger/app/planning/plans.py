@@ -112,10 +112,12 @@ async def plan_source(
                 explain=partial(_explain_incomplete_read, context, binding, state.position),
             )
             plan = await run_planner(context, source, request)
-    is_new_sync = isinstance(source.content, LoadedConfiguration) and not state.fingerprints
-    if is_new_sync:
+    if isinstance(source.content, LoadedConfiguration) and not state.fingerprints:  # The sync is new.
+        source_type = source.content.config.source.name
         bindings = [binding, binding.with_branch(branch.base or branch.name)]
-        if known := await find_renamed_sync(get_backend(context), bindings, plan, state.ownership):
+        if known := await find_renamed_sync(
+            get_backend(context), bindings, plan, state.ownership, source_type=source_type
+        ):
             action = "ask the ledger's administrator to run" if context.settings.server else "run"
             advice = (
                 f"Sync '{source.name}' reads the same source as '{known}', which keeps its objects. If it was renamed, "
