@@ -10,7 +10,7 @@ import yaml
 from tests.scaffold.conftest import Trial, choice, kind, row
 from tests.support.plans.lab_schema import attribute, relationship
 from tests.support.servers.logged_source import LoggedServer
-from tests.support.servers.rest_source import TOKEN, serve_rows
+from tests.support.servers.rest_source import serve_rows
 
 pytestmark = pytest.mark.slow
 
@@ -54,10 +54,12 @@ def test_empty_column_of_a_server_is_named_until_the_update(trial: Trial, source
 def test_column_stays_named_until_a_full_read_finds_it_empty(trial: Trial) -> None:
     server = LoggedServer("netbox")
     first, second = server.create("dcim.sites", [{"name": name, "facility": ""} for name in ("ams", "fra")])
-    trial.stack.enter_context(serve_rows(server))
-    trial.environment |= {"NETBOX_URL": server.url, "NETBOX_TOKEN": TOKEN}
+    without_log = trial.serve_source({"dcim.sites": server.read("dcim.sites")})  # Only this one lists its endpoints.
     trial.serve_kinds(kind("Site"))
     init(trial)
+    trial.stack.enter_context(serve_rows(server))
+    trial.environment["NETBOX_URL"] = server.url
+    (trial.folder / "config.yml").write_text(trial.read().replace(without_log.url, server.url))
     assert not read_advice(trial)
 
     server.update("dcim.sites", {"id": first, "facility": "AM7"})
@@ -67,6 +69,7 @@ def test_column_stays_named_until_a_full_read_finds_it_empty(trial: Trial) -> No
         assert read_advice(trial) == "facility of dcim.sites (such as 'ams', id 1)"
 
     server.update("dcim.sites", {"id": first, "facility": ""})
+    assert read_advice(trial)  # Another row may have a value, for all that an incremental read knows.
     assert "facility" not in trial.run("plan", "--config-file", "config.yml", "--full-extract")
     assert not read_advice(trial)
 
