@@ -2,12 +2,14 @@
 
 A plan names a peer by its key, as in "the site of sw1 is ams". If another source has since renamed that site to
 ``ams1``, the run would fail halfway. It is refused before its first write instead.
+
+A key that the plan itself brings about is not checked. If it renames a switch to ``core``, the port ``core / eth0`` is
+that switch's, whichever port had the key before.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
 from typing import Any
 
 from consumers.writer.history import RunHistory
@@ -18,7 +20,6 @@ from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.canonical import object_key
 from ledger.plan.describe import SecretFields, format_object, is_reference
 from ledger.plan.errors import OwnershipConflictError
-from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact
 from ledger.store.ledger import Ledger
 
@@ -32,7 +33,7 @@ async def check_renamed_peers(
     history: RunHistory,
 ) -> list[Finding]:
     """Report the peers that another source has renamed. The destination is read only to confirm the ledger."""
-    peers = await asyncio.to_thread(_collect_peers, artifact.operations, history)
+    peers = await asyncio.to_thread(_collect_peers, artifact, history)
     if not peers:
         return []
     holders = await ledger.find_nodes_by_key(binding_id, peers)  # The ids of the nodes that have had each key.
@@ -60,28 +61,52 @@ async def check_renamed_peers(
     return findings
 
 
-def _collect_peers(operations: Sequence[PlannedOperation], history: RunHistory) -> dict[bytes, NodeKey]:
-    """Return the peers that the writer must look up, and their parents, by object key."""
+def _collect_peers(artifact: PlanArtifact, history: RunHistory) -> dict[bytes, NodeKey]:
+    """Return the peers that must have their keys before the run starts, and their parents, by object key."""
+    renamed_nodes = _list_renamed_nodes(artifact)
     peers: dict[bytes, NodeKey] = {}
     written: set[bytes] = set()
+    new_keys: set[bytes] = set()
+
+    def has_new_key(kind: str, identity: Any) -> bool:
+        if object_key(kind, identity) in new_keys:
+            return True
+        return any(has_new_key(*parent) for parent in _list_parents(identity))
 
     def add_peer(kind: str, identity: Any) -> None:
         key = object_key(kind, identity)
         if key in written or key in peers:
             return
-        peers[key] = kind, identity
-        for parent in filter(is_reference, identity.values()):
-            add_peer(parent["peer_kind"], parent["identity"])
+        if not has_new_key(kind, identity):
+            peers[key] = kind, identity
+        for parent in _list_parents(identity):
+            add_peer(*parent)
 
-    for operation in operations:
+    for operation in artifact.operations:
         if operation.action == "delete":
             continue
         if not history.has_success(operation.operation_id):
             for reference in operation.relationships or ():
                 for kind, identity in reference.typed_peers:
                     add_peer(kind, identity)
-        written.add(object_key(operation.kind, operation.identity))
+        key = object_key(operation.kind, operation.identity)
+        written.add(key)
+        if operation.action == "create" or operation.target in renamed_nodes:
+            new_keys.add(key)
     return peers
+
+
+def _list_renamed_nodes(artifact: PlanArtifact) -> set[str]:
+    """Return the ids of the nodes whose key the plan changes, by a new name or a new parent."""
+    node_ids = set()
+    for line in artifact.coverage or ():
+        if line.destination_id is not None and line.differences.keys() & line.identity.keys():
+            node_ids.add(line.destination_id)
+    return node_ids
+
+
+def _list_parents(identity: Any) -> list[NodeKey]:
+    return [(part["peer_kind"], part["identity"]) for part in identity.values() if is_reference(part)]
 
 
 def _find_renamer(state: ObjectOwnership | None, peer: NodeKey) -> str | None:
