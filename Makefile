@@ -2,7 +2,7 @@
 .DEFAULT_GOAL := help
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
-.PHONY: help demo demo-kafka dashboard sandbox test test-slow test-full lint docs live keycloak faults drill soak mutants bench lock clean
+.PHONY: help demo demo-kafka dashboard sandbox test test-slow test-full lint docs live keycloak fuzz faults drill soak mutants bench lock clean
 
 BIN := .venv/bin
 PRODUCT := $(BIN)/.installed-product
@@ -87,6 +87,11 @@ keycloak: $(TOOLS) ## sign in to the dashboard in Chromium, through a real Keycl
 	@KEYCLOAK_HOME=.venv/keycloak $(BIN)/python -m pytest tests/web/test_sign_in.py -m browser \
 		--basetemp .venv/keycloak/test -o tmp_path_retention_policy=all
 	@echo "The screenshots are in .venv/keycloak/test."
+
+fuzz: N = 150
+fuzz: SEED = 1
+fuzz: $(TOOLS) ## check N short random histories against the sources' rows (N=150 SEED=1), or repeat STEPS="..."
+	@$(RUN) -m tests.fuzz.campaign --count $(N) --seed $(SEED) --steps "$(STEPS)"
 
 faults: N = 100
 faults: SEED = 1

@@ -1072,6 +1072,13 @@ MUTANTS = (
         "tests/ownership/test_baselines.py::test_links_that_a_failed_run_removed_are_no_edits",
     ),
     Mutant(
+        "fuzz: unlinks do not follow their delete",
+        "producers/planner/unlinks.py",
+        "if not context.is_sync or not context.records_deletes or not (matches.unmatched or matches.holds.writes):",
+        "if True:",
+        "tests/fuzz/test_histories.py::test_random_histories_harm_no_object_and_end_equal_to_the_rows",
+    ),
+    Mutant(
         "month: a twin's ports go to the other device",
         "producers/planner/match/twins.py",
         "self._wait_for_parents(self._rows[record])",

@@ -112,6 +112,15 @@ jobs:
       - uses: actions/checkout@v4
       - run: make mutants
 
+  fuzz:
+    runs-on: ubuntu-latest
+    container: python:3.12-bookworm
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+      - name: Check a thousand new histories
+        run: make fuzz N=1000 SEED=$(date +%y%m%d)00
+
   months:
     runs-on: ubuntu-latest
     container: python:3.12-bookworm

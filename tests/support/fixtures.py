@@ -57,7 +57,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         if situations := dict(getattr(report, "user_properties", ())).get("situations"):
             counts[report.nodeid.rpartition("[")[2].removesuffix("]")] = Counter(situations)
     if len(counts) > 1:
-        counts[f"all {len(counts)} months"] = sum(counts.values(), Counter())
+        counts[f"all {len(counts)} simulations"] = sum(counts.values(), Counter())
     for name, counter in counts.items():
         listed = ", ".join(f"{situation} {count}" for situation, count in sorted(counter.items()))
         terminalreporter.write_line(f"Situations in {name}: {listed}")

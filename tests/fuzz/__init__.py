@@ -1,0 +1,22 @@
+"""Short random histories of ordinary edits, checked against the rows of the sources.
+
+A *history* is what happens to one site in three days. This one deletes a switch, and a person says no::
+
+    delete 100 10; pass east; reject
+
+The source ``east`` loses row 10 with its ports, and keeps its two cables with one end each, as NetBox does. The real
+planner and writer then sync a sandbox Infrahub. Nothing here predicts what they plan or hold. The checks only compare
+Infrahub with the rows, and with what it had before the step. Here, the switch must still have its cables.
+
+After the last step, the person lifts and approves everything. Infrahub must then equal the rows, the ledger must
+equal Infrahub, and a revert must undo the last run.
+
+A pass costs little more for 15 sites than for one. So each seed has 15 histories, which share their passes and
+decisions. If a check fails, the site is run alone, and every step that the failure does not need is left out.
+
+* ``inventory`` has the rows of a site, and the edits that people make to them.
+* ``steps`` invents the histories of a seed.
+* ``trial`` runs them through the product.
+* ``checks`` has what must hold, and every exception to that.
+* ``campaign`` is ``make fuzz``. It shrinks and repeats failures.
+"""

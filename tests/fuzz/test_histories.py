@@ -1,0 +1,52 @@
+"""Thirty random histories, and those that once showed a fault. ``tests.fuzz`` describes them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from unittest import mock
+
+import pytest
+
+from tests.fuzz.campaign import Campaign, Result
+from tests.fuzz.checks import Allowance, Failure
+from tests.fuzz.steps import SITES_PER_SEED, Step, format_steps, invent_steps, parse_steps
+
+
+@pytest.fixture(scope="module")
+def campaign(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Campaign]:
+    with Campaign(tmp_path_factory.mktemp("fuzz")) as running:
+        yield running
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("seed", [4, 7], ids="fuzz seed {}".format)
+async def test_random_histories_harm_no_object_and_end_equal_to_the_rows(
+    campaign: Campaign, seed: int, record_property: Callable[[str, object], None]
+) -> None:
+    result = await campaign.run(invent_steps(seed))
+    allowances = {f"allowed {allowance.name.lower()}": result.allowances[allowance] for allowance in Allowance}
+    record_property("situations", {**result.situations, **allowances})
+    assert result.failures == [], f"Shrink them with: make fuzz N={SITES_PER_SEED} SEED={seed}"
+    assert result.situations["approved and applied"] and result.situations["lost answer"]
+
+
+@pytest.mark.slow
+async def test_switch_takes_a_name_that_another_source_gave_up_and_is_cabled_in_the_same_pass(
+    campaign: Campaign,
+) -> None:
+    result = await campaign.run(parse_steps("take_name 100 50 20; pass east; pass west"))
+    assert result.failures == []
+
+
+async def test_failure_is_shrunk_to_the_steps_of_one_site_that_it_needs(campaign: Campaign) -> None:
+    failure = Failure("a pass completes", "", site=None)
+    needed = parse_steps("delete 110 10; pass east")
+
+    async def fail_after_delete(steps: Sequence[Step]) -> Result:
+        return Result([failure] if set(needed) <= set(steps) else [])
+
+    steps = parse_steps("rename 100 20; rename 1100 1030; delete 1110 1010; pass west; pass east; reject")
+    with mock.patch.object(campaign, "run", fail_after_delete):
+        shrunk = await campaign.shrink(steps, failure)
+    assert format_steps(shrunk or []) == "delete 110 10; pass east"

@@ -1,0 +1,238 @@
+"""One run of some steps through the real scheduler, planner and writer, with the checks after each."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Callable, Sequence
+
+from ledger import Application
+from ledger.app.admin.freezes import freeze_destination, unfreeze_destination
+from ledger.app.context import Context
+from ledger.app.reports import history
+from ledger.app.sync.status import get_sync
+from ledger.app.worker.scheduler import run_pass
+from ledger.core.errors import ApplyLedgerError
+from ledger.core.exit_codes import ExitCode
+from ledger.core.principal import Principal
+from ledger.events.commit import Policy
+from ledger.lifecycle.approvals import Approval
+from scripts.servers.sandbox.faults import ActiveFault, FaultAnswer, FaultRule
+from tests.fuzz.checks import Allowance, Checks, Nodes, list_node_facts, list_row_facts
+from tests.fuzz.installation import APPROVER, Installation
+from tests.fuzz.inventory import CABLE, SOURCES, Inventory, export_rows
+from tests.fuzz.steps import Step
+
+_BINDING_ID = 1
+_MAX_ROUNDS = 6
+"""How often the person approves at the end. One approval can make way for the next request."""
+
+
+class Trial:
+    """Runs steps in a fresh copy of an installation.
+
+    Attributes:
+        situations: How often passes, decisions and accidents have occurred, by their outcome.
+    """
+
+    def __init__(
+        self, installation: Installation, context: Context, checks: Checks, log: Callable[[str], None]
+    ) -> None:
+        self.situations: Counter[str] = Counter()
+        self._installation, self._context, self._checks, self._log = installation, context, checks, log
+        self._app = Application(context)
+        self._person = Application(context.on_behalf_of(Principal(name=APPROVER, proof="database_login")))
+        self._inventories = [Inventory(site) for site in range(installation.sites)]
+        self._faults: list[ActiveFault] = []
+        self._is_frozen = False
+        self._before_last_write: Nodes | None = None
+
+    async def run(self, steps: Sequence[Step]) -> None:
+        """Take the steps, let the person approve everything, and check the end."""
+        first_nodes = self._installation.read_nodes()
+        for step in steps:
+            self._log(str(step))
+            was_frozen, writes = self._is_frozen, self._count_writes()
+            await self._take(step)
+            if was_frozen and self._count_writes() > writes:
+                self._checks.fail("nothing is written during a freeze", step)
+
+        self._log("The person lifts and approves everything.")
+        await self._unfreeze()
+        await self._settle()
+        self._installation.sandbox.faults.clear()
+        self._checks.check_node_ids(first_nodes, self._installation.read_nodes())
+        await self._check_idle_passes()
+        await self._check_ledger()
+        await self._check_revert()
+
+    async def _take(self, step: Step) -> None:
+        match step.action:
+            case "pass":
+                await self._sync(step.source)
+            case "approve":
+                await self._approve()
+            case "reject":
+                await self._reject()
+            case "freeze":
+                await freeze_destination(self._context, reason="A change window.")
+                self._is_frozen = True
+            case "unfreeze":
+                await self._unfreeze()
+            case "lose_response" | "lose_request":
+                self._lose_answer(step.ids[0], is_written=step.action == "lose_response")
+            case "exempt_cables":
+                pass  # The installation was opened with that setting.
+            case edit:
+                assert step.site is not None, f"The step '{step}' is unknown."
+                self._inventories[step.site] = self._inventories[step.site].edit(edit, *step.ids)
+
+    # Passes and accidents
+
+    async def _sync(self, source: str) -> bool:
+        """Run and check a pass. Return whether it ends in sync."""
+        rows, before = export_rows(self._inventories), self._installation.read_nodes()
+        self._installation.publish(source, rows)
+        [entry] = [entry for entry in self._context.settings.sync if entry.name == source]
+        await run_pass(self._context, entry)
+        after, status = self._note_writes(before), await get_sync(self._context, source)
+        if self._is_frozen:  # The pass has not started, so the status is that of an earlier one.
+            self._count("pass while frozen")
+            return False
+
+        self._count(f"pass {status.state}", f"of {source}", *(problem.message for problem in status.problems))
+        if status.error:
+            self._checks.fail("a pass completes", status.error)
+        self._checks.check_pass(rows, before, after)
+        if status.state == "in_sync":
+            self._checks.check_in_sync(source, rows, after)
+        return status.state == "in_sync" and not status.waiting_runs
+
+    def _lose_answer(self, row_id: int, *, is_written: bool) -> None:
+        """Drop the connection of the next write that has the row's node id or, if it is new, its marker or label."""
+        texts = [node_id for node_id, node in self._installation.read_nodes().items() if node.row_id == row_id]
+        row = export_rows(self._inventories).get(row_id)
+        if row is not None:
+            texts.append(json.dumps(row.fields["label"] if row.kind == CABLE else str(row_id)))
+        if texts:
+            rule = FaultRule(answer=FaultAnswer.DROP, write=is_written, contains=texts[0])
+            self._faults.append(self._installation.sandbox.faults.add(rule))
+
+    async def _unfreeze(self) -> None:
+        if self._is_frozen:
+            await unfreeze_destination(self._context, reason="The window is over.")
+            self._is_frozen = False
+
+    # The person
+
+    async def _approve(self) -> None:
+        for run_id in await self._list_requests("waiting"):
+            before = self._installation.read_nodes()
+            try:
+                await self._person.approve(run_id, reason="Yes.", token=self._installation.token)
+            except ApplyLedgerError as error:
+                if not (self._is_frozen and error.exit_code == ExitCode.BUSY):
+                    raise
+                self._count("approval refused while frozen")
+                continue
+            if self._is_frozen:
+                self._checks.fail("an approval is refused during a freeze", "it was accepted")
+                continue
+            run = await self._app.wait(run_id)
+            self._note_writes(before)
+            self._count(f"approved and {run.state}", run.message)
+
+    async def _reject(self) -> None:
+        for run_id, approval in (await self._list_requests("waiting")).items():
+            if any(hold.cause == "reassigned_ids" for hold in approval.request.holds):
+                self._checks.allow(Allowance.DOUBTED_IDS)
+                continue
+            await self._person.reject(run_id, reason="No.", token=self._installation.token)
+            self._count("rejected")
+
+    async def _lift_rejections(self) -> None:
+        for run_id in await self._list_requests("rejected"):
+            token = self._installation.token
+            await self._person.approve(run_id, reason="Ask again.", confirm_lift=lambda _: True, token=token)
+            self._count("lifted")
+
+    async def _list_requests(self, state: str) -> dict[str, Approval]:
+        """Return the requests of both sources that are ``waiting`` or ``rejected``, by run id."""
+        ledger = await self._context.get_ledger()
+        requests = {}
+        for source in SOURCES:
+            if state == "waiting":
+                changes = await ledger.list_waiting_changes(_BINDING_ID, source)
+                claims = await ledger.list_waiting_claims(_BINDING_ID, source)
+            else:
+                changes = await ledger.list_rejected_changes(_BINDING_ID, source)
+                claims = await ledger.list_rejected_claims(_BINDING_ID, source)
+            for approval in [*(change.approval for change in changes), *(claim.approval for claim in claims)]:
+                if state == "rejected" or approval.state == "waiting":
+                    requests[approval.run_id] = approval
+        return requests
+
+    # The end of every history
+
+    async def _settle(self) -> None:
+        await self._lift_rejections()
+        unsettled = list(SOURCES)
+        for _ in range(_MAX_ROUNDS):
+            unsettled = [source for source in unsettled if not await self._sync(source)]
+            if not unsettled:
+                break
+            await self._approve()
+        check = "approving everything ends in sync"
+        found, wanted = list_node_facts(self._installation.read_nodes()), list_row_facts(export_rows(self._inventories))
+        self._checks.require_equal(check, found, wanted)
+        for source in unsettled:
+            status = await get_sync(self._context, source)
+            self._checks.fail(check, f"{source} is {status.state}: {[item.message for item in status.problems]}")
+
+    async def _check_idle_passes(self) -> None:
+        writes = self._count_writes()
+        for source in SOURCES:
+            await self._sync(source)
+        for entry in self._installation.sandbox.journal.entries()[writes:]:
+            self._checks.fail("a further pass writes nothing", entry)
+
+    async def _check_ledger(self) -> None:
+        lost_answers = sum(fault.fired for fault in self._faults)
+        self.situations["lost answer"] += lost_answers
+        self._checks.check_runs(await self._app.list_runs(limit=1000), lost_answers)
+        states = {item.state.node.key: item.to_dict() async for item in history.state(self._context, branch="main")}
+        self._checks.check_replay(states, self._installation.read_nodes())
+        for drift in await self._app.drift():
+            self._checks.fail("nothing has drifted", drift)
+        for report in (await self._app.verify()).reports:
+            if not report.is_intact:
+                self._checks.fail("the ledger verifies", report.problems)
+
+    async def _check_revert(self) -> None:
+        if self._before_last_write is None:
+            return
+        started = {run.started_at: run for run in await self._app.list_runs() if run.applied and run.started_at}
+        plan = await self._app.revert(started[max(started)].run_id)
+        run = await self._app.apply(plan.run, expected_checksum=plan.plan_checksum, policy=Policy(allow_deletes=True))
+        if run.state == "waiting":
+            await self._person.approve(run.run_id, reason="Undo it.", token=self._installation.token)
+            run = await self._app.wait(run.run_id)
+        self._count(f"revert {run.state}", run.message)
+        if run.state != "applied":
+            self._checks.fail("a revert is applied", f"it is {run.state}: {run.message}")
+        found, wanted = list_node_facts(self._installation.read_nodes()), list_node_facts(self._before_last_write)
+        self._checks.require_equal("a revert of the last run restores what was before it", found, wanted)
+
+    def _note_writes(self, before: Nodes) -> Nodes:
+        """Return what Infrahub has now. If that has changed, keep ``before`` for the revert."""
+        after = self._installation.read_nodes()
+        if after != before:
+            self._before_last_write = before
+        return after
+
+    def _count_writes(self) -> int:
+        return len(self._installation.sandbox.journal.entries())
+
+    def _count(self, situation: str, *details: str | None) -> None:
+        self.situations[situation] += 1
+        self._log("\n        ".join([f"    {situation}", *filter(None, details)]))
