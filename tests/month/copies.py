@@ -2,6 +2,8 @@
 
 That holds for every field that the product has sent, and that nobody else has changed since. The product also changes
 such a field when it writes the other end of its link, or deletes a peer. The record comes from the sandbox alone.
+
+The ledger need not know a name that somebody gave by hand. It may still have the last one that the product sent.
 """
 
 from __future__ import annotations
@@ -67,26 +69,36 @@ class LastWrites:
                 written.pop(key, None)
         return {key: value for key, value in read_fields(nodes).items() if key in written and written[key] == value}
 
+    def _list_sent_names(self) -> dict[str, str]:
+        """Return the last name that the product has sent for each node id."""
+        names = {}
+        for (node_id, field), _, new, was_sent in self._effects["main"]:
+            if field == "name" and was_sent:
+                names[node_id] = new
+        return names
+
     async def require_same_copies(self, context: Context, nodes: Mapping[str, Node]) -> None:
         states = {item.state.node.key: item.to_dict() async for item in history.state(context, branch="main")}
         ledger = await context.get_ledger()
         [binding] = [row for row in await ledger.list_bindings() if row.branch == "main"]
         copy = await build_copy(ledger, binding)
 
-        expected = self._select_intact(nodes)
+        expected, sent_names = self._select_intact(nodes), self._list_sent_names()
         assert any(isinstance(value, frozenset) and value for value in expected.values())
         for (node_id, field), value in expected.items():
             state, copied = states[node_id], copy.nodes[node_id]
             subject = f"{field} of {_get_name(nodes, node_id)} ({node_id})"
-            assert format_name(state["identity"]) == _get_name(nodes, node_id), subject
+            assert format_name(state["identity"]) in _list_names(nodes, node_id, sent_names), subject
             if not isinstance(value, frozenset):
                 assert (state["fields"][field], copied.values[field]) == (value, value), subject
                 continue
             references = list_references(state["fields"][field])
-            names = sorted(format_name(reference["identity"]) for reference in references)
-            assert names == sorted(_get_name(nodes, peer_id) for peer_id in value), subject
             peers = [peer_id or peer for peer_id, peer in zip(state["peer_ids"][field], references, strict=True)]
             assert (_find_ids(nodes, peers), _find_ids(nodes, copied.list_peers(field))) == (value, value), subject
+            assert len(peers) == len(value), subject
+            for peer, reference in zip(peers, references, strict=True):
+                [peer_id] = _find_ids(nodes, [peer])
+                assert format_name(reference["identity"]) in _list_names(nodes, peer_id, sent_names), subject
 
         gone = self._deleted_ids["main"] - nodes.keys()
         assert (gone & states.keys(), gone & copy.nodes.keys()) == (set(), set())
@@ -99,6 +111,17 @@ def _get_name(nodes: Mapping[str, Node], node_id: str) -> str:
         return name
     [parent_id] = node.peer_ids(node.kind.ends[PARENT_FIELDS[node.kind.name]].slot)
     return f"{_get_name(nodes, parent_id)} / {name}"
+
+
+def _list_names(nodes: Mapping[str, Node], node_id: str, sent_names: Mapping[str, str]) -> set[str]:
+    """Return the names that the ledger may have for a node. There is only one, unless a part was given by hand."""
+    node = nodes[node_id]
+    present = node.read("name")
+    names = {format_name({"name": name}) for name in (present, sent_names.get(node_id, present))}
+    if node.kind.name not in PARENT_FIELDS:
+        return names
+    [parent_id] = node.peer_ids(node.kind.ends[PARENT_FIELDS[node.kind.name]].slot)
+    return {f"{parent} / {name}" for parent in _list_names(nodes, parent_id, sent_names) for name in names}
 
 
 def _find_ids(nodes: Mapping[str, Node], peers: Iterable[Any]) -> frozenset[str]:
