@@ -68,16 +68,11 @@ def _collect_peers(artifact: PlanArtifact, history: RunHistory) -> dict[bytes, N
     written: set[bytes] = set()
     new_keys: set[bytes] = set()
 
-    def has_new_key(kind: str, identity: Any) -> bool:
-        if object_key(kind, identity) in new_keys:
-            return True
-        return any(has_new_key(*parent) for parent in _list_parents(identity))
-
     def add_peer(kind: str, identity: Any) -> None:
         key = object_key(kind, identity)
         if key in written or key in peers:
             return
-        if not has_new_key(kind, identity):
+        if not _has_new_parent(identity, new_keys):
             peers[key] = kind, identity
         for parent in _list_parents(identity):
             add_peer(*parent)
@@ -85,10 +80,10 @@ def _collect_peers(artifact: PlanArtifact, history: RunHistory) -> dict[bytes, N
     for operation in artifact.operations:
         if operation.action == "delete":
             continue
-        if not history.has_success(operation.operation_id):
-            for reference in operation.relationships or ():
-                for kind, identity in reference.typed_peers:
-                    add_peer(kind, identity)
+        references = () if history.has_success(operation.operation_id) else operation.relationships
+        for reference in references or ():
+            for kind, identity in reference.typed_peers:
+                add_peer(kind, identity)
         key = object_key(operation.kind, operation.identity)
         written.add(key)
         if operation.action == "create" or operation.target in renamed_nodes:
@@ -103,6 +98,14 @@ def _list_renamed_nodes(artifact: PlanArtifact) -> set[str]:
         if line.destination_id is not None and line.differences.keys() & line.identity.keys():
             node_ids.add(line.destination_id)
     return node_ids
+
+
+def _has_new_parent(identity: Any, new_keys: set[bytes]) -> bool:
+    """Return whether an identity contains one of ``new_keys``, at any depth."""
+    for kind, parent_identity in _list_parents(identity):
+        if object_key(kind, parent_identity) in new_keys or _has_new_parent(parent_identity, new_keys):
+            return True
+    return False
 
 
 def _list_parents(identity: Any) -> list[NodeKey]:
