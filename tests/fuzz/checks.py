@@ -28,8 +28,8 @@ class Allowance(Enum):
         "A link to a dropped object goes before the delete is approved. The field got another peer, which is a move."
     )
     REENTERED_SWITCH = (
-        "A dropped object loses a link before its delete is approved. A new row has the name of its switch, and so"
-        " describes the same node."
+        "A dropped object loses a link or an exempt cable before its delete is approved. A new row has the name of"
+        " its switch, and so describes the same node."
     )
     LOST_ANSWER = "A write has an unknown outcome. The history has lost its request or its response."
     DOUBTED_IDS = (

@@ -28,7 +28,8 @@ async def test_random_histories_harm_no_object_and_end_equal_to_the_rows(
     allowances = {f"allowed {allowance.name.lower()}": result.allowances[allowance] for allowance in Allowance}
     record_property("situations", {**result.situations, **allowances})
     assert result.failures == [], f"Shrink them with: make fuzz N={SITES_PER_SEED} SEED={seed}"
-    assert result.situations["approved and applied"] and result.situations["lost answer"]
+    assert result.situations["approved and applied"]
+    assert result.situations["lost answer"]
 
 
 @pytest.mark.slow
