@@ -93,7 +93,7 @@ def _collect_peers(artifact: PlanArtifact, history: RunHistory) -> dict[bytes, N
 
 def _list_renamed_nodes(artifact: PlanArtifact) -> set[str]:
     """Return the ids of the nodes whose key the plan changes, by a new name or a new parent."""
-    node_ids = set()
+    node_ids: set[str] = set()
     for line in artifact.coverage or ():
         if line.destination_id is not None and line.differences.keys() & line.identity.keys():
             node_ids.add(line.destination_id)
