@@ -75,7 +75,9 @@ def split_plan(content: PlanContent, targets: Set[TargetId]) -> tuple[PlanConten
     earlier = [change for change in content.changes if change.target not in targets]
     later = [change for change in content.changes if change.target in targets]
     created = {change.target for change in earlier if change.action == "create"}
+    # Only the run of the first plan will know the ids of its new nodes. The source's next pass claims those links.
     later = [_drop_links(change, created) for change in _update_cascades(later, earlier)]
+    earlier = drop_unwritten_links(content, earlier)
     return content.select(earlier, content.other_lines), content.select(later)
 
 
@@ -111,7 +113,29 @@ def skip_changes(content: PlanContent, reasons: Mapping[TargetId, str], disposit
             if change.remaining_difference is not None:  # Unlike the notes about the write, this is still true.
                 reason = f"{reason}; {change.remaining_difference}"
             lines.append(_mark_skipped(change.line, reason, disposition))
-    return content.select(kept, lines)
+    return content.select(drop_unwritten_links(content, kept), lines)
+
+
+def drop_unwritten_links(content: PlanContent, kept: Sequence[Change]) -> list[Change]:
+    """Return the ``kept`` changes of a plan, whose new objects claim no link that only its other changes would write.
+
+    A new port does not need its cable. To claim the link all the same would make its absence look like a manual edit.
+    The source's first pass after the cable's write claims it.
+    """
+    left_out = content.written_targets.difference(change.target for change in kept)
+    changes = []
+    for change in kept:
+        claim = change.claim.claim if change.claim else None
+        if change.action != "create" or claim is None or left_out.isdisjoint(claim.links.values()):
+            changes.append(change)
+            continue
+        written_fields = change.merge_operations().field_values
+        cables = set()
+        for name, peer in claim.links.items():
+            if peer in left_out and name not in written_fields:
+                cables.add(TargetId(peer))
+        changes.append(_drop_links(change, cables))
+    return changes
 
 
 def _update_cascades(changes: Sequence[Change], earlier: Sequence[Change]) -> Sequence[Change]:
@@ -149,18 +173,15 @@ def _without_peers(item: RemovedObject, peer_ids: Set[str]) -> RemovedObject:
     return item.model_copy(update={"links": links})
 
 
-def _drop_links(change: Change, created: Set[TargetId]) -> Change:
-    """Return a change whose claim does not name the creates of another plan.
-
-    Only the run of that plan will know their node ids. The source's next pass claims these links again.
-    """
+def _drop_links(change: Change, dropped: Set[TargetId]) -> Change:
+    """Return a change whose claim does not name some peers."""
     if change.claim is None:
         return change
     claim = change.claim.claim
-    if claim is None or created.isdisjoint(claim.list_peers()):
+    if claim is None or dropped.isdisjoint(claim.list_peers()):
         return change
-    links = {name: peer for name, peer in claim.links.items() if peer not in created}
-    peers = {name: sorted(set(ids) - created) for name, ids in claim.peers.items()}
+    links = {name: peer for name, peer in claim.links.items() if peer not in dropped}
+    peers = {name: sorted(set(ids) - dropped) for name, ids in claim.peers.items()}
     claim = claim.model_copy(update={"links": links, "peers": peers})
     return replace(change, claim=change.claim.model_copy(update={"claim": claim}))
 

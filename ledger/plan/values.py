@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import datetime
 from typing import Any, NamedTuple, assert_never
 
@@ -185,6 +186,15 @@ def check_value(attribute: Attribute, value: Any) -> list[ValueProblem]:
     if problems and (attribute.is_secret or looks_secret(attribute.name, value)):
         return [ValueProblem(problem.expected, SENSITIVE) for problem in problems]
     return problems
+
+
+def is_missing_choice(attribute: Attribute, value: Any) -> bool:
+    """Return whether the only fault of a value is that a dropdown does not have it among its choices."""
+    if not attribute.traits.has_choices or attribute.choices is None:
+        return False
+    if is_blank(value) or value in attribute.choices:
+        return False
+    return not check_value(replace(attribute, choices=None), value)
 
 
 def is_pool_request(value: Any) -> bool:

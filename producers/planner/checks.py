@@ -1,6 +1,7 @@
 """Checks of the drafted creates and updates, and warnings about them.
 
-A failed check, such as a value that the schema forbids, goes to ``Problems`` and skips its row.
+A failed check, such as a value that the schema forbids, goes to ``Problems`` and skips its row. Only a choice that a
+dropdown lacks can cost less (ADR 0099).
 """
 
 from __future__ import annotations
@@ -12,12 +13,49 @@ from typing import Any
 from ledger.core.errors import RefusalError
 from ledger.plan.canonical import identity_bytes
 from ledger.plan.collisions import CollisionIndex, Origin
+from ledger.plan.keys import get_candidate_keys
 from ledger.plan.model import NODE_ID
-from ledger.plan.validate import validate_operation
+from ledger.plan.validate import check_operation_values, validate_operation
+from ledger.plan.values import is_missing_choice
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import NodeRecord, SourceRecord
 from producers.planner.model import Draft, Matches, PlanningContext, Row
 from producers.planner.problems import Problems
+
+
+def skip_missing_choices(context: PlanningContext, drafts: Sequence[Draft], problems: Problems) -> bool:
+    """Skip the values that a dropdown lacks and a sync's row can do without, and return whether there were any.
+
+    The drafts still have those values, so they must then be made again.
+    """
+    if not context.is_sync:
+        return False
+    has_skipped = False
+    for draft in drafts:
+        names = [name for name in draft.changed if _can_skip_choice(draft, name)]
+        if not names:
+            continue
+        for error in check_operation_values(draft.operation, context.schema):
+            if error.field in names:
+                problems.add_value_error(draft.record, _with_advice(error, context.sync.schema_advice))
+                has_skipped = True
+    return has_skipped
+
+
+def _can_skip_choice(draft: Draft, name: str) -> bool:
+    kind = draft.desired.kind
+    attribute = kind.attributes.get(name)
+    if attribute is None or not is_missing_choice(attribute, draft.desired.values[name]):
+        return False
+    if name in draft.row.ref.identity:
+        return False
+    if draft.node is not None:
+        return True
+    # A default would be a value that the source never gave, and no later pass writes a ``create_only`` field.
+    if not attribute.optional or attribute.default is not None or name in draft.record.entry.create_only_fields:
+        return False
+    key_fields = {path.field for key in get_candidate_keys(kind) for path in key}
+    return name not in key_fields
 
 
 def check_drafts(context: PlanningContext, drafts: Sequence[Draft], problems: Problems) -> None:
@@ -30,10 +68,12 @@ def check_drafts(context: PlanningContext, drafts: Sequence[Draft], problems: Pr
             value = draft.desired.values.get(error.field)
             is_new_choice = attribute is not None and attribute.choices is not None and value is not None
             advice = context.sync.schema_advice if is_new_choice else None
-            problems.add_error(draft.record, _with_advice(error, advice) if advice else error)
+            problems.add_error(draft.record, _with_advice(error, advice))
 
 
-def _with_advice(error: RefusalError, advice: str) -> RefusalError:
+def _with_advice(error: RefusalError, advice: str | None) -> RefusalError:
+    if not advice:
+        return error
     details = {"checked": error.checked, "expected": error.expected, "found": error.found}
     return type(error)(error.message, next_action=advice, remedy=error.remedy, **details).about(error.field)
 

@@ -90,7 +90,7 @@ def record_remaining_differences(computed: ComputedPlan, content: PlanContent) -
 
 def _explain_remaining_difference(item: DesiredObject, problems: Problems) -> str | None:
     """Return why an object will still differ from its row after the plan, if it will."""
-    reasons = [*item.unwritable, *item.kept, *problems.explain_incomplete_fields(item.record)]
+    reasons = [*item.unwritable, *item.kept, *problems.explain_skipped_fields(item.record)]
     reasons += [f"the new {name} was {note}" for name, note in item.rejected.items()]
     # One reason for each field is enough, even if a list keeps a hundred peers.
     reasons += {skipped.unlink.field: skipped.reason for skipped in item.skipped_unlinks}.values()
@@ -104,7 +104,7 @@ def _explain_remaining_difference(item: DesiredObject, problems: Problems) -> st
 def _classify_remaining_difference(item: DesiredObject, problems: Problems) -> Disposition | None:
     dispositions = problems.list_link_dispositions(item.record)
     dispositions += [skipped.disposition for skipped in item.skipped_unlinks]
-    if item.unwritable:
+    if item.unwritable or problems.get_skipped_values(item.record):
         dispositions.append("problem")
     if item.kept:
         dispositions.append("left_alone")

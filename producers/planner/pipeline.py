@@ -19,6 +19,7 @@ from ledger.plan.manifest import Lineage
 from ledger.plan.report import Omissions, Problem, SelectedObject
 from producers.planner.checks import (
     check_drafts,
+    skip_missing_choices,
     warn_about_kind_order,
     warn_about_untracked_renames,
     warn_about_unwritten_names,
@@ -230,7 +231,8 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
 
     Which rows are skipped is known only after ordering. If a tag is among them, a device must be planned again without
     its optional link to that tag. Likewise, only ordering shows which deletes are not made, and so which links must
-    stay. Each further round changes fewer links than the one before, so the loop ends.
+    stay. A choice that a dropdown lacks matters only if it would be written, which only the diff shows. Each further
+    round changes fewer fields or links than the one before, so the loop ends.
     """
     problems = Problems()
 
@@ -244,6 +246,8 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
     blocked_replacements: Set[SourceRecord] = frozenset()
     while True:
         resolution, diff = _find_differences(context, source_matches, problems)  # What may be written, and differs?
+        if skip_missing_choices(context, diff.drafts, problems):
+            continue
         check_drafts(context, diff.drafts, problems)  # Does the schema accept it?
         block_renames_to_taken_keys(context, diff.drafts, problems)
         needs_second_pass |= check_templated_creates(context, diff.matches, diff.drafts, problems)

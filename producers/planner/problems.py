@@ -61,7 +61,7 @@ class _Skip(NamedTuple):
 
 
 class Problems:
-    """The rows and links that one plan skips, each with its reason.
+    """The rows, links and values that one plan skips, each with its reason.
 
     A row is skipped in one of three ways:
 
@@ -70,6 +70,7 @@ class Problems:
     * :meth:`skip`: The row has no problem of its own. It needs one that has, or a setting excludes it.
 
     A bad link that a row can do without costs only that link: see :meth:`add_link_error` and :meth:`skip_link`.
+    Likewise, a choice that a dropdown lacks costs only that value: see :meth:`add_value_error`.
 
     Nothing is ever taken back, so a later stage may find more rows skipped than an earlier one, but never fewer.
     After :meth:`freeze`, nothing can be added either.
@@ -84,6 +85,8 @@ class Problems:
         # The links that are skipped: the invalid ones, and the first reason for each field, invalid or not.
         self._link_errors: dict[SourceRecord, list[Fault]] = {}
         self._incomplete_fields: dict[SourceRecord, dict[str, _Skip]] = {}
+        # The values that are skipped, by attribute.
+        self._value_errors: dict[SourceRecord, dict[str, Fault]] = {}
 
     # Recording
 
@@ -135,6 +138,11 @@ class Problems:
         self._require_unfrozen()
         self._incomplete_fields.setdefault(record, {}).setdefault(name, _Skip(reason, because, disposition))
 
+    def add_value_error(self, record: SourceRecord, error: ApplyLedgerError) -> None:
+        """Plan a row without the value in the attribute of the error. Like any error, this can refuse the plan."""
+        self._require_unfrozen()
+        self._value_errors.setdefault(record, {})[error.field] = _build_fault(record, error, subject="")
+
     def freeze(self) -> None:
         """Make any further recording raise ``RuntimeError``. A row that was skipped now would keep its operation."""
         self._is_frozen = True
@@ -153,9 +161,16 @@ class Problems:
         """Return the relationships of a row in which a link is skipped."""
         return self._incomplete_fields.get(record, ())
 
-    def explain_incomplete_fields(self, record: SourceRecord) -> list[str]:
-        """Return why links of a row are skipped."""
-        return [f"a link is not set: {skip.reason}" for skip in self._incomplete_fields.get(record, {}).values()]
+    def get_skipped_values(self, record: SourceRecord) -> Collection[str]:
+        """Return the attributes of a row whose values are skipped."""
+        return self._value_errors.get(record, ())
+
+    def explain_skipped_fields(self, record: SourceRecord) -> list[str]:
+        """Return why links and values of a row are skipped."""
+        reasons = [f"a link is not set: {skip.reason}" for skip in self._incomplete_fields.get(record, {}).values()]
+        for fault in self._value_errors.get(record, {}).values():
+            reasons.append(f"a value is not set: {fault.finding.message.rstrip('.')}")
+        return reasons
 
     def get_errors(self, record: SourceRecord) -> list[Finding]:
         """Return the errors of a row."""
@@ -221,16 +236,17 @@ class Problems:
         narrowed._skips = _select(self._skips, visited)
         narrowed._link_errors = _select(self._link_errors, visited)
         narrowed._incomplete_fields = _select(self._incomplete_fields, visited)
+        narrowed._value_errors = _select(self._value_errors, visited)
         narrowed.freeze()
         return narrowed
 
     def list_errors(self, among: Set[SourceRecord] | None = None) -> list[Finding]:
         """Return the errors that refuse a plan, in the order of the rows. An error of several rows is listed once."""
-        records = self._errors.keys() | self._link_errors.keys()
+        records = self._errors.keys() | self._link_errors.keys() | self._value_errors.keys()
         findings = []
         for record in sorted(records if among is None else records & among, key=_get_position):
             findings += self.get_errors(record)
-            findings += [fault.finding for fault in self._link_errors.get(record, ())]
+            findings += [fault.finding for fault in self._list_field_faults(record)]
         return list(dict.fromkeys(findings))
 
     def list_blocks(self) -> list[Finding]:
@@ -239,8 +255,10 @@ class Problems:
 
     def iter_faults(self) -> Iterator[tuple[SourceRecord, Fault]]:
         """Yield the faults of all rows, in the order of the mapping and its rows."""
-        for record in sorted({*self._errors, *self._blocked, *self._link_errors}, key=_get_position):
-            for fault in [*self._get_own_faults(record), *self._link_errors.get(record, ())]:
+        for record in sorted(
+            {*self._errors, *self._blocked, *self._link_errors, *self._value_errors}, key=_get_position
+        ):
+            for fault in [*self._get_own_faults(record), *self._list_field_faults(record)]:
                 yield record, fault
 
     def count_dependants(self) -> Counter[str]:
@@ -260,6 +278,9 @@ class Problems:
         causes: set[RootCause | None] = {fault.cause for fault in self._link_errors.get(record, ())}
         causes.update(self.find_root_cause(skip.because) for skip in skips if isinstance(skip.because, SourceRecord))
         return causes
+
+    def _list_field_faults(self, record: SourceRecord) -> list[Fault]:
+        return [*self._link_errors.get(record, ()), *self._value_errors.get(record, {}).values()]
 
     def _get_own_faults(self, record: SourceRecord) -> list[Fault]:
         if record in self._errors:

@@ -426,11 +426,19 @@ def keep_unlinked_peers(context: PlanningContext, resolution: Resolution) -> Res
                 item = _omit_new_peers(matches, node, item, name)
                 claim = _omit_new_peers(matches, node, claim, name)
             item = item.with_peer(name, matches.name_peer(peer))
-            if context.claims.has_own_link(node, name, peer):
+            if _has_claimed_link(context, node, name, peer):
                 claim = claim.with_peer(name, matches.name_peer(peer))
         written[node.id] = replace(item, skipped_unlinks=(*item.skipped_unlinks, skipped))
         claimed[node.id] = claim
     return replace(resolution, written=written, claimed=claimed)
+
+
+def _has_claimed_link(context: PlanningContext, node: NodeRecord, name: str, peer: PeerPointer) -> bool:
+    # While the node's own delete waited, the source was silent about its links. If the row returns and its claim gave
+    # one of them up, the whole update would need the peer's delete.
+    previous = context.claims.get_own_claim(node.id)
+    is_in_claim = previous is not None and previous.links_to(name, peer.id)
+    return is_in_claim or context.claims.has_own_link(node, name, peer)
 
 
 def _omit_new_peers(matches: Matches, node: NodeRecord, item: DesiredObject, name: str) -> DesiredObject:

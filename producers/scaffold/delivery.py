@@ -155,6 +155,8 @@ class DeliveryCounter:
             return False
         if mapped.relationship is not None:
             return bool(self._list_references(record, mapped.name))
+        if mapped.name in self._problems.get_skipped_values(record):
+            return False
         return has_data(record.values.get(mapped.name)) and mapped.name not in record.defaulted
 
     def _is_overruled(self, record: SourceRecord, mapped: FieldMapping) -> bool:

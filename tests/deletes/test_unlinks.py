@@ -19,7 +19,7 @@ from tests.support.harness.cli import CommandLine
 from tests.support.harness.network import CABLE, POWER, Network, cli, get_request, net
 from tests.support.ledgers.clock import LedgerClock
 from tests.support.plans.artifacts import read_coverage
-from tests.support.plans.planning import entry, mapped
+from tests.support.plans.planning import entry, mapped, write_config
 
 __all__ = ["cli", "net"]
 slow = pytest.mark.slow
@@ -709,3 +709,23 @@ async def test_cable_without_a_tracked_id_keeps_both_ends_while_its_switch_is_sp
     await net.reject(result)
     await net.sync()
     assert net.read()[CABLE]["ends"] == ["sw1:1", "sw2:1"]
+
+
+@slow
+async def test_switch_that_returns_without_a_spared_peer_syncs_again_beside_a_second_source(net: Network) -> None:
+    net.add_racks("sw1", lists_devices=False)
+    await net.sync()
+    folder = net.cli.folder / "sheet"
+    folder.mkdir()
+    mapping = [entry("LabDevice", "devices", ["name"], mapped("name"), mapped("note"), update_only=True)]
+    rows = {"devices": [{"name": "sw2", "note": "from the sheet"}]}
+    await net.app.sync(write_config(folder, rows, mapping, name="sheet", destination={"name": "infrahub"}).path)
+    net.delete("sw1", "r1")
+    await net.reject(await net.sync())
+
+    net.add("devices", "sw1", id="entered again", tags=["new"], rack=None)
+    net.add("ports", "sw1:1", id="its port", device="sw1")
+    await net.sync()
+
+    assert (net.read()["sw1"]["tags"], net.read()["sw1"]["rack"]) == (["new"], ["r1"])
+    assert ("sw1", "rack") not in await net.list_drift()

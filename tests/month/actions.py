@@ -447,7 +447,7 @@ def spoil_row(scene: Scene) -> Event | None:
     item = scene.pick()
     if item is None:
         return None
-    typos: list[dict[str, Any]] = [{"status": "actve"}, {"name": None}]
+    typos: list[dict[str, Any]] = [{"status": "NULL"}, {"name": None}]
     if item.kind == DEVICE:
         typos += [{"site": "nowhere"}, {"backup_site": "nowhere"}]
     item.typos = scene.rng.choice(typos)

@@ -112,6 +112,16 @@ def test_row_that_is_a_problem_delivers_nothing_and_loses_the_links_to_it(trial:
     assert f"{DISCARDED} dcim.racks: site (1)" in output
 
 
+def test_choice_that_the_dropdown_lacks_costs_only_that_value(trial: Trial) -> None:
+    sites = [AMS | {"status": choice("active")}, row("dcim.sites", 2, "FRA", status=choice("retired"))]
+    trial.serve_source({"dcim.sites": sites})
+    trial.serve_kinds(kind("Site", dropdown("status", "active")))
+    output = init(trial)
+
+    assert "with 3 of 4 values (75%)" in output
+    assert f"{DISCARDED} dcim.sites: status (1)" in output
+
+
 def test_row_that_only_gives_a_placeholder_does_not_arrive(trial: Trial) -> None:
     trial.serve_source({"dcim.sites": [AMS, row("dcim.sites", 2, "FRA")]})
     trial.serve_kinds(kind("Metro"), kind("Site", relationship("parent", "AcmeMetro", optional=False)))

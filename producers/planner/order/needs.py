@@ -19,6 +19,7 @@ from ledger.plan.claims import Claim
 from ledger.plan.describe import is_reference
 from ledger.plan.ids import NodeId, TargetId, get_node_target
 from ledger.plan.model import PlannedOperation, collect_removed
+from producers.planner.composition import Composition
 from producers.planner.diff import Diff
 from producers.planner.extract.records import NodeRecord
 from producers.planner.model import ComputedPlan, Draft, Need, PlanningContext
@@ -40,7 +41,9 @@ def record_needs(context: PlanningContext, computed: ComputedPlan) -> PlanConten
     relinks = _find_relinks(computed.drafts)
     # If both ends write one link, either write alone would make the other's change too.
     both_ends = [Need(writer, peer) for writer, peer in relinks if _Relink(writer=peer, peer=writer) in relinks]
-    claim_needs = [*_iter_link_needs(context, content, relinks), *_iter_rename_needs(content)]
+    claim_needs = {*_iter_link_needs(context, content, relinks), *_iter_rename_needs(content)}
+    if context.is_sync:
+        claim_needs -= _find_cables_of_new_ports(context, content, relinks)
     belonging = iter_belonging_needs(context, content) if context.is_sync else ()
     needs = group_needs(content, [*computed.needs, *both_ends, *claim_needs, *belonging])
     changes = [replace(change, needs=needs.get(change.target, ())) for change in content.changes]
@@ -105,6 +108,26 @@ def _iter_link_needs(context: PlanningContext, content: PlanContent, relinks: se
             # still claims, as it does while a guard doubts that the port's row is gone.
             if is_written_by_peer and (change.claim.contested or is_let_go):
                 yield Need(dependant=peer, needed=change.target)
+
+
+def _find_cables_of_new_ports(context: PlanningContext, content: PlanContent, relinks: set[_Relink]) -> set[Need]:
+    """Return the needs that a new port would have only because its claim names the cable that lists it.
+
+    Without them, the port arrives with its switch. If the cable stays behind, ``drop_unwritten_links`` takes it out of
+    that claim. A LAG differs from a cable in being a component itself.
+    """
+    composition = Composition(context.schema)
+    writes = {change.target: change for change in content.writes}
+    needless = set()
+    for writer, peer in relinks:
+        cable, port = writes.get(writer), writes.get(peer)
+        if cable is None or port is None or port.action != "create":
+            continue
+        is_cable_end = composition.is_component(port.kind) and not composition.is_component(cable.kind)
+        is_written_by_port = _Relink(writer=peer, peer=writer) in relinks
+        if is_cable_end and not is_written_by_port:
+            needless.add(Need(dependant=port.target, needed=cable.target))
+    return needless
 
 
 def _list_changed_peers(claim: Claim | None, previous: Claim | None) -> set[TargetId]:

@@ -6,8 +6,9 @@ applies the plan.
 Each claim is built anew from the planned rows, and ``silence`` adds what the source only fails to repeat. A row
 can add to the claim on its peer: a site that lists device sw1 claims the ``site`` of sw1.
 
-A problem is no evidence that the source has dropped something, so two things are claimed again:
+A problem is no evidence that the source has dropped something, so three things are claimed again:
 
+* If a row has a choice that a dropdown lacks, the earlier value of that field (:func:`_keep_earlier_values`).
 * If a row has a bad link in a field, the links that stay in that field (:func:`_list_staying_peers`).
 * If the plan skips a change to a node, all that its row has claimed so far (:func:`_carry_over`).
   Such a node is called *untouched*.
@@ -156,6 +157,7 @@ class _ChangeBuilder:
         if not is_repeated:
             if previous is not None and self._untouched:
                 claim = _carry_over(context, object_id, previous, stated, self._untouched)
+            claim = _keep_earlier_values(claim, previous, self._planned.get_skipped_values(object_id))
             claim = self._silence.keep_unstated(object_id, claim, stated)
             claim = self._silence.remember_unmapped(object_id, claim)
             is_repeated = _is_same(claim, previous)
@@ -235,6 +237,7 @@ class _PlannedClaims:
 
     def __init__(self, context: PlanningContext, resolution: Resolution, problems: Problems) -> None:
         self._context = context
+        self._problems = problems
         self._lost_links = resolution.lost_links
         self._issuers = choose_issuers(context, resolution.matches)
         planned = [item for item in resolution.claimed.values() if not problems.is_skipped(item.record)]
@@ -291,6 +294,11 @@ class _PlannedClaims:
         node = self._context.destination.nodes.get(object_id)
         return node.kind if node else self._objects[object_id].row.kind
 
+    def get_skipped_values(self, object_id: ObjectId) -> Collection[str]:
+        """Return the attributes of an object whose values its planned row has to leave out."""
+        item = self._objects.get(object_id)
+        return self._problems.get_skipped_values(item.record) if item else ()
+
     def build_claim(self, object_id: ObjectId) -> Claim | None:
         """Return what the rows claim about an object, or None if they claim nothing."""
         item = self._objects.get(object_id)
@@ -323,6 +331,15 @@ def _drop_create_only_fields(item: DesiredObject) -> DesiredObject:
     for name in item.record.entry.create_only_fields:
         item = item.without(name)
     return item
+
+
+def _keep_earlier_values(claim: Claim | None, previous: Claim | None, names: Collection[str]) -> Claim | None:
+    """Return a claim with some attributes exactly as the ``previous`` one has them, whether stated or not."""
+    if claim is None or previous is None or not names:
+        return claim
+    earlier = previous.select(names)
+    claim = claim.model_copy(update={"values": claim.values | earlier.values})
+    return claim.with_unstated([*claim.unstated, *earlier.unstated])
 
 
 def _list_staying_peers(

@@ -14,14 +14,19 @@ from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim
 from ledger.plan.values import is_blank, same_instant
 from producers.planner.model import DesiredObject, End, Matches, ObjectId, PlanningContext, Row
+from producers.planner.problems import Problems
 
 
-def build_desired_objects(context: PlanningContext, matches: Matches) -> dict[ObjectId, DesiredObject]:
+def build_desired_objects(
+    context: PlanningContext, matches: Matches, problems: Problems
+) -> dict[ObjectId, DesiredObject]:
     """Return the desired state of every row with a valid identity. Of rows that share one, the first is used."""
     objects: dict[ObjectId, DesiredObject] = {}
     for row in matches.rows:
         if row.has_valid_identity:
             item = _build_object(context, matches, row)
+            for name in problems.get_skipped_values(row.record):
+                item = item.without(name)
             item = _drop_foreign_blanks(context, item)
             item = _drop_supplied_nulls(item, context.schema)
             item = _drop_inherited_links(item)

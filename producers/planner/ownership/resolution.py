@@ -44,7 +44,7 @@ class Resolution:
 def resolve_ownership(context: PlanningContext, source_matches: Matches, problems: Problems) -> Resolution:
     """Return the desired objects without the values that other sources own, and with the peers that others claim."""
     matches = keep_current_names(context, source_matches, problems)
-    claimed = build_desired_objects(context, matches)
+    claimed = build_desired_objects(context, matches, problems)
 
     # Which links an object keeps depends on those that all the others have won, so conflicts are settled first.
     settled = settle_conflicts(context, matches, claimed, problems)

@@ -20,7 +20,7 @@ from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
 from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
-from ledger.plan.split import find_dependants, find_needed, skip_changes
+from ledger.plan.split import drop_unwritten_links, find_dependants, find_needed, skip_changes
 from producers.planner.model import ComputedPlan, Matches, PlanningContext
 from producers.planner.triage.decisions import EarlierChanges
 from producers.planner.triage.named_objects import find_named_objects, get_line_key
@@ -84,7 +84,7 @@ class Selection:
         content = skip_changes(content, skipped, "left_alone")
         included = find_needed(content.changes, selected - skipped.keys())
         included |= self._find_following_claims(content, included)
-        changes = [change for change in content.changes if change.target in included]
+        changes = drop_unwritten_links(content, [change for change in content.changes if change.target in included])
         return content.select(changes, [line for line in content.other_lines if self._selects_line(line)])
 
     def _find_skipped(self, content: PlanContent, selected: Set[TargetId]) -> dict[TargetId, str]:

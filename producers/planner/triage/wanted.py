@@ -265,6 +265,7 @@ class WantedPlan:
         fields: set[End] = {(item.unlink.node.id, item.unlink.field) for item in self.computed.matches.skipped_unlinks}
         for node_id, row in self.computed.matches.rows_by_node.items():
             unusable = row.invalid_fields.union(self.computed.problems.get_incomplete_fields(row.record))
+            unusable = unusable.union(self.computed.problems.get_skipped_values(row.record))
             fields.update((node_id, name) for name in unusable)
         for draft in self.computed.drafts:
             fields.update((draft.desired.id, name) for name in draft.desired.rejected)
