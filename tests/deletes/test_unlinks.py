@@ -415,9 +415,13 @@ async def test_port_that_joins_a_lag_replaces_neither_one_that_left_earlier_nor_
 
 @slow
 async def test_new_port_stays_rejected_if_it_was_picked_out_with_the_delete(net: Network) -> None:
+    fields = [mapped("name"), mapped("device", reference="LabDevice"), mapped("members", reference="LabPort")]
+    net.extra_entries.append(entry("LabLag", "lags", ["name"], *fields))
+    net.add("lags", "po1", device="sw3", members=["sw1:1", "sw3:1"])
+    await net.sync()
     net.delete("sw1")
     net.add("ports", "spare port", device="sw3")
-    net.rows["c1"] |= {"ends": ["spare port"], "label": "patch-77"}
+    net.rows["po1"]["members"] = ["spare port"]
     await net.reject(await net.sync(), "sw1", "spare port")
     await net.sync()
 
