@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from benchmarks.cases import apply, costs, destinations, history, million, passes, plan_rows, storage, verify
+from benchmarks.cases import apply, costs, destinations, history, million, passes, plan_rows, scheduled, storage, verify
 from benchmarks.model import Case
 
 CASES: tuple[Case, ...] = (
@@ -13,6 +13,7 @@ CASES: tuple[Case, ...] = (
     million.CASE,
     passes.CASE,
     plan_rows.CASE,
+    scheduled.CASE,
     storage.CASE,
     verify.CASE,
 )

@@ -9,6 +9,7 @@ import os
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from pydantic import SecretStr
@@ -412,7 +413,11 @@ def test_syncs_command_lists_and_controls_a_schedule(site: Installation) -> None
     assert "still in the settings" in cli.expect(1, "syncs", "forget", NAME)
 
 
-async def test_pass_that_exceeds_its_timeout_is_killed_and_reported(site: Installation) -> None:
+async def test_pass_that_exceeds_its_timeout_is_killed_and_reported(
+    site: Installation, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # A process has only one fork server, and the fault tests need other modules in it.
+    monkeypatch.setattr("ledger.app.worker.pass_process.forkserver", Mock(ensure_running=Mock(side_effect=OSError)))
     entry = site.app.settings.sync[0].model_copy(update={"timeout": 0.001})
     await trigger_sync(site.context, NAME)
     stop = asyncio.Event()

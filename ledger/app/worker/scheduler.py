@@ -8,16 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import os
-import pickle
 import signal
-import sys
 import time
 import uuid
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
 from enum import IntEnum
 from functools import partial
-from typing import cast
 
 import structlog
 
@@ -28,6 +24,7 @@ from ledger.app.sync.passes import Pass
 from ledger.app.sync.retention import remove_expired_runs
 from ledger.app.sync.schedules import declare_sync, describe_error, record_failure, record_sync_error
 from ledger.app.sync.status import describe_missing_name, get_sync
+from ledger.app.worker.pass_process import FORK_SERVER_ENDED, PassProcess
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConflictError
 from ledger.core.telemetry import configure_logging, export_spans
@@ -143,34 +140,30 @@ class Scheduler:
     async def _run_process(self, entry: SyncSettings, holder: str, renewed_at: float, stop: asyncio.Event) -> int:
         """Renew the lease while the child process runs, and return its exit status.
 
-        The child reads its job from the first line of stdin. Each further line is a monotonic deadline, shortly before
-        the lease expires, at which it ends itself unless a later one has arrived.
+        The child ends itself shortly before the lease expires, unless it has been told of a renewal.
         """
         ledger = await self._context.get_ledger()
-        job = pickle.dumps(partial(_run_job, self._context.settings, entry))
-        command = (sys.executable, "-Pm", "ledger.app.worker.pass_process", entry.name)  # The name is only for `ps`.
-        process = await asyncio.create_subprocess_exec(*command, stdin=asyncio.subprocess.PIPE, start_new_session=True)
-        pipe = cast("asyncio.StreamWriter", process.stdin)
-        exited = asyncio.create_task(process.wait())
+        usable_seconds = self._ttl * _USABLE_SHARE_OF_LEASE
+        process = PassProcess(partial(_run_job, self._context.settings, entry), renewed_at + usable_seconds)
+        exited = asyncio.create_task(process.run())
         stopped = asyncio.create_task(stop.wait())
         renewal_interval = self._ttl / _RENEWALS_PER_LEASE
         try:
-            pipe.write(f"{job.hex()}\n".encode())
             while True:
-                deadline = renewed_at + self._ttl * _USABLE_SHARE_OF_LEASE
-                pipe.write(f"{deadline}\n".encode())
                 await asyncio.wait([exited, stopped], timeout=renewal_interval, return_when=asyncio.FIRST_COMPLETED)
                 if exited.done():
-                    return exited.result()
+                    code = exited.result()
+                    if code == FORK_SERVER_ENDED and stop.is_set():  # A service manager signals every process.
+                        return PassEnd.REPEAT
+                    return code
                 renewed_at = time.monotonic()
                 if stop.is_set() or not await ledger.renew_pass(entry.name, holder, self._ttl):
                     return PassEnd.REPEAT
+                process.set_deadline(renewed_at + usable_seconds)
         finally:
             stopped.cancel()
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)  # A pass never writes to the destination.
-            pipe.close()
-            await exited
+            exited.cancel()
+            await asyncio.wait([exited])
 
     async def _enforce_retention(self, stop: asyncio.Event) -> None:
         while not stop.is_set():
