@@ -99,7 +99,7 @@ def measure(options: RunOptions) -> Sequence[Figure]:
         return [Figure("idle pass", idle[0]), Figure("pass with one edit", edit[0]), Figure("at rest", memory[0])]
     extra = Series("difference", "MiB", tuple(map(operator.sub, memory[0].values, memory[1].values)))
     return [
-        compute_ratio("idle pass", idle[0], idle[1], Target("at most", 1 / 3)),
+        compute_ratio("idle pass", idle[0], idle[1], Target("at most", 0.33)),
         compute_ratio("pass with one edit", edit[0], edit[1]),
         Figure("more memory at rest", extra, Target("at most", _MAX_EXTRA_MIB), details=tuple(memory)),
     ]
