@@ -78,9 +78,7 @@ def run_worker(folder: Path, **variables: str) -> Iterator[Worker]:
     command = [sys.executable, "bin/worker.py"]
     environment = os.environ | variables
     pipe = subprocess.PIPE
-    with subprocess.Popen(
-        command, cwd=folder, env=environment, stdin=pipe, stdout=pipe, text=True
-    ) as worker:
+    with subprocess.Popen(command, cwd=folder, env=environment, stdin=pipe, stdout=pipe, text=True) as worker:
         try:
             yield Worker(worker)
         finally:
