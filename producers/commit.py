@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
@@ -10,14 +10,14 @@ from pathlib import Path
 from pydantic import ValidationError
 
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import RefusalError, Remedy
+from ledger.core.errors import ApplyLedgerError, Finding, RefusalError, Remedy
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
-from ledger.plan.errors import REPLAN, DeletesNotAllowedError, InvalidPlanError, raise_for_findings
+from ledger.plan.errors import REPLAN, DeletesNotAllowedError, InvalidPlanError, PlanArtifactError, raise_for_findings
 from ledger.plan.files import MAX_FILE_BYTES, PLAN_FILES, SOURCE_SIDE, read_regular, resolve_inside, unreadable_error
 from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
 from ledger.plan.model import collect_removed
-from ledger.plan.read import PlanArtifact, parse_artifact, read_raw_artifact, require_applicable
-from ledger.plan.verify import check_canonical_manifest, check_checksum, check_run_id
+from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact, read_raw_artifact, require_applicable
+from ledger.plan.verify import check_canonical_manifest, check_checksum, check_plan, check_run_id
 from producers.config_loader import load_configuration
 from producers.documents.reader import compute_digest, read_files
 from producers.errors import UnexpectedChecksumError
@@ -54,18 +54,19 @@ def build_commit(
         ConfigurationError, RefusalError: The configuration is unreadable or has changed.
     """
     raw = read_raw_artifact(run_dir)
-    artifact = parse_artifact(raw)
-    require_applicable(artifact)
-    manifest = artifact.manifest
-    _require_unaltered(artifact)
-    _require_checksum(manifest, expected_checksum)
-    removed = collect_removed(artifact.operations)
-    may_delete = policy.allow_deletes or bool(manifest.holds)  # The approval of a held plan is the consent.
-    if removed and not may_delete:
-        raise DeletesNotAllowedError.for_run(manifest.run_id, len(removed))
-    record = _load_run_record(run_dir, configuration)
-    if not manifest.reverts:  # A revert was planned from the ledger.
-        _require_same_input(record, manifest, configuration or record.find_input(run_dir))
+    with _reporting_all_damage(raw, configuration):
+        artifact = parse_artifact(raw)
+        require_applicable(artifact)
+        manifest = artifact.manifest
+        _require_unaltered(artifact)
+        _require_checksum(manifest, expected_checksum)
+        removed = collect_removed(artifact.operations)
+        may_delete = policy.allow_deletes or bool(manifest.holds)  # The approval of a held plan is the consent.
+        if removed and not may_delete:
+            raise DeletesNotAllowedError.for_run(manifest.run_id, len(removed))
+        record = _load_run_record(run_dir, configuration)
+        if not manifest.reverts:  # A revert was planned from the ledger.
+            _require_same_input(run_dir, record, manifest.config_version, configuration)
     with _report_invalid_fields(manifest):
         override = select_binding(manifest.destination_binding) if select_binding else None
         return PlanCommit(
@@ -86,6 +87,42 @@ def build_commit(
             policy=policy,
             committed_at=format_utc(datetime.now(UTC)),
         )
+
+
+@contextmanager
+def _reporting_all_damage(raw: RawPlanArtifact, configuration: Path | None) -> Iterator[None]:
+    """If the block refuses a plan whose files are damaged, name all of its faults in one error (G11).
+
+    The writer does the same for a plan that gets as far as a commit, so only a refusal pays for these checks.
+    """
+    try:
+        yield
+    except ApplyLedgerError as error:
+        try:
+            _, findings = check_plan(raw, run_id=raw.run_dir.name, config_version=None)
+        except PlanArtifactError as unreadable:
+            findings = list(unreadable.findings)
+        if not findings:
+            raise
+        for finding in (*error.findings, *_check_input(raw, configuration)):
+            if all(finding.message != known.message for known in findings):
+                findings.append(finding)
+        raise_for_findings(findings)
+
+
+def _check_input(raw: RawPlanArtifact, configuration: Path | None) -> Sequence[Finding]:
+    try:
+        document = decode_manifest(raw.manifest_bytes)
+    except PlanArtifactError:  # It is not known what the fields of this manifest mean.
+        return ()
+    version = document.get("config_version")
+    if document.get("reverts") or not isinstance(version, str):
+        return ()
+    try:
+        _require_same_input(raw.run_dir, _load_run_record(raw.run_dir, configuration), version, configuration)
+    except ApplyLedgerError as error:
+        return error.findings
+    return ()
 
 
 def _require_checksum(manifest: PlanManifest, expected_checksum: str | None) -> None:
@@ -150,11 +187,13 @@ def _get_planned_binding(manifest: PlanManifest) -> DestinationBinding:
     return manifest.destination_binding
 
 
-def _require_same_input(record: RunRecord, manifest: PlanManifest, path: Path | None) -> None:
+def _require_same_input(run_dir: Path, record: RunRecord, version: str, configuration: Path | None) -> None:
+    run_id = run_dir.name
+    path = configuration or record.find_input(run_dir)
     if path is None:
         raise RefusalError(
-            f"Run {manifest.run_id} does not record the path of its configuration file.",
-            checked=f"the configuration of run {manifest.run_id}",
+            f"Run {run_id} does not record the path of its configuration file.",
+            checked=f"the configuration of run {run_id}",
             expected="its path in run.json, or on the command line",
             found="neither",
             next_action="name the configuration file when committing",
@@ -163,11 +202,11 @@ def _require_same_input(record: RunRecord, manifest: PlanManifest, path: Path | 
         noun, current = "document", compute_digest(read_files(path))
     else:
         noun, current = "configuration", load_configuration(path, source_settings=record.source_settings).config_version
-    if current != manifest.config_version:
+    if current != version:
         raise RefusalError(
-            f"The {noun} {path} has changed since run {manifest.run_id} was planned.",
+            f"The {noun} {path} has changed since run {run_id} was planned.",
             checked=f"the {noun} {path}",
-            expected=f"version {manifest.config_version}, from which run {manifest.run_id} was planned",
+            expected=f"version {version}, from which run {run_id} was planned",
             found=f"version {current}",
             next_action=f"make a new plan with the current {noun}",
             remedy=Remedy.REPLAN,

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 import yaml
 from pydantic import TypeAdapter, ValidationError
 
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, UsageError
+from ledger.core.errors import ConfigurationError, Finding, UsageError
 from ledger.events.commit import SourceName
 from ledger.plan.canonical import config_version
 from producers.config.checks import (
@@ -138,30 +138,36 @@ def read_sync_name(path: Path) -> str | None:
         return None
 
 
+def list_configurations(directory: Path) -> dict[Path, str]:
+    """Return the name of the sync in each configuration file of a folder, and in each ``config.yml`` below it."""
+    paths = {*directory.glob("*.yml"), *directory.glob("*.yaml"), *directory.rglob("config.yml")}
+    names = {}
+    for path in sorted(paths):
+        name = read_sync_name(path)
+        if name is not None and (path.name == "config.yml" or _has_mapping(path)):
+            names[path] = name
+    return names
+
+
+def _has_mapping(path: Path) -> bool:
+    """Tell a configuration from other files with a ``name``, such as that of Compose, even if it has a mistake."""
+    return b"schema_mapping" in path.read_bytes()
+
+
 def find_configuration(directory: Path, name: str) -> Path:
-    """Return the ``config.yml`` below ``directory`` that has the given ``name``.
+    """Return the one of :func:`list_configurations` that has the given ``name``.
 
     Raises:
         UsageError: No file has that name, or several do.
     """
-    paths = [path for path, document in _read_documents(directory) if document.get("name") == name]
+    paths = [path for path, other in list_configurations(directory).items() if other == name]
     next_action = "pass the file with --config-file"
     if not paths:
-        raise UsageError(
-            f"Found no sync named {name!r} in the config.yml files of {directory.absolute()}.", next_action=next_action
-        )
+        raise UsageError(f"Found no sync named {name!r} in {directory.absolute()}.", next_action=next_action)
     if len(paths) > 1:
         listed = ", ".join(map(str, paths))
         raise UsageError(f"Found {len(paths)} configurations named {name!r}: {listed}.", next_action=next_action)
     return paths[0]
-
-
-def _read_documents(directory: Path) -> Iterator[tuple[Path, Mapping[str, Any]]]:
-    for path in sorted(directory.rglob("config.yml")):
-        try:
-            yield path, read_yaml_document(path)
-        except ApplyLedgerError:
-            continue  # An error in an unrelated file must not stop the search.
 
 
 def _require_no_secret_override(overrides: Mapping[str, str]) -> None:

@@ -48,7 +48,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The sync {{ $labels.sync }} to {{ $labels.url }} [{{ $labels.branch }}] has no recent success.
-          description: "`apply-ledger syncs` shows its error or failed writes. Otherwise, check that a worker schedules it."
+          description: "`apply-ledger status` shows its error or failed writes. Otherwise, check that a worker schedules it."
 
       - alert: ApplyLedgerSyncProblems
         expr: max by (url, branch, sync) (apply_ledger_sync_problems) > 0
@@ -56,7 +56,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The sync {{ $labels.sync }} to {{ $labels.url }} [{{ $labels.branch }}] has had problems for a day.
-          description: "`apply-ledger syncs NAME` lists them, with what to do."
+          description: "`apply-ledger status NAME` lists them, with what to do."
 
       # Passes succeed in these states, but Infrahub lacks changes that the source asks for.
       - alert: ApplyLedgerSyncBehind
@@ -65,7 +65,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The sync {{ $labels.sync }} to {{ $labels.url }} [{{ $labels.branch }}] has been behind for 3 days.
-          description: "`apply-ledger syncs NAME` names the request, proposal or rejection, and what to do."
+          description: "`apply-ledger status NAME` names the request, proposal or rejection, and what to do."
 
       # The rules for stale syncs and waiting commands are silent during a freeze. `for` is longer than a weekend.
       - alert: ApplyLedgerFreezeForgotten

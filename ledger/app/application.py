@@ -20,6 +20,7 @@ from ledger.app.destinations import Target
 from ledger.app.planning.inputs import ConfigSource, DocumentSource
 from ledger.app.planning.plans import create_plan
 from ledger.app.planning.review import Review, review_plan
+from ledger.app.planning.selection import SyncQuery, select_sync
 from ledger.app.reports.audit import Verification, verify
 from ledger.app.reports.conflicts import ConflictView
 from ledger.app.reports.drift import DriftView
@@ -110,6 +111,8 @@ class Application:
     A run is named ``<sync-name>/<run-id>``, as in ``Plan.run``, or by its id alone. The methods neither print nor
     handle signals. Each lists its usual errors, all of which derive from ``ApplyLedgerError``.
 
+    A source's ``[[sync]]`` entry gives the default destination, branch and delivery, but no ``PlanOptions``.
+
     With the settings ``server`` and ``token``, every method but ``verify`` works without the database.
     """
 
@@ -171,7 +174,8 @@ class Application:
             PlanRefusedError: Rows are invalid. Its ``findings`` say which.
             SyncBusyError: Another process is planning this source.
         """
-        return await create_plan(self._context, source, options)
+        selected = select_sync(self.settings, SyncQuery.from_source(source))
+        return await create_plan(self._context, selected.source, options, selected.deliver)
 
     async def review(self, run: str) -> Review:
         """Read a saved plan and compare it with the ledger, if there is one. Nothing is written.
@@ -255,7 +259,8 @@ class Application:
     ) -> Run:
         """Commit a saved plan and wait for its run. A failed or refused run raises no error: check its ``state``.
 
-        The arguments and errors are those of ``commit`` and ``wait``.
+        Repeating this resumes a failed or interrupted run, as the command ``apply`` does. The arguments and errors are
+        those of ``commit`` and ``wait``.
         """
         return await apply_plan(
             self._context,
@@ -290,7 +295,12 @@ class Application:
                 follows from ``options``.
             wait: When to give up waiting for a run.
         """
-        return await run_sync(self._context, source, options, prompts=prompts, reason=reason, policy=policy, wait=wait)
+        selected = select_sync(self.settings, SyncQuery.from_source(source))
+        if "deliver" not in policy.model_fields_set:
+            policy = policy.model_copy(update={"deliver": selected.deliver})
+        return await run_sync(
+            self._context, selected.source, options, prompts=prompts, reason=reason, policy=policy, wait=wait
+        )
 
     async def stop(
         self, run: str, *, reason: str = "", target: Target = Target(), command_id: UUID | None = None

@@ -10,13 +10,18 @@ from ledger.app.backend import get_backend
 from ledger.app.context import Context
 from ledger.app.destinations import Target
 from ledger.app.lookup import find_run_directory, parse_run_id
+from ledger.app.planning.selection import choose_delivery
 from ledger.app.runs.execution import WaitOptions, format_continue_command
 from ledger.app.runs.local_writer import update_run_directory
 from ledger.app.runs.submit import DryRunResult, Receipt, prepare_commit, validate_reason
+from ledger.app.settings import DestinationSettings
 from ledger.core import telemetry
 from ledger.core.errors import ApplyLedgerError, NotFoundError, UnavailableError
-from ledger.events.commit import Policy
-from ledger.lifecycle.run import Run
+from ledger.events.commit import PlanCommit, Policy
+from ledger.events.run_state import RunState
+from ledger.lifecycle.run import Run, RunSummary
+from ledger.plan.errors import InvalidPlanError
+from producers.run_directory import read_run_record, update_run_record
 
 _INTAKE_NOTICE_DELAY = 3.0
 """Seconds after which the user is told that a commit is still on Kafka."""
@@ -38,7 +43,8 @@ async def commit_plan(
         run: ``<sync-name>/<run-id>``, or just the run ID.
         expected_checksum: The checksum of the reviewed plan (G1). None accepts the plan as it is.
         reason: Why the plan is applied.
-        policy: How the writer handles deletes, unknown outcomes, crashes and a stale plan.
+        policy: How the writer handles deletes, unknown outcomes, crashes and a stale plan. Unless it sets
+            ``deliver``, the ``[[sync]]`` entry of the plan's source decides that.
         target: Where to write. The address defaults to ``INFRAHUB_ADDRESS``, then to the plan's.
 
     Raises:
@@ -48,18 +54,60 @@ async def commit_plan(
     """
     validate_reason(context, reason)
     with telemetry.span("commit", parent=context.traceparent) as span:
-        commit, destination = await asyncio.to_thread(
-            prepare_commit,
-            context,
-            run,
-            expected_checksum=expected_checksum,
-            reason=reason,
-            policy=policy,
-            target=target,
-        )
+        try:
+            commit, destination = await _prepare(context, run, expected_checksum, reason, policy, target)
+        except InvalidPlanError:
+            _record_damage(context, run)
+            raise
         span.set_attribute("apply_ledger.run_id", commit.run_id)
         commit = commit.model_copy(update={"traceparent": span.traceparent or context.traceparent})
         return await get_backend(context).submit(commit, destination)
+
+
+async def _prepare(
+    context: Context, run: str, expected_checksum: str | None, reason: str, policy: Policy, target: Target
+) -> tuple[PlanCommit, DestinationSettings]:
+    commit, destination = await asyncio.to_thread(
+        prepare_commit, context, run, expected_checksum=expected_checksum, reason=reason, policy=policy, target=target
+    )
+    if "deliver" not in policy.model_fields_set:
+        policy = policy.model_copy(update={"deliver": await choose_delivery(context, commit)})
+    return commit.model_copy(update={"policy": policy}), destination
+
+
+def _record_damage(context: Context, run: str) -> None:
+    """Note in ``run.json`` that a plan was refused before its commit, as the writer's refusal would."""
+    with suppress(ApplyLedgerError, OSError):  # Do not hide the refusal.
+        run_dir = find_run_directory(context.settings.cache_dir, run)
+        if read_run_record(run_dir).status == "planned":  # Any other status is the result of an earlier commit.
+            summary = RunSummary(
+                applied_operations=[],
+                skipped_delete_operations=[],
+                skipped_delete_count=0,
+                failed_operation=None,
+                failed_operation_wrote=None,
+                may_have_partially_written=False,
+            )
+            finished_at = context.clock().isoformat()
+            update_run_record(run_dir, status=RunState.REFUSED, summary=summary.model_dump(), finished_at=finished_at)
+
+
+async def retry_if_repeated(context: Context, receipt: Receipt, reason: str) -> Receipt:
+    """Resume a failed or interrupted run whose commit was a repeat, unless it has been overtaken (ADR 0104).
+
+    Returns:
+        The receipt of the resume command, or else ``receipt``.
+
+    Raises:
+        ApplyLedgerError: See ``resume_run``.
+    """
+    backend = get_backend(context)
+    is_repeat = receipt.first is False  # It is None for a commit that was published to Kafka.
+    if not is_repeat or not await backend.check_retry(receipt.binding, receipt.run_id):
+        return receipt
+    resumed = await backend.resume(receipt.binding, receipt.run_id, reason)
+    context.reporter.info(f"Resuming run {receipt.run_id}, which had ended early.")
+    return resumed
 
 
 async def dry_run(
@@ -71,9 +119,7 @@ async def dry_run(
     target: Target = Target(),
 ) -> DryRunResult:
     """Check a saved plan as the writer would, and neither commit nor apply it. The arguments are a commit's."""
-    commit, destination = prepare_commit(
-        context, run, expected_checksum=expected_checksum, reason="", policy=policy, target=target
-    )
+    commit, destination = await _prepare(context, run, expected_checksum, "", policy, target)
     return await get_backend(context).check(commit, destination)
 
 
@@ -87,10 +133,11 @@ async def apply_plan(
     target: Target = Target(),
     wait: WaitOptions = WaitOptions(),
 ) -> Run:
-    """Commit a saved plan and wait for the result. See ``commit_plan`` and :func:`wait_for_run`."""
+    """Commit a saved plan, or retry its run, and wait for the result. See ``commit_plan`` and :func:`wait_for_run`."""
     receipt = await commit_plan(
         context, run, expected_checksum=expected_checksum, reason=reason, policy=policy, target=target
     )
+    receipt = await retry_if_repeated(context, receipt, reason)
     return await wait_for_run(context, receipt, wait, target)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Collection, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
@@ -150,7 +151,8 @@ def _list_plan_arguments(origin: PlanOrigin, binding: DestinationBinding | None)
         return [*arguments, *scope]
     if origin.reverts:
         return ["revert", origin.reverts]
-    arguments = ["plan", "--config-file", origin.configuration or "FILE"]
+    selection = ["--config-file", origin.configuration] if origin.configuration else [origin.source or "NAME"]
+    arguments = ["plan", *selection]
     for name, value in origin.mask_overrides().items():
         arguments += ["--source-setting", f"{name}={value}"]
     if origin.prune:
@@ -159,12 +161,13 @@ def _list_plan_arguments(origin: PlanOrigin, binding: DestinationBinding | None)
 
 
 def get_replan_command(root: Path, run: str) -> str:
-    """Return the shell command that plans a run again, with a placeholder if this host does not have its files."""
+    """Return the shell command that plans a run again. It names only the sync if this host does not have its files."""
     try:
         binding = read_manifest(find_run_directory(root, run)).destination_binding
     except (ApplyLedgerError, OSError):
         binding = None
-    return format_plan_command(find_plan_origin(root, run), binding)
+    origin = find_plan_origin(root, run)
+    return format_plan_command(replace(origin, source=origin.source or run.rpartition("/")[0]), binding)
 
 
 async def find_run_binding(ledger: Ledger, run_id: str) -> BindingRow:

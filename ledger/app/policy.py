@@ -11,7 +11,7 @@ from ledger.app.destinations import read_destination
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.database.log import UNREGISTERED_ID
-from ledger.events.catalog import PolicyChanged, Precedence
+from ledger.events.catalog import ApprovalRules, PolicyChanged, Precedence
 from ledger.ownership.precedence import resolve_precedence
 
 
@@ -53,6 +53,22 @@ async def read_recorded_policy(context: Context, binding: DestinationBinding) ->
     binding_id = row.id if row else UNREGISTERED_ID
     base_id = base.id if base else None
     return await ledger.read_policy(binding_id, base_id, inherits=inherits)
+
+
+async def deletes_need_approval(context: Context, binding: DestinationBinding, source: str) -> bool:
+    """Return whether the recorded policy makes every delete of a source wait, and the next run will not lift that."""
+    recorded = await read_recorded_policy(context, binding)
+    if recorded is None:
+        return False
+    policies = [recorded]
+    if recorded.set_by is None:  # No worker has declared it, so a writer with these settings replaces it.
+        policies.append(recorded.model_copy(update=context.settings.get_declared_policy(binding)))
+    for policy in policies:
+        required = policy.get_approval_policy(source)
+        covers_deletes = required.deletes if isinstance(required, ApprovalRules) else required == "always"
+        if not covers_deletes:
+            return False
+    return True
 
 
 async def has_unrecorded_policy(context: Context, destination: DestinationSettings) -> bool:

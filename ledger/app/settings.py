@@ -125,6 +125,11 @@ class SyncSettings(BaseModel):
         """The name or, for lack of one, the name of the file."""
         return self.name or Path(str(self.config_file)).name
 
+    @property
+    def path(self) -> Path:
+        """Its configuration file or its document."""
+        return Path(str(self.config_file or self.document))
+
     def read_source_name(self) -> str | None:
         """Return the name under which the sync owns objects, or None if its file is unreadable."""
         return self.name if self.config_file is None else _read_name(self.config_file)

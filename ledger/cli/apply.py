@@ -11,12 +11,13 @@ from typing import Annotated, Literal
 
 import typer
 
-from ledger.app.apply import commit_plan, wait_for_run
+from ledger.app.apply import commit_plan, retry_if_repeated, wait_for_run
 from ledger.app.apply import dry_run as check_plan
 from ledger.app.context import Context, describe_ledger
 from ledger.app.daily import get_daily_backend
 from ledger.app.destinations import Target
 from ledger.app.lookup import find_run_directory, get_replan_command, read_plan_origin
+from ledger.app.planning.selection import find_sync_file, get_source_name
 from ledger.app.runs.execution import WaitOptions, describe_missing_worker, format_apply_command
 from ledger.app.runs.submit import DryRunResult, Receipt
 from ledger.app.settings import Settings
@@ -28,12 +29,14 @@ from ledger.cli.options import (
     MovedConfigOption,
     OptionGroup,
     OutputOption,
+    ProposeOption,
     ReasonOption,
     RunArgument,
     VerboseOption,
     WaitTimeoutOption,
     ask,
     build_unused_option_error,
+    parse_delivery,
     require_terminal,
     with_option_groups,
 )
@@ -45,7 +48,6 @@ from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count, shorten_text
 from ledger.events.commit import FreshnessMode, Policy, PolicyChanges
 from ledger.lifecycle.approvals import Approval, Decision
-from producers.config_loader import find_configuration
 
 _AS_COMMITTED = "See `apply`. Default: as committed."
 
@@ -83,13 +85,10 @@ AllowDeletesOption = Annotated[
     bool,
     typer.Option("--allow-deletes", help="Accept a plan that deletes objects. It adds no deletes to the plan."),
 ]
-ProposeOption = Annotated[
-    bool, typer.Option("--propose", help="Write to a new branch and open a Proposed Change, for a person to merge.")
-]
 
 
 def _build_policy(
-    propose: ProposeOption = False,
+    propose: ProposeOption = None,
     on_unknown: OnUnknownOption = "stop",
     on_crash: OnCrashOption = "resume",
     freshness: FreshnessOption = None,
@@ -111,8 +110,7 @@ def _build_policy(
         ),
     ] = False,
 ) -> Policy:
-    return Policy(
-        deliver="proposed_change" if propose else "direct",
+    policy = Policy(
         on_unknown=on_unknown,
         on_crash=on_crash,
         freshness=freshness,
@@ -120,6 +118,8 @@ def _build_policy(
         allow_stale=allow_stale,
         allow_destination_change=allow_destination_change,
     )
+    deliver = parse_delivery(propose)
+    return policy if deliver is None else policy.model_copy(update={"deliver": deliver})
 
 
 def _build_policy_changes(
@@ -228,6 +228,15 @@ def apply(
             "--run-id", metavar="RUN_ID", help="The plan to apply, instead of RUN.", rich_help_panel=SOURCE_SECTION
         ),
     ] = None,
+    directory: Annotated[
+        Path | None,
+        typer.Option(
+            "--directory",
+            metavar="DIR",
+            help="Where to search for the configuration of --name.",
+            rich_help_panel=SOURCE_SECTION,
+        ),
+    ] = None,
     expected_checksum: ChecksumOption = None,
     reason: ReasonOption = "",
     actor: ActorOption = None,
@@ -246,15 +255,21 @@ def apply(
 ) -> int:
     """Commit a reviewed plan and wait for the result. If no worker serves the destination, this process writes it.
 
+    Repeating it resumes a failed or interrupted run, unless the run was stopped or reverted, its sync is paused, or its
+    source has had a later pass or commit.
+
     A script must pass --expected-checksum with RUN. --name and --run-id work without it, as in infrahub-sync.
     """
-    saved = _select_run(run, name, run_id)
+    source_name = None if name is None else get_source_name(get_settings(context), name)
+    saved = _select_run(run, source_name, run_id)
+    if directory is not None and (name is None or target.config_file is not None):
+        raise build_unused_option_error("--directory", "without --name" if name is None else "with --config-file")
     if wait_timeout is not None and dry_run:
         raise build_unused_option_error("--wait-timeout", "with --dry-run")
     if not run_id and not dry_run:
         _require_checksum_in_scripts(expected_checksum)
     if name is not None and target.config_file is None:
-        target = replace(target, config_file=_find_moved_configuration(context, saved, name))
+        target = replace(target, config_file=_find_moved_configuration(get_settings(context), saved, name, directory))
 
     async def submit(app: Context) -> int:
         if replan:
@@ -273,6 +288,7 @@ def apply(
             policy=policy,
             target=target,
         )
+        receipt = await retry_if_repeated(app, receipt, reason)
         return await _wait_and_print(app, receipt, saved, target, wait_timeout, output, verbose=verbose)
 
     return call_app(context, submit, actor=actor, traced=True)
@@ -462,12 +478,13 @@ def _select_run(run: str | None, name: str | None, run_id: str | None) -> str:
     )
 
 
-def _find_moved_configuration(context: typer.Context, run: str, name: str) -> Path | None:
-    """Search for a sync's configuration by name, unless the plan's input is still where it was."""
-    origin = read_plan_origin(find_run_directory(get_settings(context).cache_dir, run))
-    if origin.is_standalone or (origin.config_file is not None and origin.config_file.exists()):
+def _find_moved_configuration(settings: Settings, run: str, name: str, directory: Path | None) -> Path | None:
+    """Search for a sync's configuration by name, unless no folder is given and the plan's input is where it was."""
+    origin = read_plan_origin(find_run_directory(settings.cache_dir, run))
+    is_in_place = origin.config_file is not None and origin.config_file.exists()
+    if origin.is_standalone or (is_in_place and directory is None):
         return None
-    return find_configuration(Path(), name)
+    return find_sync_file(settings, name, directory)
 
 
 async def _wait_and_print(

@@ -83,7 +83,7 @@ SECTIONS = {
     ),
     "Run the service": (
         LazyCommand("work", "service:work", "Run scheduled syncs and apply committed plans."),
-        LazyCommand("syncs", "schedules:syncs", "Show the state of each sync, or trigger or pause one."),
+        LazyCommand("syncs", "schedules:syncs", "Trigger, pause, unpause or forget a schedule."),
         LazyCommand("serve", "service:serve", "Serve the dashboard and the HTTP API."),
         LazyCommand("up", "service:up", "Run the database, a worker and the dashboard."),
         LazyCommand("down", "service:down", "Stop the embedded database."),

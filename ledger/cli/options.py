@@ -10,12 +10,15 @@ import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Any, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
 import typer
 
 from ledger.cli.output import OutputFormat, stderr
 from ledger.core.errors import UsageError
+
+if TYPE_CHECKING:
+    from ledger.events.commit import Delivery
 
 MAX_LIMIT = 1_000_000_000
 """The largest value of a ``--limit`` option, which must fit the database's integers."""
@@ -120,7 +123,21 @@ WaitTimeoutOption = Annotated[
     ),
 ]
 
+ProposeOption = Annotated[
+    bool | None,
+    typer.Option(
+        "--propose/--no-propose", help="Write to a new branch and open a Proposed Change, for a person to merge."
+    ),
+]
+
 YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation. Required in scripts.")]
+
+
+def parse_delivery(propose: bool | None) -> Delivery | None:
+    """Return the delivery that --propose or --no-propose asks for. None leaves it to the sync's entry."""
+    if propose is None:
+        return None
+    return "proposed_change" if propose else "direct"
 
 
 def build_unused_option_error(option: str, condition: str) -> UsageError:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
-from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, Literal
@@ -15,8 +15,9 @@ from ledger.app.context import Context
 from ledger.app.daily import get_daily_backend
 from ledger.app.destinations import Target
 from ledger.app.lookup import require_kind
-from ledger.app.planning.inputs import ConfigSource, DocumentSource, Source
+from ledger.app.planning.inputs import DocumentSource
 from ledger.app.planning.review import Review, review_plan
+from ledger.app.planning.selection import Overrides, SelectedSync, SyncQuery, add_defaults, get_source_name, select_sync
 from ledger.app.runs.execution import format_apply_command, format_run_arguments
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import (
@@ -25,11 +26,13 @@ from ledger.cli.options import (
     BranchOption,
     OptionGroup,
     OutputOption,
+    ProposeOption,
     RunArgument,
     UrlOption,
     VerboseOption,
     allow_only,
     build_unused_option_error,
+    parse_delivery,
     with_option_groups,
 )
 from ledger.cli.output import (
@@ -47,17 +50,13 @@ from ledger.cli.targets import DestinationAndFileOptions
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count
-from ledger.events.commit import Policy
+from ledger.events.commit import Delivery, Policy
 from ledger.lifecycle.request_labels import label_plan
 from ledger.review.document import build_review_document
 from ledger.review.render import render_changes, render_markdown, render_review
 from ledger.review.resources import SUMMARY_LIMIT
-from producers.config.generated import DEFAULT_CONFIG_FILE
-from producers.config_loader import find_configuration
 from producers.planner.request import PlanOptions
 from producers.planner.result import Plan
-
-"""The file that ``init`` writes."""
 
 DetailOption = Annotated[bool, typer.Option("--detail", help="Show every change with its fields.")]
 DetailedExitcodeOption = Annotated[
@@ -69,25 +68,29 @@ DetailedExitcodeOption = Annotated[
 class SourceSelection:
     """The options that say what to plan."""
 
+    sync_name: Annotated[
+        str | None,
+        typer.Argument(metavar="[NAME]", help="A sync of the settings or of this folder. Default: that of config.yml."),
+    ] = None
     name: Annotated[
         str | None,
         typer.Option(
             "--name",
             metavar="NAME",
-            help="Name of a sync below --directory, or of a document's source.",
+            help="The same as NAME. With --document, the source that owns what it sets.",
             rich_help_panel=SOURCE_SECTION,
         ),
     ] = None
     config_file: Annotated[
         Path | None,
-        typer.Option("--config-file", metavar="FILE", help="The sync's configuration file. Default: config.yml."),
+        typer.Option("--config-file", metavar="FILE", help="The sync's configuration file, instead of NAME."),
     ] = None
     directory: Annotated[
         Path | None,
         typer.Option(
             "--directory",
             metavar="DIR",
-            help="Where to search for --name. Default: the current directory.",
+            help="Search for NAME in this folder, and not in the settings.",
             rich_help_panel=SOURCE_SECTION,
         ),
     ] = None
@@ -117,40 +120,30 @@ class SourceSelection:
         ),
     ] = None
 
-    def to_source(self) -> Source:
-        """Return the selected configuration file or document, or raise ``UsageError``."""
-        if self.document is not None:
-            return self._to_document(self.document)
-        if self.url is not None:
-            raise build_unused_option_error("--url", "without --document")
-        return ConfigSource(self._find_config_file(), self.branch, parse_source_settings(self.source_setting or []))
-
-    def _to_document(self, path: Path) -> DocumentSource:
-        unused = {
-            "--config-file": self.config_file,
-            "--directory": self.directory,
-            "--source-setting": self.source_setting,
-        }
-        for option, value in unused.items():
-            if value:
-                raise build_unused_option_error(option, "with --document")
-        if self.name is None:
-            raise UsageError("--document requires --name.", next_action="name the source that owns what it sets")
-        return DocumentSource(path, self.name, self.url, self.branch)
-
-    def _find_config_file(self) -> Path:
-        advice = "pass either --config-file FILE or --name NAME"
-        if self.name is not None:
-            if self.config_file is not None:
-                raise UsageError("--name and --config-file cannot be combined.", next_action=advice)
-            return find_configuration(self.directory or Path(), self.name)
-        if self.directory is not None:
-            raise build_unused_option_error("--directory", "without --name")
-        if self.config_file is None and not DEFAULT_CONFIG_FILE.exists():
+    def get_name(self) -> str | None:
+        """Return the name from the argument or from --name. Raise ``UsageError`` for two names, or for a file."""
+        if self.sync_name is not None and self.name is not None:
+            raise UsageError("NAME and --name cannot be combined.", next_action="give the name once")
+        if self.sync_name is not None and self.sync_name.endswith((".yml", ".yaml")):
             raise UsageError(
-                f"This folder has no {DEFAULT_CONFIG_FILE}.", next_action=f"{advice}, or run `apply-ledger init`"
+                "NAME is the name of a sync, and not its file.",
+                next_action=f"for the configuration of a sync, use `--config-file {shlex.quote(self.sync_name)}`",
             )
-        return self.config_file or DEFAULT_CONFIG_FILE
+        return self.name if self.sync_name is None else self.sync_name
+
+    def to_query(self) -> SyncQuery:
+        """Return the query for ``select_sync``, or raise ``UsageError`` if the options contradict each other."""
+        name = self.get_name()
+        if self.document is not None:
+            for option, value in {"--config-file": self.config_file, "--directory": self.directory}.items():
+                if value is not None:
+                    raise build_unused_option_error(option, "with --document")
+        if name is not None and self.config_file is not None:
+            raise UsageError("A name and --config-file cannot be combined.", next_action="give only one of them")
+        if name is None and self.directory is not None:
+            raise build_unused_option_error("--directory", "without a name")
+        settings = parse_source_settings(self.source_setting or [])
+        return SyncQuery(name, self.config_file, self.document, self.directory, self.url, self.branch, settings)
 
 
 def parse_source_settings(pairs: list[str]) -> dict[str, str]:
@@ -169,11 +162,14 @@ def parse_source_settings(pairs: list[str]) -> dict[str, str]:
 
 @dataclass(frozen=True)
 class PlanFlags:
-    """The command-line form of ``PlanOptions``. Each field has the name of the option that it sets."""
+    """The command-line form of ``PlanOptions``, with the same names. None leaves an option to the sync's entry."""
 
     continue_on_error: Annotated[
-        bool, typer.Option("--continue-on-error", help="Report invalid rows as problems, and plan the rest.")
-    ] = False
+        bool | None,
+        typer.Option(
+            "--continue-on-error/--no-continue-on-error", help="Report invalid rows as problems, and plan the rest."
+        ),
+    ] = None
     allow_rowcount_drop: Annotated[
         bool,
         typer.Option(
@@ -215,9 +211,11 @@ class PlanFlags:
         ),
     ] = False
     prune: Annotated[
-        bool,
-        typer.Option("--prune", help="Delete the objects that this source has dropped, if the ledger created them."),
-    ] = False
+        bool | None,
+        typer.Option(
+            "--prune/--no-prune", help="Delete the objects that this source has dropped, if the ledger created them."
+        ),
+    ] = None
     prune_adopted: Annotated[
         bool,
         typer.Option(
@@ -236,9 +234,39 @@ class PlanFlags:
     ] = None
 
     def to_options(self) -> PlanOptions:
-        """Return the options for the planner."""
+        """Return the options for the planner, before the defaults of the sync's entry."""
+        if self.prune is False and self.prune_adopted:
+            raise UsageError("--no-prune and --prune-adopted cannot be combined.", next_action="give only one of them")
         values = dict(vars(self), only=tuple(self.only or ()))
-        return PlanOptions(**values)
+        return PlanOptions(**{name: value for name, value in values.items() if value is not None})
+
+
+@dataclass(frozen=True)
+class ManualSync:
+    """The sync of a ``plan`` or ``sync`` command, with the command's options and the defaults of its entry."""
+
+    selected: SelectedSync
+    options: PlanOptions
+    deliver: Delivery
+
+    @property
+    def target(self) -> Target:
+        """The options that a suggested command needs to find the destination."""
+        source = self.selected.source
+        return Target(source.url if isinstance(source, DocumentSource) else None)
+
+    @property
+    def declines_proposal(self) -> bool:
+        """Whether --no-propose overrides the entry. A suggested ``apply`` must repeat that."""
+        return self.deliver == "direct" and self.selected.deliver == "proposed_change"
+
+
+async def select_manual_sync(app: Context, query: SyncQuery, flags: PlanFlags, propose: bool | None) -> ManualSync:
+    """Return what a ``plan`` or ``sync`` command runs. Raise what ``select_sync`` and ``add_defaults`` do."""
+    selected = select_sync(app.settings, query)
+    overrides = Overrides(flags.prune, flags.continue_on_error, parse_delivery(propose))
+    options, deliver = await add_defaults(app, selected, flags.to_options(), overrides)
+    return ManualSync(selected, options, deliver)
 
 
 @dataclass(frozen=True)
@@ -267,6 +295,7 @@ def plan(
     context: typer.Context,
     selection: SourceOptions,
     flags: PlanningOptions,
+    propose: ProposeOption = None,
     from_plan: Annotated[
         str | None,
         typer.Option(
@@ -281,17 +310,28 @@ def plan(
     output: OutputOption = OutputFormat.TABLE,
     verbose: VerboseOption = False,
 ) -> int:
-    """Compare a source with its destination and save the changes as a plan. The destination is only read."""
+    """Compare a source with its destination and save the changes as a plan. The destination is only read.
+
+    If the settings declare the sync, its entry gives the defaults, as for `sync`.
+    """
     if from_plan is not None:
         allow_only(context, "--from-plan", "--name", "--detail")
-        run = f"{selection.name}/{from_plan}" if selection.name else from_plan
+        name = selection.get_name()
+        run = f"{get_source_name(get_settings(context), name)}/{from_plan}" if name else from_plan
         return show(context, run, detail=detail, output=output.value)
     from ledger.app.planning.plans import create_plan  # The planner is slow to import, and `show` does not need it.
 
-    source = selection.to_source()
-    options = flags.to_options()
+    query = selection.to_query()
     view = PlanView(output, detail=detail, verbose=verbose)
-    saved = save_plan(context, lambda app: create_plan(app, source, options), selection.url, view)
+
+    async def make(app: Context) -> Plan:
+        manual = await select_manual_sync(app, query, flags, propose)
+        saved = await create_plan(app, manual.selected.source, manual.options, manual.deliver)
+        policy = Policy(deliver=manual.deliver)
+        await print_saved_plan(app, saved, view, manual.target, policy, declines_proposal=manual.declines_proposal)
+        return saved
+
+    saved = call_app(context, make)
     return _get_detailed_exit_code(saved) if detailed_exitcode else ExitCode.DONE
 
 
@@ -306,7 +346,18 @@ def revert(
 ) -> int:
     """Save the plan that undoes a run, except for what has changed since. The destination is only read."""
     view = PlanView(output, verbose=verbose)
-    saved = save_plan(context, lambda app: get_daily_backend(app).plan_revert(run, target), target.url, view)
+
+    async def make(app: Context) -> Plan:
+        saved = await get_daily_backend(app).plan_revert(run, target)
+        suggested = Target(target.url)
+        binding = saved.manifest.destination_binding
+        if app.settings.server and binding:
+            # The server has made this plan, and may know Infrahub under another address than this host.
+            suggested = suggest_target(binding.url)
+        await print_saved_plan(app, saved, view, suggested)
+        return saved
+
+    saved = call_app(context, make)
     return _get_detailed_exit_code(saved) if detailed_exitcode else ExitCode.DONE
 
 
@@ -314,38 +365,29 @@ def _get_detailed_exit_code(saved: Plan) -> ExitCode:
     return ExitCode.CHANGES_PRESENT if any(part.has_changes for part in saved.parts) else ExitCode.DONE
 
 
-def save_plan(
-    context: typer.Context,
-    make: Callable[[Context], Awaitable[Plan]],
-    url: str | None,
+async def print_saved_plan(
+    app: Context,
+    saved: Plan,
     view: PlanView,
+    target: Target,
     policy: Policy = Policy(),
-) -> Plan:
-    """Make a plan, and print it with the commands that can follow. They repeat ``policy`` and --url."""
-
-    async def make_and_print(app: Context) -> Plan:
-        saved = await make(app)
-        if view.output is OutputFormat.TABLE:
-            for part in saved.parts:
-                view.print(await review_plan(app, part.run), get_stdout_console())
-            print_unclaimed(saved)
-        return saved
-
-    saved = call_app(context, make_and_print)
+    *,
+    declines_proposal: bool = False,
+) -> None:
+    """Print a new plan with the commands that can follow. They repeat ``policy`` and ``target``."""
+    if view.output is OutputFormat.TABLE:
+        for part in saved.parts:
+            view.print(await review_plan(app, part.run), get_stdout_console())
+        print_unclaimed(saved)
     write_result(saved.model_dump(mode="json"), view.output, stream="planned-run")
-    target = Target(url)
-    manifest = saved.manifest
-    if get_settings(context).server and manifest.reverts and manifest.destination_binding:
-        # The server has made this plan, and may know Infrahub under another address than this host.
-        target = suggest_target(manifest.destination_binding.url)
     for part in saved.parts:
         is_abridged = max(part.counts["create"], part.counts["update"]) > SUMMARY_LIMIT
         if is_abridged and not view.detail:
             print_next(f"apply-ledger show {part.run} --detail")
         if part.needs_apply:
             part_policy = policy.model_copy(update={"allow_deletes": part.deletes_count > 0 and not part.holds})
-            print_next(format_apply_command(part.run, part.plan_checksum, part_policy, target))
-    return saved
+            command = format_apply_command(part.run, part.plan_checksum, part_policy, target)
+            print_next(f"{command} --no-propose" if declines_proposal else command)
 
 
 def print_unclaimed(saved: Plan) -> None:
@@ -426,7 +468,10 @@ def snapshot(
     url: UrlOption = None,
     branch: BranchOption = None,
 ) -> None:
-    """Print the objects of a destination as a document of upserts. Restore it with `sync --document`."""
+    """Print the objects of a destination as a document of upserts.
+
+    To restore it, run `sync --document FILE --name restore`, and then `ownership release restore`.
+    """
     from ledger.app.planning.plans import create_snapshot
 
     result = call_app(context, lambda app: create_snapshot(app, kind or (), url=url, branch=branch))

@@ -95,7 +95,7 @@ def show_runs(
         stderr.print(f"showing {len(latest)} of {total:,}; --limit shows more", style="dim")
     if not latest:
         stderr.print("Nothing has been committed to this ledger yet.")
-        print_next("apply-ledger plan --config-file FILE")
+        print_next("apply-ledger sync")
 
 
 @runs.command("show", short_help="Show the result of a run.")
@@ -105,7 +105,7 @@ def show_run(context: typer.Context, run: RunArgument, output: OutputOption = Ou
     write_result(result.model_dump(mode="json"), output, stream="run-summary")
     if output is OutputFormat.TABLE:
         print_run(result, verbose=True)
-        plan_command = get_replan_command(get_settings(context).cache_dir, run)
+        plan_command = get_replan_command(get_settings(context).cache_dir, f"{result.source}/{result.run_id}")
         # A plan that was sent to another destination may have a run on both.
         is_ambiguous = result.policy.allow_destination_change
         target = Target(result.url, result.branch) if is_ambiguous else suggest_target(result.url)
@@ -154,6 +154,9 @@ def print_run(run: Run, *, verbose: bool) -> None:
         lines.append(_format_counts(run, with_rate=verbose))
     if verbose:
         lines += _format_plan(run)
+    if run.skipped:
+        skipped = format_count(run.skipped, "object")
+        lines.append(Text(f"  warning: {skipped} left alone (not in the source)", style="yellow"))
     lines += _format_activity(run)
     lines += _format_timeline(run) if verbose else _format_interruption(run)
     lines += _format_problems(run)
@@ -182,8 +185,6 @@ def _format_plan(run: Run) -> Iterator[Text]:
     yield Text(f"  {_format_positions(run)} · plan {run.plan_checksum}", style="dim")
     if run.freshness is not None:
         yield Text(f"  the plan was {run.freshness.result} (--freshness {run.freshness.mode})", style="dim")
-    if run.skipped:
-        yield Text(f"  warning: {format_count(run.skipped, 'object')} left alone (not in the source)", style="yellow")
 
 
 def _format_positions(run: Run) -> str:
@@ -297,7 +298,7 @@ def print_advice(settings: Settings, run: Run, name: str, plan_command: str, tar
     if run.already_finished and run.state is RunState.APPLIED:
         stderr.print(f"This run was already applied at {format_time(run.ended_at)}; nothing was sent again.")
     if run.already_finished and run.state is RunState.REFUSED:
-        stderr.print("This is the result of the earlier commit. Resume the run to check the plan again.")
+        stderr.print("Nothing was tried. This is the earlier result. Resume the run to check the plan again.")
     for command in suggest_commands(run, name, plan_command, target, is_remote=settings.server is not None):
         print_next(command)
 

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import datetime
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 from typer.core import TyperGroup
 
-from ledger.app.context import require_ledger
+from ledger.app.context import Context as AppContext
+from ledger.app.context import describe_ledger, ledger_exists, require_ledger
+from ledger.app.daily import get_daily_backend
 from ledger.app.daily.interface import DailyBackend
 from ledger.app.settings import Settings
 from ledger.app.sync.status import describe_unserved
@@ -25,6 +28,7 @@ from ledger.cli.output import (
     write_result,
     write_rows,
 )
+from ledger.core.errors import ConfigurationError, NotFoundError
 from ledger.core.text import format_count
 from ledger.lifecycle.freezes import Freeze
 from ledger.review.grace import print_grace_summary
@@ -48,23 +52,34 @@ class SyncsGroup(TyperGroup):
 
 syncs = typer.Typer(
     cls=SyncsGroup,
-    help="Show the state of each sync, or control its schedule. `syncs NAME` lists the problems of one.",
+    help="Trigger, pause, unpause or forget the schedule of a sync. `status` shows their state.",
     invoke_without_command=True,
 )
 
 
 @syncs.callback()
-@syncs.command("list")
+@syncs.command("list", hidden=True)
 def list_syncs(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> None:
     """Show the state of each sync."""
     if context.invoked_subcommand is not None:  # This call is the group's. Pass on an --output that came first.
         context.default_map = {"show": {"output": output}, "list": {"output": output}}
         return
-    show_status(context, output)
+    _show_all(context, output)
 
 
-def show_status(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> None:
-    """Show the state of each sync, and what waits for a person. `apply-ledger syncs NAME` lists the problems of one."""
+def show_status(
+    context: typer.Context,
+    name: Annotated[str | None, typer.Argument(metavar="[NAME]", help="Only this sync, with its problems.")] = None,
+    output: OutputOption = OutputFormat.TABLE,
+) -> None:
+    """Show the state of each sync, and what waits for a person. With NAME, list the open problems of that sync."""
+    if name is None:
+        _show_all(context, output)
+    else:
+        show(context, name, output)
+
+
+def _show_all(context: typer.Context, output: OutputFormat) -> None:
     settings = get_settings(context)
     _require_schedule_or_ledger(settings)
     statuses, freezes = call_daily(context, _read_status)
@@ -83,11 +98,11 @@ def show_status(context: typer.Context, output: OutputOption = OutputFormat.TABL
         tasks += [f"{status.name}: {task}" for task in _list_tasks(settings, status)]
         if status.problems:
             problems = format_count(len(status.problems), "open problem")
-            tasks.append(f"{status.name}: {problems}. See `apply-ledger syncs {status.name}`.")
+            tasks.append(f"{status.name}: {problems}. See `apply-ledger status {status.name}`.")
         notes += [f"{status.name}: {note}" for note in _list_notes(settings, status)]
         if status.grace.count:
             objects = format_count(status.grace.count, "object")
-            notes.append(f"{status.name}: {objects} in a grace period. See `apply-ledger syncs {status.name}`.")
+            notes.append(f"{status.name}: {objects} in a grace period. See `apply-ledger status {status.name}`.")
     if tasks:
         _print_section("Waiting for a person:", tasks)
     elif not freezes:
@@ -113,12 +128,11 @@ def _print_section(title: str, lines: Sequence[str]) -> None:
         print_line(f"  {line}")
 
 
-@syncs.command()
+@syncs.command(hidden=True)
 def show(context: typer.Context, name: NameArgument, output: OutputOption = OutputFormat.TABLE) -> None:
     """Show one sync with its open problems, and since when each is open."""
     settings = get_settings(context)
-    _require_schedule_or_ledger(settings)
-    status = call_daily(context, lambda backend: backend.get_sync(name))
+    status = call_app(context, lambda app: _read_one_status(app, name))
     write_result(status.model_dump(mode="json"), output, stream="syncs")
     if output is not OutputFormat.TABLE:
         return
@@ -132,6 +146,28 @@ def show(context: typer.Context, name: NameArgument, output: OutputOption = Outp
     printer.flush()
     for problem in status.problems:
         print_problem(problem, label=f"problem since {_format_value(problem.since)}", console=get_stdout_console())
+    if not (status.url or status.schedule or status.error):
+        print_line(f"It has not run yet, according to {describe_ledger(settings)}.")
+        print_next(f"apply-ledger sync {status.name}")
+
+
+async def _read_one_status(app: AppContext, name: str) -> SyncStatus:
+    """Return the status of a sync that the settings, the ledger or this folder has."""
+    from ledger.app.planning.selection import find_declared_sync  # `status` alone need not import the configuration.
+    from producers.config_loader import list_configurations
+
+    settings = app.settings
+    entry = find_declared_sync(settings, name)
+    name = name if entry is None else entry.name
+    try:
+        _require_schedule_or_ledger(settings)
+        return await get_daily_backend(app).get_sync(name)
+    except (ConfigurationError, NotFoundError) as error:
+        has_no_ledger = settings.server is None and not ledger_exists(settings)
+        has_not_run = has_no_ledger or isinstance(error, NotFoundError)
+        if has_not_run and (entry is not None or name in list_configurations(Path()).values()):
+            return SyncStatus(name=name, source=name)
+        raise
 
 
 def _require_schedule_or_ledger(settings: Settings) -> None:
@@ -188,7 +224,7 @@ def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
         rows = format_count(status.unmatched_rows, "row")
         # Only the run directory lists these rows, and it is on the host that made the pass.
         is_elsewhere = settings.server and not (settings.cache_dir / str(status.last_plan)).is_dir()
-        command = "plan --config-file FILE" if is_elsewhere else f"show {status.last_plan}"
+        command = f"plan {status.name}" if is_elsewhere else f"show {status.last_plan}"
         notes.append(f"{rows} without an object. See `apply-ledger {command} --detail`.")
     notes += [f"Warning: {warning}" for warning in status.warnings]
     return notes

@@ -17,8 +17,9 @@ from rich.text import Text
 from ledger.app.admin.doctor import CheckResult, check_installation
 from ledger.app.context import Context
 from ledger.app.planning.advice import AdvisedError
-from ledger.app.planning.inputs import Source, get_scheduled_source
+from ledger.app.planning.inputs import Source
 from ledger.app.planning.scaffold import InitOptions, InitResult, detect_format, write_scaffold
+from ledger.app.planning.selection import SyncQuery, select_sync
 from ledger.app.planning.update import update_scaffold
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import OutputOption, with_option_groups
@@ -127,10 +128,10 @@ def init(
         added=_parse_added(add or []),
     )
     if update:
-        if path or source or url or name:
+        if path or source or url or (name and config_file):
             raise UsageError(
-                "An update takes the name, the source and the destination from the file.",
-                next_action="omit the path, --name, --source and --url",
+                "An update takes the source and the destination from the sync's file.",
+                next_action="omit the path, --source and --url, and give either --name or --config-file",
             )
         _update(context, options)
         return ExitCode.DONE
@@ -211,7 +212,10 @@ def _parse_added(arguments: list[str]) -> dict[str, str]:
 
 
 def _update(context: typer.Context, options: InitOptions) -> None:
-    config_file = options.config_file or DEFAULT_CONFIG_FILE
+    query = SyncQuery(options.name, options.config_file, branch=options.branch)
+    source = select_sync(get_settings(context), query).source
+    config_file = Path(source.path)
+    options = replace(options, name=None, config_file=config_file, branch=source.branch)
     with TerminalReporter().progress("rows") as report_progress:
         result = call_app(context, lambda app: update_scaffold(app, options, report_progress))
     for line in result.diff.splitlines():
@@ -408,7 +412,7 @@ def _print_next_steps(result: InitResult, options: InitOptions) -> None:
 def doctor(context: typer.Context, selection: SourceOptions, output: OutputOption = OutputFormat.TABLE) -> int:
     """Check the destinations, syncs, receivers, ledger and Kafka. Nothing is written, and no secret is shown.
 
-    With --name or --config-file, check only that sync and the ledger, and read both ends to report the objects and
+    With NAME or --config-file, check only that sync and the ledger, and read both ends to report the objects and
     columns that the mapping leaves out. If the settings declare no sync, config.yml is checked like that too.
     The exit code is 1 if a check fails.
     """
@@ -433,14 +437,11 @@ def doctor(context: typer.Context, selection: SourceOptions, output: OutputOptio
 
 
 def _select_source(context: typer.Context, selection: SourceSelection) -> Source | None:
-    """Return the one sync to check, if any. ``--name`` alone can also name a ``[[sync]]`` of the settings."""
+    """Return the one sync to check, if any."""
     settings = get_settings(context)
     if selection == SourceSelection() and (settings.sync or not DEFAULT_CONFIG_FILE.exists()):
         return None
-    for entry in settings.sync:
-        if selection == SourceSelection(name=entry.name):
-            return get_scheduled_source(entry)
-    return selection.to_source()
+    return select_sync(settings, selection.to_query()).source
 
 
 def _print_result(result: CheckResult, *, is_first: bool) -> None:

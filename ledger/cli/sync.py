@@ -17,11 +17,12 @@ from ledger.app.lookup import get_replan_command
 from ledger.app.planning.review import Review
 from ledger.app.runs.execution import WaitOptions
 from ledger.app.settings import Settings
-from ledger.cli.apply import FreshnessOption, OnCrashOption, OnUnknownOption, ProposeOption
-from ledger.cli.invocation import call_app, get_settings
+from ledger.cli.apply import FreshnessOption, OnCrashOption, OnUnknownOption
+from ledger.cli.invocation import call_app
 from ledger.cli.options import (
     ActorOption,
     OutputOption,
+    ProposeOption,
     ReasonOption,
     VerboseOption,
     WaitTimeoutOption,
@@ -40,20 +41,29 @@ from ledger.cli.output import (
     stderr,
     write_result,
 )
-from ledger.cli.plan import DetailOption, PlanningOptions, PlanView, SourceOptions, print_unclaimed, save_plan
+from ledger.cli.plan import (
+    DetailOption,
+    PlanningOptions,
+    PlanView,
+    SourceOptions,
+    print_saved_plan,
+    print_unclaimed,
+    select_manual_sync,
+)
 from ledger.cli.runs import print_advice, print_run
 from ledger.cli.schedules import describe_rejected_run
 from ledger.core.exit_codes import ExitCode
-from ledger.events.commit import Delivery, Policy
+from ledger.events.commit import Policy
 from ledger.events.run_state import RunState
 from ledger.lifecycle.proposals import Backlog
 from ledger.lifecycle.request_labels import label_plan
 from ledger.lifecycle.run import Run
 from ledger.plan.dispositions import format_unapplied
 from ledger.plan.holds import bypasses_proposal
+from ledger.review.context import PlanOrigin
 from ledger.review.grace import print_grace_summary
 from ledger.review.printer import Printer
-from ledger.review.summary import print_selected, print_unmatched_rows
+from ledger.review.summary import print_filtered_rows, print_selected, print_unmatched_rows
 from producers.planner.result import Plan
 
 if TYPE_CHECKING:
@@ -67,7 +77,7 @@ def sync(
     flags: PlanningOptions,
     yes: YesOption = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Save and show the plan, but do not apply it.")] = False,
-    propose: ProposeOption = False,
+    propose: ProposeOption = None,
     detail: DetailOption = False,
     reason: ReasonOption = "",
     actor: ActorOption = None,
@@ -80,6 +90,9 @@ def sync(
 ) -> int:
     """Plan, show the summary, ask for confirmation, and apply. If nothing is new, nothing is written or committed.
 
+    If the settings declare the sync, its entry gives the defaults for the destination, the branch, --propose and
+    --continue-on-error. It also gives --prune, once the ledger records that the source's deletes need approval.
+
     It first waits for the queued and running runs of its source.
     A second question accepts held changes that need no approver. With --yes they wait, and the exit code is 7.
     With --continue-on-error, it is 5 while a failed write remains a problem.
@@ -90,31 +103,29 @@ def sync(
         run_sync,
     )
 
+    query = selection.to_query()
     if not yes and not dry_run:
         require_terminal("the plan", "add --yes to apply without asking, or --dry-run to see the changes")
-    source = selection.to_source()
-    deliver: Delivery = "proposed_change" if propose else "direct"
-    policy = Policy(on_unknown=on_unknown, on_crash=on_crash, freshness=freshness, deliver=deliver)
     view = PlanView(output, detail=detail, verbose=verbose)
-    if dry_run:
-        save_plan(
-            context, lambda app: preview_sync(app, source, flags.to_options(), policy), selection.url, view, policy
-        )
-        return ExitCode.DONE
-    dialogue = _Dialogue(get_settings(context), view, is_attended=not yes, propose=propose)
-    prompts = Prompts(dialogue.preview, waiting=dialogue.waiting)
-    if not yes:
-        prompts = replace(prompts, confirm=dialogue.confirm, release=dialogue.release)
-    wait = WaitOptions(wait_timeout, dialogue.stop, dialogue.detach)
 
     async def run(app: Context) -> int:
-        result = await run_sync(
-            app, source, flags.to_options(), prompts=prompts, reason=reason, policy=policy, wait=wait
-        )
-        dialogue.print_result(result, Target(selection.url))
+        manual = await select_manual_sync(app, query, flags, propose)
+        source, options = manual.selected.source, manual.options
+        policy = Policy(on_unknown=on_unknown, on_crash=on_crash, freshness=freshness, deliver=manual.deliver)
+        if dry_run:
+            saved = await preview_sync(app, source, options, policy)
+            await print_saved_plan(app, saved, view, manual.target, policy, declines_proposal=manual.declines_proposal)
+            return ExitCode.DONE
+        dialogue = _Dialogue(app.settings, view, is_attended=not yes, propose=manual.deliver == "proposed_change")
+        prompts = Prompts(dialogue.preview, waiting=dialogue.waiting)
+        if not yes:
+            prompts = replace(prompts, confirm=dialogue.confirm, release=dialogue.release)
+        wait = WaitOptions(wait_timeout, dialogue.stop, dialogue.detach)
+        result = await run_sync(app, source, options, prompts=prompts, reason=reason, policy=policy, wait=wait)
+        dialogue.print_result(result, manual.target)
         return result.exit_code
 
-    return call_app(context, run, actor=actor, traced=True)
+    return call_app(context, run, actor=actor, traced=not dry_run)
 
 
 class _Dialogue:
@@ -220,6 +231,7 @@ class _Dialogue:
 def _print_omissions(plan: Plan) -> None:
     printer = Printer(get_stdout_console())
     print_grace_summary(printer, plan.omissions.grace)
+    print_filtered_rows(printer, PlanOrigin(rows=plan.source_rows), resources=(), kind=None)
     print_unmatched_rows(printer, plan.unmatched_examples, total=plan.omissions.unmatched_rows, detail=False)
     printer.flush()
 

@@ -157,7 +157,7 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
     # not an active approver's token
     "LG032": (DecisionForbiddenError, "ask the ledger's administrator for a token with the role approver"),
     "LG033": (DecisionForbiddenError, "ask another approver"),  # their own commit or choice, or another source's
-    "LG034": (CommandRefusedError, "review the plan that is waiting now, if any; `apply-ledger syncs` links to it"),
+    "LG034": (CommandRefusedError, "review the plan that is waiting now, if any; `apply-ledger status` links to it"),
     "LG035": (
         DecisionForbiddenError,
         "ask an approver, or set APPLY_LEDGER_APPROVER_TOKEN to a token with the role approver",

@@ -75,6 +75,7 @@ def render_changes(
     print_objects_without_row(printer, resources, detail=detail)
     print_grace(printer, saved, resources, detail=detail)
     print_released(printer, saved, kind=None)
+    print_filtered_rows(printer, origin, resources, kind=None)
     print_unmatched_rows(printer, origin.unmatched_rows if origin else (), detail=detail)
 
     print_verification_failures(printer, saved)

@@ -23,13 +23,15 @@ from ledger.database.errors import DRIVER_ERRORS, CommandRefusedError, StoreErro
 from ledger.database.log import BindingQueries, BindingRow
 from ledger.events.catalog import EventKind, PlanRefused, derive_event_id, new_event
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
-from ledger.lifecycle.run import describe_command
+from ledger.lifecycle.run import Run, describe_command
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.errors import CommitDuringFreezeError
 
 CommandKind = Literal["commit", "resume", "stop", "narrow"]
 CommandState = Literal["done", "refused"]
 """The final state of a command."""
+RetryObstacle = Literal["stopped", "later_commit", "paused", "later_pass"]
+"""Why only an explicit resume continues a run. A revert of the run is a later commit of its source."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,6 +187,12 @@ class InboxQueries(BindingQueries):
         writer = json.dumps(WRITER.to_fields())
         rows = await self._session.fetch_all("interrupted_runs", url, branch, min_age, max_age, writer)
         return [build_record(InterruptedRun, row, policy=Policy.model_validate_json(row["policy"])) for row in rows]
+
+    async def find_retry_obstacle(self, run: Run) -> RetryObstacle | None:
+        """Return what speaks against continuing a failed or interrupted run, if anything does."""
+        arguments = (run.binding_id, run.run_id, run.ended_at, run.reverts is not None)
+        obstacle: RetryObstacle | None = await self._session.fetch_value("retry_obstacle", *arguments)
+        return obstacle
 
     async def submit_stop(
         self, binding_id: int, *, run_id: str, principal: Principal, reason: str, command_id: uuid.UUID | None = None

@@ -214,6 +214,11 @@ async def _list_replaced_values(
     return await call.answer(await call.service.ledger.list_replaced_values(binding_id, source, after, until=until))
 
 
+@_queries.post("/delete-rule")
+async def _check_delete_rule(call: Call, destination: Destination, source: _Source) -> Response:
+    return await call.answer(await call.backend.deletes_need_approval(destination.binding, source))
+
+
 @_queries.post("/read-times")
 async def _find_read_times(
     call: Call, destination: Destination, source: _Source, node_keys: _Ids, base_branch: _Branch = None
@@ -328,6 +333,11 @@ async def _compare_with_baseline(
 @_queries.post("/final-runs")
 async def _find_final_runs(call: Call, run_ids: _Ids) -> Response:
     return await call.answer(await call.backend.find_final_runs(run_ids))
+
+
+@_queries.post("/retry")
+async def _check_retry(call: Call, destination: Destination, run_id: _RunId) -> Response:
+    return await call.answer(await call.backend.check_retry(destination.binding, run_id))
 
 
 @_queries.post("/resume", dependencies=[CAN_OPERATE])

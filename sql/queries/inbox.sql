@@ -80,6 +80,31 @@ where r.url = $1 and r.branch = coalesce($2, r.branch) and r.branch <> 'apply-le
       where (s.source, s.url, s.branch) = (r.source, r.url, r.branch) and s.paused_by is not null))
 order by r.ended_at;
 
+-- name: retry_obstacle
+-- The first RetryObstacle of run $2, which has ended at $3, or null. A revert pauses the schedule itself, and passes say
+-- nothing about it, so $4 tells whether the run is one.
+select case
+    when 'stop' = (select kind from ledger.inbox where (binding_id, run_id) = ($1, $2) order by inbox_id desc limit 1)
+        then 'stopped'
+    when exists (
+        select from ledger.inbox later
+        where (later.binding_id, later.kind, later.source) = ($1, 'commit', c.source) and later.inbox_id > c.inbox_id)
+        then 'later_commit'
+    when $4 then null
+    when exists (
+        select from ledger.schedule s
+        where (s.source, s.url, s.branch) = (c.source, b.url, b.branch) and s.paused_by is not null)
+        then 'paused'
+    -- The pass that has committed the run also records its result afterwards.
+    when exists (
+        select from ledger.last_pass p
+        where (p.source, p.url, p.branch) = (c.source, b.url, b.branch) and p.checked_at > $3
+          and (p.error <> '' or not coalesce(p.summary -> 'runs' ? c.run_id, false)))
+        then 'later_pass'
+end
+from ledger.inbox c join ledger.binding b on b.id = c.binding_id
+where (c.binding_id, c.run_id, c.kind) = ($1, $2, 'commit');
+
 -- name: refuse_message
 -- action: record the refused message
 -- Record an invalid Kafka message.

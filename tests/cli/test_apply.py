@@ -137,6 +137,92 @@ def test_lost_response_exits_5_and_can_be_resumed(cli: CommandLine, planned: dic
     assert cli.sandbox.store.count("BuiltinTag", branch=cli.branch) == 2
 
 
+@pytest.mark.rules("G7")
+@pytest.mark.slow
+def test_repeated_apply_resumes_a_run_but_a_repeated_commit_does_not(cli: CommandLine, planned: dict[str, Any]) -> None:
+    lose_next_response(cli)
+    cli.expect(5, "apply", *reviewed(planned))
+    assert cli.read(0, "commit", *reviewed(planned))["first"] is False
+    assert cli.read(0, "runs", "show", planned["run"])["open_commands"] == []
+
+    run = cli.read(0, "apply", *reviewed(planned), "--reason", "retry")
+
+    assert run["applied"] == 2
+    assert "retry" in [step["reason"] for step in run["timeline"]]
+
+
+@pytest.mark.slow
+def test_apply_resumes_the_failed_run_of_a_pass(cli: CommandLine) -> None:
+    cli.source(*make_tags("ab"))
+    cli.sandbox.faults.add(FaultRule(branch=cli.branch, answer=FaultAnswer.DROP, write=False))
+    planned = cli.sync(code=5)["plan"]
+    assert cli.read(0, "apply", *reviewed(planned))["applied"] == 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("event", ["commit", "revert", "pass", "pause"])
+def test_repeated_apply_tries_nothing_once_its_run_is_overtaken(
+    cli: CommandLine, planned: dict[str, Any], event: str
+) -> None:
+    lose_next_response(cli)
+    cli.expect(5, "apply", *reviewed(planned))
+    if event == "commit":
+        cli.expect(0, "commit", *reviewed(cli.plan()))
+    elif event == "revert":
+        cli.expect(0, "apply", *reviewed(cli.read(0, "revert", planned["run"])), "--allow-deletes")
+    elif event == "pass":
+        (cli.folder / "data" / "tags.jsonl").write_text("not JSON")
+        assert cli.run(*SYNC).returncode != 0
+    else:
+        cli.declare("[[sync]]", f'name = "{cli.branch}"', 'config_file = "config.yml"', 'schedule = "@daily"')
+        cli.expect(0, "syncs", "pause", cli.branch)
+
+    result = cli.apply(planned)
+
+    causes = {"commit": "another plan", "revert": "a revert", "pass": "a later pass", "pause": "its sync is paused"}
+    assert re.search(f"Nothing was tried, because .*{causes[event]}", result.stderr)
+    assert result.returncode != 0
+    assert json.loads(result.stdout)["not_attempted"] == 1
+
+
+@pytest.mark.rules("G11")
+def test_one_attempt_names_all_faults_of_a_damaged_plan(cli: CommandLine, planned: dict[str, Any]) -> None:
+    run_dir = Path(planned["run_dir"])
+    operations = run_dir / "plan" / "operations.jsonl"
+    operations.write_text(operations.read_text().splitlines(keepends=True)[0])
+    (run_dir / "A" / "BuiltinTag.parquet").unlink()
+    config = cli.folder / "config.yml"
+    config.write_text(config.read_text().replace("mapping: description", "mapping: name"))
+
+    output = cli.expect(3, "apply", *reviewed(planned))
+
+    for fault in ("operations.jsonl", "BuiltinTag.parquet", "config.yml has changed"):
+        assert fault in output
+    record = read_run_file(planned)
+    assert (record["status"], record["summary"]["applied_operations"]) == ("refused", [])
+    assert cli.mutations() == 0
+
+
+def test_skipped_deletes_and_filtered_rows_are_shown_without_verbose(cli: CommandLine) -> None:
+    cli.sandbox.store.create("BuiltinTag", {"name": "other"}, branch=cli.branch)
+    cli.source(*make_tags("ab"))
+    with (cli.folder / "config.yml").open("a") as config:
+        config.write("    filters:\n      - {field: name, operation: '==', value: a}\n")
+    assert "1 of 2 rows of tags" in cli.expect(0, *PLAN)
+    assert "warning: 1 object left alone" in cli.expect(0, "apply", *reviewed(cli.plan()))
+    assert "1 of 2 rows of tags" in cli.expect(0, *SYNC)
+
+
+def test_directory_says_where_the_configuration_is(cli: CommandLine, planned: dict[str, Any]) -> None:
+    (cli.folder / "checkout").mkdir()
+    config = cli.folder / "config.yml"
+    (cli.folder / "checkout" / "config.yml").write_text(config.read_text())
+    config.write_text(config.read_text().replace("mapping: description", "mapping: name"))
+    command = ("apply", "--name", "tags", "--run-id", planned["run_id"])
+    assert "has changed" in cli.expect(3, *command)
+    assert cli.read(0, *command, "--directory", "checkout")["applied"] == 2
+
+
 @pytest.mark.slow
 def test_stale_plan_exits_6_until_it_is_allowed(cli: CommandLine, planned: dict[str, Any]) -> None:
     cli.source(*make_tags("abc"))
@@ -200,6 +286,7 @@ def test_queued_run_can_be_stopped_before_it_starts(cli: CommandLine, planned: d
     stopped = cli.read(0, "stop", planned["run"], "--reason", "freeze")
     assert (committed["first"], stopped["first"], committed.keys() == stopped.keys()) == (True, True, True)
     assert "freeze" in cli.expect(130, "apply", *reviewed(planned))
+    assert "Nothing was tried" in cli.expect(130, "apply", *reviewed(planned))
     assert "not to http://elsewhere" in cli.expect(64, "resume", planned["run"], INFRAHUB_ADDRESS="http://elsewhere")
     assert cli.mutations() == 0
 

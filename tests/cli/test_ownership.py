@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from scripts.paths import ROOT
 from tests.support.harness.cli import (
     SYNC,
     CommandLine,
@@ -141,3 +142,22 @@ def test_new_on_drift_is_recorded_without_a_change_and_survives_a_transfer(cli: 
     sync_as(cli, "second", "warm")
     [drift] = cli.read(0, "drift", "--branch", cli.branch)
     assert drift["current"] == "edited"
+
+
+@pytest.mark.slow
+def test_documented_restore_of_a_snapshot_leaves_no_rival_source(cli: CommandLine) -> None:
+    cli.source(*make_tags("abcde"))
+    cli.sync()
+    (cli.folder / "all.ndjson").write_text(cli.run("snapshot", "--kind", "BuiltinTag").stdout)
+    nodes = cli.sandbox.store.branches[cli.branch].nodes
+    cli.sandbox.store.delete(next(key for key, node in nodes.items() if node.values["name"] == "a"), branch=cli.branch)
+
+    page = (ROOT / "docs/reference/snapshots.md").read_text(encoding="utf-8")
+    for command in re.findall(r"(?m)^    apply-ledger (.* restore)$", page):
+        cli.expect(0, *command.split(), "--branch", cli.branch, "--url", cli.sandbox.url, "--yes")
+    cli.source(*make_tags("abcd", "new"))
+    cli.sync("--prune")
+
+    nodes = cli.sandbox.store.branches[cli.branch].nodes
+    tags = {node.values["name"]: node.values["description"] for node in nodes.values() if "name" in node.values}
+    assert tags == dict.fromkeys("abcd", "new")

@@ -85,7 +85,7 @@ async def server(site: Installation, private_dsns: dict[str, str]) -> AsyncItera
 async def test_each_object_gets_the_chosen_value_and_both_syncs_are_in_sync(site: Installation) -> None:
     planned = await sync(site, "tags")
     assert (await sync(site, "tags")).plan.run == planned.plan.run  # It takes the shortcut by now.
-    assert "run `apply-ledger sync` with the file of tags" in resolve(site, "tags", "a")
+    assert f"run `apply-ledger sync tags --branch {site.cli.branch}`" in resolve(site, "tags", "a")
     await declare_sync(site.context, site.app.settings.sync[0])
     resolve(site, "sheet", "LabTag b")
     assert (await site.get_status()).triggered

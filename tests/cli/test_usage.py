@@ -115,6 +115,8 @@ def test_every_exit_code_is_documented() -> None:
         ("aply", "did you mean apply"),
         ("plan --no-such-option", "No such option"),
         ("plan --name x --config-file y", "cannot be combined"),
+        ("plan x --name y", "cannot be combined"),
+        (f"apply {RUN} --directory .", "--directory has no effect"),
         ("plan --config-file config.yml --directory .", "--directory has no effect"),
         ("plan --config-file config.yml --url http://a", "--url has no effect"),
         ("plan --config-file config.yml --source-setting directory", "NAME=VALUE"),
@@ -211,7 +213,7 @@ def test_misplaced_file_names_the_right_option(offline: CommandLine, command: st
     assert advice in result.stderr
 
 
-@pytest.mark.parametrize("command", ["sync now", "status config.yml"])
+@pytest.mark.parametrize("command", ["sync tags now", "status tags config.yml"])
 def test_other_extra_argument_is_refused_without_advice(offline: CommandLine, command: str) -> None:
     result = offline.run(*command.split())
     assert result.returncode == ExitCode.USAGE

@@ -5,6 +5,7 @@ Nothing here writes to the destination. :mod:`ledger.ownership.choices` describe
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from typing import Annotated, NamedTuple
 
@@ -15,6 +16,7 @@ from ledger.app.reports.conflicts import NodeView
 from ledger.app.runs.decisions import validate_decision_reason
 from ledger.app.sync.schedules import trigger_sync
 from ledger.audit.claims import FieldClaim, describe_claims, read_claimed_nodes
+from ledger.core.binding import DEFAULT_BRANCH
 from ledger.core.errors import ApplyLedgerError, ConflictError, UsageError
 from ledger.core.models import Position, View
 from ledger.database.log import BindingRow
@@ -166,9 +168,14 @@ async def resolve_conflicts(
 
 async def _start_pass(context: Context, row: BindingRow, source: str) -> NextPass:
     ledger = await context.get_ledger()
-    names = await ledger.list_schedule_names(SyncTarget(source, row.url, row.branch))
+    target = SyncTarget(source, row.url, row.branch)
+    names = await ledger.list_schedule_names(target)
     if not names:
-        message = f"To finish, run `apply-ledger sync` with the file of {source}, which has no schedule."
+        last_pass = await ledger.read_last_pass(target)
+        arguments = ["--document", "PATH", "--name", source] if last_pass.summary.is_document else [source]
+        if row.branch != DEFAULT_BRANCH:
+            arguments += ["--branch", row.branch]
+        message = f"{source} has no schedule. To finish, run `apply-ledger sync {shlex.join(arguments)}`."
         return NextPass(source=source, is_triggered=False, message=message)
     obstacle = await _try_to_trigger(context, names[0], source)
     message = obstacle or f"A pass of {source} starts now."

@@ -139,7 +139,7 @@ async def _warn_about_settings(context: Context, row: BindingRow, ownership: Own
     for name in await ledger.list_schedule_names(SyncTarget(source, row.url, row.branch)):
         warn(
             f"The schedule '{name}' still belongs to '{source}'. Update its files and restart the worker. "
-            f"If `apply-ledger syncs` then still lists it, run `apply-ledger syncs forget {name}`."
+            f"If `apply-ledger status` then still lists it, run `apply-ledger syncs forget {name}`."
         )
 
 

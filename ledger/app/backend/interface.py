@@ -95,6 +95,9 @@ class Backend(Protocol):
     async def read_source(self, binding: DestinationBinding, source: str) -> SourceStatus:
         """Return the status of any source, which is empty if the ledger does not know it."""
 
+    async def deletes_need_approval(self, binding: DestinationBinding, source: str) -> bool:
+        """Return whether the ledger records that every delete of a source waits for an approver."""
+
     async def find_read_times(
         self, binding: DestinationBinding, base_branch: str | None, source: str, node_keys: Sequence[str]
     ) -> Mapping[str, datetime]:
@@ -164,6 +167,9 @@ class Backend(Protocol):
 
     async def adds_to_baseline(self, binding: DestinationBinding, source: str, manifest: PlanManifest) -> bool:
         """Return whether a plan without writes has other settings than the last applied run."""
+
+    async def check_retry(self, binding: DestinationBinding, run_id: str) -> bool:
+        """Return whether applying a run again resumes it. If the run has ended early and stays so, report why."""
 
     async def resume(self, binding: DestinationBinding, run_id: str, reason: str) -> Receipt:
         """Queue a run again, with the policy of its commit."""

@@ -15,11 +15,13 @@ from ledger.app.backend.state import read_state
 from ledger.app.context import Context
 from ledger.app.destinations import Target
 from ledger.app.lookup import find_run_binding
+from ledger.app.policy import deletes_need_approval
 from ledger.app.runs.decisions import approve_plan, describe_outdated_request
 from ledger.app.runs.execution import get_run, load_run, write_or_follow
 from ledger.app.runs.submit import (
     DryRunResult,
     Receipt,
+    check_retry,
     require_writer_login,
     resume_run,
     select_run_binding,
@@ -79,6 +81,9 @@ class LocalBackend:
             queued_runs=tuple(await ledger.list_queued_runs(row.id, source)),
             has_uncommitted_upload=has_uncommitted_upload,
         )
+
+    async def deletes_need_approval(self, binding: DestinationBinding, source: str) -> bool:
+        return await deletes_need_approval(self.context, binding, source)
 
     async def find_read_times(
         self, binding: DestinationBinding, base_branch: str | None, source: str, node_keys: Sequence[str]
@@ -216,6 +221,9 @@ class LocalBackend:
         if manifest.source_fingerprints != previous.source_fingerprints:  # The pass has confirmed new ones.
             return True
         return manifest.mapped_fields != previous.mapped_fields or manifest.prune_after != previous.prune_after
+
+    async def check_retry(self, binding: DestinationBinding, run_id: str) -> bool:
+        return await check_retry(self.context, binding, run_id)
 
     async def resume(self, binding: DestinationBinding, run_id: str, reason: str) -> Receipt:
         return await resume_run(self.context, run_id, reason=reason, target=Target(binding.url, binding.branch))

@@ -87,6 +87,9 @@ class RemoteBackend:
     async def read_source(self, binding: DestinationBinding, source: str) -> SourceStatus:
         return await self._call("source", SourceStatus, binding=binding, source=source)
 
+    async def deletes_need_approval(self, binding: DestinationBinding, source: str) -> bool:
+        return await self._call("delete-rule", bool, binding=binding, source=source)
+
     async def find_read_times(
         self, binding: DestinationBinding, base_branch: str | None, source: str, node_keys: Sequence[str]
     ) -> Mapping[str, datetime]:
@@ -170,6 +173,9 @@ class RemoteBackend:
 
     async def adds_to_baseline(self, binding: DestinationBinding, source: str, manifest: PlanManifest) -> bool:
         return await self._call("baseline", bool, binding=binding, source=source, manifest=manifest)
+
+    async def check_retry(self, binding: DestinationBinding, run_id: str) -> bool:
+        return await self._call("retry", bool, binding=binding, run_id=run_id)
 
     async def resume(self, binding: DestinationBinding, run_id: str, reason: str) -> Receipt:
         return await self._call("resume", Receipt, binding=binding, run_id=run_id, reason=reason, key=uuid.uuid4())

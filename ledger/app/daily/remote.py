@@ -326,7 +326,7 @@ def _build_sync_path(name: str) -> str:
         TypeAdapter(SourceName).validate_python(name)
     except ValidationError:  # It could lead to another route.
         raise NotFoundError(
-            f"There is no sync '{name}'.", next_action="list the syncs with `apply-ledger syncs`"
+            f"There is no sync '{name}'.", next_action="list the syncs with `apply-ledger status`"
         ) from None
     return f"syncs/{name}"
 

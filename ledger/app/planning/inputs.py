@@ -121,7 +121,7 @@ def resolve_source(settings: Settings, source: Source) -> ResolvedSource:
     return ResolvedSource(loaded.config.name, destination, loaded)
 
 
-def get_scheduled_source(entry: SyncSettings) -> Source:
+def get_scheduled_source(entry: SyncSettings) -> ConfigSource | DocumentSource:
     """Return the source of a ``[[sync]]`` entry."""
     if entry.config_file is not None:
         return ConfigSource(entry.config_file, entry.branch)

@@ -50,8 +50,10 @@ from producers.planner.sync import make_plan
 from producers.run_directory import STDIN_COPY, update_run_record
 
 
-async def create_plan(context: Context, source: Source, options: PlanOptions = PlanOptions()) -> Plan:
-    """Compare a source with its destination and save the differences as a plan.
+async def create_plan(
+    context: Context, source: Source, options: PlanOptions = PlanOptions(), deliver: Delivery = "direct"
+) -> Plan:
+    """Compare a source with its destination and save the differences as a plan, to be delivered by ``deliver``.
 
     Raises:
         ConfigurationError: The file is invalid, or its destination is not declared.
@@ -62,7 +64,7 @@ async def create_plan(context: Context, source: Source, options: PlanOptions = P
     if not isinstance(resolved.content, LoadedConfiguration):
         options = replace(options, prune=True)  # `apply --allow-deletes` is the consent to a document's deletes.
     check_source(context, resolved, options)
-    return await plan_source(context, resolved, options)
+    return await plan_source(context, resolved, options, deliver=deliver)
 
 
 async def plan_source(
@@ -142,7 +144,7 @@ def _require_default_branch(branch: Branch) -> None:
     if not branch.is_default:
         raise ConfigurationError(
             f"Only plans for the default branch can be proposed, and this one is for '{branch.name}'.",
-            next_action="sync to the default branch, or leave out --propose (deliver in a [[sync]])",
+            next_action="sync to the default branch, or use --no-propose (deliver in a [[sync]])",
         )
 
 

@@ -30,6 +30,7 @@ from ledger.core.models import View
 from ledger.database.errors import GET_WRITE_ACCESS, CommandRefusedError, DestinationFrozenError, LedgerPermissionError
 from ledger.database.log import BindingRow
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
+from ledger.events.run_state import RunState
 from ledger.plan.errors import DeletesNotAllowedError, get_refusal_exit_code
 from ledger.store import inbox
 from ledger.store.ledger import Ledger
@@ -38,6 +39,13 @@ from producers.config.settings import BRANCH_VARIABLE
 
 _UNSTORABLE = re.compile("[\0\ud800-\udfff]")
 """NUL, and the surrogates that stand for bytes that are not UTF-8. PostgreSQL stores neither."""
+
+_RETRY_OBSTACLES: Mapping[inbox.RetryObstacle, str] = {
+    "stopped": "the run was stopped",
+    "later_commit": "a revert or another plan of its source has been committed since",
+    "paused": "its sync is paused",
+    "later_pass": "its source has had a later pass",
+}
 
 
 class DryRunResult(BaseModel):
@@ -131,6 +139,26 @@ async def resume_run(
     body = {"actor": context.principal.name, "reason": reason, "policy": merged.model_dump(mode="json")}
     await _check_repeat(context, row, stored, command_id, body)
     return await build_receipt(ledger, row, run_id, stored)
+
+
+async def check_retry(context: Context, binding: DestinationBinding, run_id: str) -> bool:
+    """Return whether applying a run again resumes it (ADR 0104). If the run has ended early and stays so, say why."""
+    ledger = await context.get_ledger()
+    row = await ledger.get_binding(binding)
+    run = None if row is None else await ledger.get_run(row.id, run_id)
+    if run is None or run.is_pending:
+        return False
+    if run.state in (RunState.FAILED, RunState.INTERRUPTED):
+        obstacle = await ledger.find_retry_obstacle(run)
+    elif run.state is RunState.STOPPED:
+        obstacle = "stopped"
+    else:
+        return False
+    if obstacle is not None:
+        context.reporter.warning(
+            f"Nothing was tried, because {_RETRY_OBSTACLES[obstacle]}. This is the earlier result."
+        )
+    return obstacle is None
 
 
 async def stop_run(

@@ -697,13 +697,15 @@ class Pass:
         """Commit a plan and wait until its run has ended or waits for a decision."""
         # The planner holds the deletes that nobody has asked for. This makes the writer check that as well.
         allow_deletes = bool(self.options.prune_mode or plan.holds)
+        # The plan was made for this delivery, so the commit must not look for a default.
+        policy = self.policy.model_copy(update={"allow_deletes": allow_deletes, "deliver": self.policy.deliver})
         async with self._recording_failure():
             receipt = await commit_plan(
                 self._committer,
                 plan.run,
                 expected_checksum=plan.plan_checksum,
                 reason=self.reason,
-                policy=self.policy.model_copy(update={"allow_deletes": allow_deletes}),
+                policy=policy,
                 target=Target(self._binding.url, self._binding.branch),
             )
         return await self._record_and_wait(receipt, plan)

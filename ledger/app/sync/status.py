@@ -45,7 +45,7 @@ async def get_sync(context: Context, name: str) -> SyncStatus:
     similar = [status.name for status in statuses if status.source == name]
     similar += difflib.get_close_matches(name, [status.name for status in statuses])
     advice = f"try '{similar[0]}', or list" if similar else "list"
-    raise NotFoundError(f"There is no sync '{name}'.", next_action=f"{advice} the syncs with `apply-ledger syncs`")
+    raise NotFoundError(f"There is no sync '{name}'.", next_action=f"{advice} the syncs with `apply-ledger status`")
 
 
 def describe_unserved(name: str, *, is_remote: bool) -> str:

@@ -53,7 +53,7 @@ class CommitForm(PolicyForm):
     url: str = ""
     branch: str = ""
     reason: str = ""
-    deliver: str = Policy().deliver
+    deliver: str = ""
 
 
 class ResumeForm(PolicyForm):
@@ -73,6 +73,9 @@ class StopForm(BaseModel):
 @router.post("/commit", dependencies=[CSRF_CHECK])
 async def commit(request: Request, service: Service, form: Annotated[CommitForm, Form()]) -> Response:
     """Commit a reviewed plan. Submitting the form again has no effect."""
+    policy = form.to_policy_fields()
+    if form.deliver:  # Otherwise the sync's entry decides.
+        policy["deliver"] = form.deliver
     try:
         body = _validate(
             CommitRequest,
@@ -81,7 +84,7 @@ async def commit(request: Request, service: Service, form: Annotated[CommitForm,
             url=form.url.strip() or None,
             branch=form.branch.strip() or None,
             reason=form.reason,
-            policy=form.to_policy_fields() | {"deliver": form.deliver},
+            policy=policy,
         )
         receipt = await service.commit(get_caller(request), body)
     except ApplyLedgerError as exc:

@@ -1,0 +1,341 @@
+"""Selecting a sync by its name, by its file or as the folder's default, with the defaults of its entry (ADR 0103).
+
+Suppose that the settings declare ``netbox.yml``, whose ``name`` is ``netbox``, twice::
+
+    [[sync]]                          [[sync]]
+    config_file = "netbox.yml"        config_file = "netbox.yml"
+    deliver = "proposed_change"       name = "netbox-staging"
+                                      branch = "staging"
+
+Then::
+
+    sync netbox                                      opens a Proposed Change for main
+    sync netbox-staging                              writes to staging
+    sync --config-file netbox.yml --branch staging   does the same, because only that entry fits
+    sync --config-file netbox.yml                    asks for one of the two names
+    sync assets                                      uses the folder's file with that name, without defaults
+
+An entry belongs to a source, as ownership does. It therefore also fits a copy of its file, unless that copy is for
+another server.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from ledger.app.backend import get_backend
+from ledger.app.context import Context, ledger_exists
+from ledger.app.lookup import find_plan_origin, parse_url_option
+from ledger.app.planning.inputs import (
+    ConfigSource,
+    DocumentSource,
+    Source,
+    get_scheduled_source,
+    prepare_source,
+    resolve_source,
+)
+from ledger.app.settings import DestinationSettings, Settings, SyncSettings
+from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, UsageError
+from ledger.core.text import with_close_match
+from ledger.events.commit import Delivery, PlanCommit
+from producers.config.generated import DEFAULT_CONFIG_FILE
+from producers.config_loader import find_configuration, list_configurations, read_sync_name
+from producers.planner.request import PlanOptions
+
+
+@dataclass(frozen=True, slots=True)
+class SyncQuery:
+    """What a caller has said about the sync to use. Without a name or a file, that is ``config.yml``.
+
+    Attributes:
+        name: The name of an entry or of a source. With ``document``, the source that owns what it sets.
+        directory: Where to search for ``name``, instead of the settings and the current folder.
+        url: The destination of a document.
+        branch: The destination's branch.
+        settings: Values that replace the source's settings in a configuration file.
+    """
+
+    name: str | None = None
+    config_file: Path | None = None
+    document: Path | None = None
+    directory: Path | None = None
+    url: str | None = None
+    branch: str | None = None
+    settings: Mapping[str, str] = field(default_factory=dict)
+
+    @classmethod
+    def from_source(cls, source: Source) -> SyncQuery:
+        """Return the query for a configuration file or a document."""
+        if isinstance(source, DocumentSource):
+            return cls(source.name, document=Path(source.path), url=source.url, branch=source.branch)
+        if isinstance(source, ConfigSource):
+            return cls(config_file=Path(source.path), branch=source.branch, settings=source.settings)
+        return cls(config_file=Path(source))
+
+
+@dataclass(frozen=True, slots=True)
+class SelectedSync:
+    """A sync that a caller runs by hand.
+
+    Attributes:
+        source: What to plan, with the entry's destination and branch unless the caller has named others.
+        entry: Its ``[[sync]]``, if it has one.
+        deliver: How its plans are delivered by default.
+        reads_other_data: Whether the caller has changed the file or the source settings that the entry has.
+    """
+
+    source: ConfigSource | DocumentSource
+    entry: SyncSettings | None = None
+    deliver: Delivery = "direct"
+    reads_other_data: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Overrides:
+    """The options for which an entry has a default. None takes that default."""
+
+    prune: bool | None = None
+    continue_on_error: bool | None = None
+    deliver: Delivery | None = None
+
+
+# Finding the sync
+
+
+def select_sync(settings: Settings, query: SyncQuery) -> SelectedSync:
+    """Return the sync that a query names, with its entry. A name is looked up in the settings, then in the folder.
+
+    Raises:
+        UsageError: There is no such sync, several fit, or an option does not apply to it.
+    """
+    entry = _find_named_entry(settings, query)
+    source = _build_source(settings, query) if entry is None else get_scheduled_source(entry)
+    if entry is None:
+        entry = _find_entry_of_source(settings, source, query)
+
+    branch = query.branch or (entry.branch if entry else None)
+    if isinstance(source, DocumentSource):
+        if query.settings:
+            raise UsageError("--source-setting has no effect with a document.", next_action="omit --source-setting")
+        source = replace(source, url=query.url or (entry.url if entry else None), branch=branch)
+    else:
+        if query.url is not None:
+            raise UsageError("--url has no effect without a document.", next_action="omit --url")
+        source = replace(source, branch=branch, settings=query.settings)
+    if entry is None:
+        return SelectedSync(source)
+    reads_other_data = bool(query.settings) or not _has_path(entry, source.path)
+    return SelectedSync(source, entry, _get_delivery(settings, entry, query.branch), reads_other_data)
+
+
+def find_declared_sync(settings: Settings, name: str) -> SyncSettings | None:
+    """Return the entry that has a name, or else the entry of the source that has it.
+
+    Raises:
+        UsageError: It is the name of a source with several entries, all of which have other names.
+    """
+    return settings.find_sync(name) or _require_at_most_one(_list_entries_of(settings, name))
+
+
+def get_source_name(settings: Settings, name: str) -> str:
+    """Return the source behind the name of a sync. Its run directories have that name."""
+    entry = settings.find_sync(name)
+    return name if entry is None else entry.read_source_name() or name
+
+
+def find_sync_file(settings: Settings, name: str, directory: Path | None = None) -> Path:
+    """Return the file of a sync: from ``directory`` if that is given, or else from the settings or the current folder.
+
+    Raises:
+        UsageError: No sync has that name, or several files do.
+    """
+    if directory is not None:
+        return find_configuration(directory, name)
+    for entry in settings.sync:
+        if name in (entry.name, entry.read_source_name()):
+            return entry.path
+    known = _list_names(settings)
+    if name not in known:
+        choice = f"use one of {', '.join(known)}, or pass" if known else "pass"
+        raise UsageError(
+            f"There is no sync {with_close_match(name, known)} in the settings or in this folder.",
+            next_action=f"{choice} its file with --config-file or --document",
+        )
+    return find_configuration(Path(), name)
+
+
+def _find_named_entry(settings: Settings, query: SyncQuery) -> SyncSettings | None:
+    if query.name is None or query.document is not None or query.directory is not None:
+        return None
+    entries = _narrow_to_branch(settings, _list_entries_of(settings, query.name), query.branch)
+    return settings.find_sync(query.name) or _require_at_most_one(entries)
+
+
+def _build_source(settings: Settings, query: SyncQuery) -> ConfigSource | DocumentSource:
+    if query.document is not None:
+        if query.name is None:
+            raise UsageError("--document requires --name.", next_action="name the source that owns what it sets")
+        return DocumentSource(query.document, query.name)
+    if query.name is not None:
+        return ConfigSource(find_sync_file(settings, query.name, query.directory))
+    if query.config_file is None and not DEFAULT_CONFIG_FILE.exists():
+        known = _list_names(settings)
+        advice = "pass --config-file FILE, or run `apply-ledger init`"
+        if known:
+            advice = f"add the name of a sync to the command: {', '.join(known)}"
+        raise UsageError(f"This folder has no {DEFAULT_CONFIG_FILE}.", next_action=advice)
+    return ConfigSource(query.config_file or DEFAULT_CONFIG_FILE)
+
+
+def _list_names(settings: Settings) -> list[str]:
+    declared = {entry.name for entry in settings.sync if entry.name}
+    return sorted(declared | set(list_configurations(Path()).values()))
+
+
+def _find_entry_of_source(
+    settings: Settings, source: ConfigSource | DocumentSource, query: SyncQuery
+) -> SyncSettings | None:
+    if not settings.sync:
+        return None
+    if isinstance(source, DocumentSource):
+        name: str | None = source.name
+        url = parse_url_option(query.url) if query.url else None
+    else:
+        name = read_sync_name(Path(source.path))
+        destination = _find_destination(settings, replace(source, branch=query.branch))
+        url = None if destination is None else destination.binding.url
+    if name is None:  # The file is invalid, and loading it says why.
+        return None
+    entries = _list_fitting_entries(settings, name, source.path, url)
+    for entry in entries:
+        if entry.name == query.name:
+            return entry
+    return _require_at_most_one(_narrow_to_branch(settings, entries, query.branch))
+
+
+def _list_entries_of(settings: Settings, source_name: str) -> list[SyncSettings]:
+    return [entry for entry in settings.sync if entry.read_source_name() == source_name]
+
+
+def _list_fitting_entries(
+    settings: Settings, source_name: str, path: Path | str | None, url: str | None
+) -> list[SyncSettings]:
+    """Return a source's entries for this file or, if there are none, those that are not for another server."""
+    entries = _list_entries_of(settings, source_name)
+    of_file = [entry for entry in entries if path is not None and _has_path(entry, path)]
+    if of_file:
+        return of_file
+    of_server = []
+    for entry in entries:
+        destination = _find_destination(settings, get_scheduled_source(entry))
+        if url is None or destination is None or url in destination.addresses:
+            of_server.append(entry)
+    return of_server
+
+
+def _narrow_to_branch(settings: Settings, entries: list[SyncSettings], branch: str | None) -> list[SyncSettings]:
+    """Return the entries for a branch or, if it has none, all of them."""
+    if branch is None or len(entries) < 2:
+        return entries
+    return [entry for entry in entries if _find_branch(settings, entry) == branch] or entries
+
+
+def _require_at_most_one(entries: Sequence[SyncSettings]) -> SyncSettings | None:
+    if len(entries) > 1:
+        names = " and ".join(f"'{entry.name}'" for entry in entries)
+        raise UsageError(
+            f"The settings declare this source as {names}.",
+            next_action=f"select the sync by its name, as in `--name {entries[0].name}`",
+        )
+    return entries[0] if entries else None
+
+
+def _has_path(entry: SyncSettings, path: Path | str) -> bool:
+    return entry.path.resolve() == Path(path).resolve()
+
+
+def _find_destination(settings: Settings, source: Source) -> DestinationSettings | None:
+    try:
+        return resolve_source(settings, source).destination
+    except ApplyLedgerError:  # If this source is the one to be planned, planning reports the error.
+        return None
+
+
+def _find_branch(settings: Settings, entry: SyncSettings) -> str | None:
+    destination = _find_destination(settings, get_scheduled_source(entry))
+    return entry.branch if destination is None else destination.branch
+
+
+# The defaults of its entry
+
+
+def _get_delivery(settings: Settings, entry: SyncSettings, branch: str | None) -> Delivery:
+    """Return the entry's delivery, unless ``branch`` is another one. Only the default branch takes proposals."""
+    if entry.deliver == "direct" or branch in (None, DEFAULT_BRANCH):
+        return entry.deliver
+    return entry.deliver if _find_branch(settings, entry) in (None, branch) else "direct"
+
+
+async def add_defaults(
+    context: Context, sync: SelectedSync, options: PlanOptions, overrides: Overrides
+) -> tuple[PlanOptions, Delivery]:
+    """Return the options and the delivery of a manual plan or pass, and report what the entry has added.
+
+    Raises:
+        ApplyLedgerError: See ``prepare_source``.
+    """
+    entry = sync.entry
+    deliver = overrides.deliver or sync.deliver
+    options = replace(options, prune=bool(overrides.prune), continue_on_error=bool(overrides.continue_on_error))
+    if entry is None:
+        return options, deliver
+
+    source = await prepare_source(context, sync.source)
+    binding = source.destination.binding
+    added, note = [], ""
+    if overrides.deliver is None and deliver == "proposed_change":
+        added.append("--propose")
+    if overrides.continue_on_error is None and entry.continue_on_error:
+        options = replace(options, continue_on_error=True)
+        added.append("--continue-on-error")
+    if overrides.prune is None and entry.prune and not options.prune_adopted:
+        # Nobody has typed --prune, so a delete must neither pass unseen nor come from a trial with other data.
+        if not sync.reads_other_data and await _deletes_need_approval(context, binding, source.name):
+            options = replace(options, prune=True)
+            added.append("--prune")
+        else:
+            note = " Add --prune to prune as its schedule does."
+    defaults = f", with {' '.join(added)}" if added else ""
+    context.reporter.info(f"Using the settings of sync '{entry.name}': {binding}{defaults}.{note}")
+    return options, deliver
+
+
+async def _deletes_need_approval(context: Context, binding: DestinationBinding, source: str) -> bool:
+    if context.settings.server is None and not ledger_exists(context.settings):
+        return False
+    return await get_backend(context).deletes_need_approval(binding, source)
+
+
+async def choose_delivery(context: Context, commit: PlanCommit) -> Delivery:
+    """Return how to deliver a saved plan whose committer has not said so: as its sync would, or as it was committed."""
+    settings, binding = context.settings, commit.binding
+    if all(entry.deliver == "direct" for entry in settings.sync):
+        return "direct"
+    origin = find_plan_origin(settings.cache_dir, commit.artifact)
+    if origin.reverts:  # It has the name of the source, but is no plan of the sync.
+        return "direct"
+    entries = _list_fitting_entries(settings, commit.source, origin.document or origin.configuration, binding.url)
+    for entry in _narrow_to_branch(settings, entries, binding.branch):
+        if _get_delivery(settings, entry, binding.branch) == "direct":
+            continue
+        with suppress(NotFoundError, ConfigurationError):  # It is new to the ledger, or there is no ledger yet.
+            earlier = await get_backend(context).get_run(commit.run_id)
+            if (earlier.url, earlier.branch) == (binding.url, binding.branch):
+                return earlier.policy.deliver
+        context.reporter.info(f"Using the settings of sync '{entry.name}': {binding}, with --propose.")
+        return "proposed_change"
+    return "direct"
