@@ -21,7 +21,7 @@ def test_sync_prints_its_changes_and_one_line_of_result(cli: CommandLine) -> Non
     cli.sync()
     cli.source(*make_tags("a", "new"), *make_tags("b"))
     result = cli.run("sync", "--yes")
-    *lines, last_line = result.stdout.splitlines()
+    *lines, result_line, warning = result.stdout.splitlines()
     assert lines == [
         "~ BuiltinTag 'a'",
         '    description: "old" → "new"',
@@ -31,7 +31,8 @@ def test_sync_prints_its_changes_and_one_line_of_result(cli: CommandLine) -> Non
         "",
         f"Plan for {cli.sandbox.url} [{cli.branch}]: 1 to update, 1 left alone (not in the source), 1 unchanged.",
     ]
-    assert last_line.startswith("tags: 1 updated  applied  run ")
+    assert result_line.startswith("tags: 1 updated  applied  run ")
+    assert warning == "  warning: 1 object left alone (not in the source)"
     assert [word for word in INTERNALS if word in result.stderr] == []
 
 

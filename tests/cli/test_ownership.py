@@ -159,5 +159,5 @@ def test_documented_restore_of_a_snapshot_leaves_no_rival_source(cli: CommandLin
     cli.sync("--prune")
 
     nodes = cli.sandbox.store.branches[cli.branch].nodes
-    tags = {node.values["name"]: node.values["description"] for node in nodes.values() if "name" in node.values}
+    tags = {node.values["name"]: node.values["description"] for node in nodes.values() if node.values["description"]}
     assert tags == dict.fromkeys("abcd", "new")

@@ -84,6 +84,22 @@ def test_passes_create_rename_and_then_have_nothing_to_do(producer: CommandLine)
     assert producer.mutations() == 4
 
 
+def test_repeated_apply_resumes_its_run_through_the_server(remote: CommandLine) -> None:
+    tag = remote.sandbox.store.create("BuiltinTag", {"name": "a"}, branch=remote.branch)
+    command = ("apply", *reviewed(remote.plan()), "--freshness", "none")
+    remote.sandbox.store.delete(tag, branch=remote.branch)
+    remote.expect(4, *command)
+    assert "Resuming run" in remote.expect(4, *command)
+    remote.sync()
+    assert "Nothing was tried" in remote.expect(4, *command)
+
+
+def test_entry_does_not_prune_by_a_rule_that_only_the_producer_has(remote: CommandLine) -> None:
+    table = ("[[sync]]", 'config_file = "config.yml"', 'schedule = "@daily"', "prune = true")
+    remote.declare("require_approval = { deletes = true }", *table)
+    assert "Add --prune" in remote.expect(0, "plan", "tags")
+
+
 def test_server_remembers_a_missing_row_and_holds_the_reuse_of_its_id(remote: CommandLine) -> None:
     configuration, rows = remote.folder / "config.yml", remote.folder / "data/tags.jsonl"
     configuration.write_text(configuration.read_text() + "track_renames: true")

@@ -61,7 +61,7 @@ def test_further_sync_gets_its_own_files_and_no_ledger_is_created(trial: Trial) 
 
     assert "schema load wan.schema-extension.yml --wait 60\nnext: apply-ledger sync --config-file wan.yml\n" in output
     (trial.folder / "wan/tags.csv").write_text("name,weight,owner\nx,1,me\n")
-    output = trial.run("init", "--update", "--config-file", "wan.yml", "--add", "owner")
+    output = trial.run("init", "--update", "--name", "wan", "--add", "owner")
     assert "schema load wan.schema-extension.yml --wait 60" in output
     assert "owner" in trial.read("wan.schema-extension.yml")
     assert {name: trial.read(name) for name in first} == first
