@@ -70,7 +70,7 @@ class SourceSelection:
 
     sync_name: Annotated[
         str | None,
-        typer.Argument(metavar="[NAME]", help="A sync of the settings or of this folder. Default: that of config.yml."),
+        typer.Argument(metavar="NAME", help="A sync of the settings or of this folder. Default: that of config.yml."),
     ] = None
     name: Annotated[
         str | None,

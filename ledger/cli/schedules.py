@@ -69,7 +69,7 @@ def list_syncs(context: typer.Context, output: OutputOption = OutputFormat.TABLE
 
 def show_status(
     context: typer.Context,
-    name: Annotated[str | None, typer.Argument(metavar="[NAME]", help="Only this sync, with its problems.")] = None,
+    name: Annotated[str | None, typer.Argument(metavar="NAME", help="Only this sync, with its problems.")] = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Show the state of each sync, and what waits for a person. With NAME, list the open problems of that sync."""
