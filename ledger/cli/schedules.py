@@ -157,17 +157,19 @@ async def _read_one_status(app: AppContext, name: str) -> SyncStatus:
     from producers.config_loader import list_configurations
 
     settings = app.settings
-    entry = find_declared_sync(settings, name)
-    name = name if entry is None else entry.name
     try:
         _require_schedule_or_ledger(settings)
         return await get_daily_backend(app).get_sync(name)
     except (ConfigurationError, NotFoundError) as error:
-        has_no_ledger = settings.server is None and not ledger_exists(settings)
-        has_not_run = has_no_ledger or isinstance(error, NotFoundError)
-        if has_not_run and (entry is not None or name in list_configurations(Path()).values()):
-            return SyncStatus(name=name, source=name)
-        raise
+        has_ledger = settings.server is not None or ledger_exists(settings)
+        if has_ledger and isinstance(error, ConfigurationError):
+            raise
+        entry = find_declared_sync(settings, name)
+        if entry is not None and entry.name != name:  # The ledger lists this source under the name of its schedule.
+            return await _read_one_status(app, entry.name)
+        if entry is None and name not in list_configurations(Path()).values():
+            raise
+    return SyncStatus(name=name, source=name)
 
 
 def _require_schedule_or_ledger(settings: Settings) -> None:
