@@ -210,7 +210,7 @@ def test_sync_gets_past_an_address_that_is_in_use(site: Installation) -> None:
     store.create("InterfaceVirtual", loopback, branch=cli.branch)
     write_ports(cli.folder, "new", with_address=True)
 
-    assert "With --continue-on-error" in cli.expect(5, *SYNC)
+    assert "With --continue-on-error" in cli.expect(5, *SYNC, "--no-continue-on-error")
     assert "e3" in cli.expect(5, *SYNC, "--continue-on-error")
 
     ports = [node.values for node in nodes.values() if node.kind.name == "InterfacePhysical"]
