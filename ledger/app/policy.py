@@ -56,7 +56,7 @@ async def read_recorded_policy(context: Context, binding: DestinationBinding) ->
 
 
 async def deletes_need_approval(context: Context, binding: DestinationBinding, source: str) -> bool:
-    """Return whether the recorded policy makes every delete of a source wait, and the next run will not lift that."""
+    """Return whether the recorded policy has a rule for the deletes of a source, which the next run will not lift."""
     recorded = await read_recorded_policy(context, binding)
     if recorded is None:
         return False
@@ -65,7 +65,7 @@ async def deletes_need_approval(context: Context, binding: DestinationBinding, s
         policies.append(recorded.model_copy(update=context.settings.get_declared_policy(binding)))
     for policy in policies:
         required = policy.get_approval_policy(source)
-        covers_deletes = required.deletes if isinstance(required, ApprovalRules) else required == "always"
+        covers_deletes = bool(required.deletes) if isinstance(required, ApprovalRules) else required == "always"
         if not covers_deletes:
             return False
     return True

@@ -96,7 +96,7 @@ class Backend(Protocol):
         """Return the status of any source, which is empty if the ledger does not know it."""
 
     async def deletes_need_approval(self, binding: DestinationBinding, source: str) -> bool:
-        """Return whether the ledger records that every delete of a source waits for an approver."""
+        """Return whether the ledger records that the deletes of a source wait for an approver, exempt kinds aside."""
 
     async def find_read_times(
         self, binding: DestinationBinding, base_branch: str | None, source: str, node_keys: Sequence[str]
