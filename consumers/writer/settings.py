@@ -96,7 +96,7 @@ class WriterSettings(WriterTimeouts):
         deliver: Whether every plan must go through a Proposed Change.
         scopes: The kinds that each source may write.
         require_scope: Whether a source without a scope is refused.
-        require_authentication: Whether a command or a decision under a claimed name is refused.
+        require_authentication: Whether a command or a decision under an unverified name is refused.
         retention_days: How long the branch of a merged or closed proposal is kept.
         dashboard_url: The address to which a Proposed Change links.
         max_converge_attempts: Attempts per operation with ``on_unknown: converge``.

@@ -150,7 +150,7 @@ class Summary:
     Attributes:
         counts: The number of writes of each action, and of their ``fields``, by day and source.
         exempt_deletes: The number of objects that the policy allowed to delete without an approver.
-        claimed_names: The number of runs, by the name that was claimed and the role in which it was.
+        unverified_names: The number of runs, by each unverified name and the role in which it was used.
         first_rules, last_rules: The text of each setting at the start and at the end of the period.
     """
 
@@ -162,7 +162,7 @@ class Summary:
     released_guards: list[ReleasedGuards] = field(default_factory=list)
     forced_conflicts: list[ForcedConflict] = field(default_factory=list)
     resolved_conflicts: list[ResolvedConflict] = field(default_factory=list)
-    claimed_names: Counter[tuple[Principal, str]] = field(default_factory=Counter)
+    unverified_names: Counter[tuple[Principal, str]] = field(default_factory=Counter)
     unchecked_values: Counter[LoggedRun] = field(default_factory=Counter)
     unchecked_runs: list[UncheckedRun] = field(default_factory=list)
     weaker_runs: list[WeakerRun] = field(default_factory=list)
@@ -205,7 +205,7 @@ class Summary:
                 self.released_guards.append(ReleasedGuards(run, guards, grant.at, grant.reason))
         for role, principal in (("committer", run.committer), ("approver", run.approver), ("acceptor", run.releaser)):
             if principal is not None and not principal.is_proven:
-                self.claimed_names[principal, role] += 1
+                self.unverified_names[principal, role] += 1
 
 
 async def stream_report(

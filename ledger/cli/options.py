@@ -95,7 +95,7 @@ ActorOption = Annotated[
     typer.Option(
         "--actor",
         metavar="NAME",
-        help="Name to record in the ledger, as a claim. Default: this user.",
+        help="Name to record in the ledger, as unverified. Default: this user.",
         rich_help_panel=APPLYING_SECTION,
     ),
 ]

@@ -4,7 +4,7 @@ Commands and events record a principal as fields of their body::
 
     {"actor": "ada", "proof": "token", "via": "5f0c9d1e2b3a4c6d", "reason": "CHG-1007"}
 
-People see it as ``ada (token)``. Somebody who passes that text as ``--actor`` is shown as ``"ada (token)" (claimed)``.
+People see it as ``ada (token)``. Somebody who passes that text as ``--actor`` is shown as ``"ada (token)" (unverified)``.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _LABELS: Mapping[Proof, str] = {
     "sign_in": "signed in",
     "token": "token",
     "database_login": "database login",
-    "claim": "claimed",
+    "claim": "unverified",
 }
 _MAX_SHOWN_LENGTH = 64
 _PLAIN_NAME = re.compile(r"[\w.@+' -]+")

@@ -162,7 +162,7 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
         DecisionForbiddenError,
         "ask an approver, or set APPLY_LEDGER_APPROVER_TOKEN to a token with the role approver",
     ),
-    "LG036": (CommandRefusedError, "repeat this with an API token or in the dashboard"),  # the name is only claimed
+    "LG036": (CommandRefusedError, "repeat this with an API token or in the dashboard"),  # the name is unverified
     "LG040": (ApprovalMissingError, "ask an approver; `apply-ledger runs show RUN` has the link to the review"),
     "LG041": (CommandRefusedError, "create a new plan"),  # the plan was rejected or superseded
     "LG060": (LostEventsError, ACCEPT_LOSS),

@@ -41,7 +41,7 @@ class Freeze(View):
         return self.decisions[-1].position
 
     def belongs_to(self, principal: Principal) -> bool:
-        """Return whether nobody else has set or repeated the freeze. A claimed name never matches a proven one."""
+        """Return whether nobody else has set or repeated the freeze. An unverified name never matches a proven one."""
         for decision in self.decisions:
             if not decision.principal.is_same_person(principal) or decision.principal.proof != principal.proof:
                 return False

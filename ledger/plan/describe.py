@@ -153,7 +153,9 @@ def _get_name_order(field: str) -> tuple[bool, bool, str]:
 
 def short_repr(value: object) -> str:
     """Return a short, escaped form of a scalar, or the type of any other value. Never pass a secret."""
-    if not isinstance(value, str | int | float | None):
+    if value is None:
+        return "null"
+    if not isinstance(value, str | int | float):
         return type(value).__name__
     text = ascii(value)
     return text if len(text) <= _MAX_REPR_LENGTH else f"{text[: _MAX_REPR_LENGTH - 3]}..."

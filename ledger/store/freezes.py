@@ -21,7 +21,7 @@ class FreezeQueries(BindingQueries):
         """Set or repeat a freeze. Retrying is safe.
 
         Raises:
-            CommandRefusedError: The name is only claimed, and the destination requires a proven one.
+            CommandRefusedError: The name is unverified, and the destination requires a proven one.
         """
         body = DestinationFrozen(reason=reason, **principal.to_fields())
         await self._session.fetch_value("freeze_binding", binding_id, body.canonical_bytes().decode())

@@ -235,7 +235,7 @@ class OwnershipQueries(Projector, BindingQueries):
         """Append ``conflict.resolved`` and return its position. This needs the writer's role.
 
         Raises:
-            CommandRefusedError: The destination requires a proven name, and the actor is only claimed.
+            CommandRefusedError: The destination requires a proven name, and the actor is unverified.
         """
         position: int = await self._session.fetch_value("record_choices", binding_id, body.canonical_bytes().decode())
         return position

@@ -65,9 +65,9 @@ async def test_changes_are_what_was_or_may_have_been_written(projected: Ledger) 
     found = await read(projected)
     descriptions = [item for item in found if item.field == "description"]
     assert [(item.name, item.old, item.new, item.confirmed, str(item.committer)) for item in descriptions[2:]] == [
-        ("red", "a", "warm", False, "bob (claimed)"),
-        ("red", "a", "warm", True, "bob (claimed)"),
-        ("red", "warm", "a", False, "ada (claimed)"),
+        ("red", "a", "warm", False, "bob (unverified)"),
+        ("red", "a", "warm", True, "bob (unverified)"),
+        ("red", "warm", "a", False, "ada (unverified)"),
     ]
     assert [item.key for item in found] == sorted({item.key for item in found})
     assert len(found) == 14
@@ -175,9 +175,9 @@ async def test_report_marks_a_value_that_was_written_again(projected: Ledger) ->
 async def test_report_counts_whole_writes_and_lists_those_in_doubt(projected: Ledger) -> None:
     report = await read_report(projected)
     assert "Total 3 3 0 0 14" in report["all"]
-    assert report.keys() == {"all", "rules", "unchecked", "claimed", "unknown", "refused_writes"}
+    assert report.keys() == {"all", "rules", "unchecked", "unverified", "unknown", "refused_writes"}
     assert report["unknown"].count("update red") == 2
-    assert "ada" not in (await read_report(projected, ChangeFilter(source="library")))["claimed"]
+    assert "ada" not in (await read_report(projected, ChangeFilter(source="library")))["unverified"]
 
 
 async def test_report_says_how_far_the_checkpoint_covers_it(
@@ -224,7 +224,7 @@ async def test_report_lists_exceptions_that_wrote_nothing(recording: Recorder, p
     assert "max_deletes 5 500 (1 change)" in report["rules"]
     assert "max_deletes 500 " in (await read_report(ledger, ChangeFilter(start=end + 1)))["rules"]
     assert "set_by" not in report["policy"]
-    assert "eve (claimed) failover" in report["losses"]
+    assert "eve (unverified) failover" in report["losses"]
     assert "forced" not in await read_report(ledger, ALL.with_object(["blue"]))
 
 
@@ -250,12 +250,12 @@ async def test_released_delete_is_an_exception_and_an_approved_one_is_not(
 
     approved, _, released, _ = await read(ledger, ChangeFilter(actor="grace"))
     assert (str(approved.approver), approved.releaser) == ("grace (token)", None)
-    assert (released.approver, str(released.releaser)) == (None, "grace (claimed)")
+    assert (released.approver, str(released.releaser)) == (None, "grace (unverified)")
     report = await read_report(ledger)
     assert "Deletes without a second person 2 Accepted despite a guard 1" in report["all"]
     assert "blue BuiltinTag blue-child BuiltinTag" in report["deletes"]
-    assert "Accepted by grace (claimed) it is risky fine" in report["guards"]
-    assert "grace acceptor" in report["claimed"]
+    assert "Accepted by grace (unverified) it is risky fine" in report["guards"]
+    assert "grace acceptor" in report["unverified"]
 
 
 async def test_report_from_the_database_ends_at_the_present(projected: Ledger) -> None:
@@ -288,7 +288,7 @@ async def test_report_lists_what_was_refused_or_rejected(recording: Recorder) ->
 
     text = (await read_report(ledger))["refusals"]
     assert "Refused by the writer, with 1 operation planned It failed." in text
-    assert "Rejected in part by grace (claimed) : in use delete BuiltinTag 'blue' rejected" in text
+    assert "Rejected in part by grace (unverified) : in use delete BuiltinTag 'blue' rejected" in text
     for where in (ChangeFilter(source="b"), ChangeFilter(start=refused_at + 1)):
         assert "run-stale" not in (await read_report(ledger, where))["refusals"]
 

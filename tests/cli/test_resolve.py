@@ -95,7 +95,7 @@ async def test_each_object_gets_the_chosen_value_and_both_syncs_are_in_sync(site
     await sync(site, "sheet")
     assert site.read() == {"a": "right", "b": "wrong"}
     assert await get_states(site) == {"sheet": "in_sync", "tags": "in_sync"}
-    assert "owner, chosen by ada (claimed)" in site.cli.expect(0, "blame", "a")
+    assert "owner, chosen by ada (unverified)" in site.cli.expect(0, "blame", "a")
 
 
 async def test_choice_outlasts_a_rename_transfers_and_a_rebuild_and_is_in_an_export(site: Installation) -> None:
@@ -114,7 +114,7 @@ async def test_choice_outlasts_a_rename_transfers_and_a_rebuild_and_is_in_an_exp
     site.cli.expect(0, "export", "evidence")
     report = site.cli.expect(0, "history", "--export", "evidence", "--output", "html")
     section = report.partition('<section id="resolved">')[2].partition("</section>")[0]
-    assert section.count("<td>description</td><td>tags</td><td>ada (claimed)</td><td>CHG-7</td>") == 2
+    assert section.count("<td>description</td><td>tags</td><td>ada (unverified)</td><td>CHG-7</td>") == 2
 
 
 async def test_chosen_name_renames_the_object(site: Installation) -> None:

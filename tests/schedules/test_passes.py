@@ -405,7 +405,7 @@ def test_syncs_command_lists_and_controls_a_schedule(site: Installation) -> None
     cli = site.cli
     assert "No worker runs this schedule" in cli.expect(0, "syncs", "trigger", NAME)
     cli.expect(0, "syncs", "pause", NAME, "--reason", "freeze", "--actor", "ada")
-    assert f"{NAME}: Paused by ada (claimed). freeze" in cli.expect(0, "syncs")
+    assert f"{NAME}: Paused by ada (unverified). freeze" in cli.expect(0, "syncs")
     assert cli.expect(0, "syncs", "-o", "json", NAME).startswith("{")
     assert f"syncs unpause {NAME}" in cli.expect(1, "syncs", "trigger", NAME)
     cli.expect(0, "syncs", "unpause", NAME)

@@ -36,7 +36,7 @@ async def freeze_destination(context: Context, *, reason: str, target: Target = 
 
     Raises:
         UsageError: The reason is empty, or ``target`` does not select exactly one destination.
-        CommandRefusedError: The caller's name is only claimed, and the destination requires a proven one.
+        CommandRefusedError: The caller's name is unverified, and the destination requires a proven one.
     """
     validate_decision_reason(context, reason)
     ledger = await context.get_existing_ledger()

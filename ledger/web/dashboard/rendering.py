@@ -337,8 +337,10 @@ def format_age(value: datetime, now: datetime) -> str:
 
 
 def format_value(value: Any) -> str:
-    """Return a string unchanged and any other value as JSON."""
-    return value if isinstance(value, str) else escape_text(json.dumps(value, ensure_ascii=False))
+    """Return a text unchanged, and any other value as JSON. A text is quoted if it could pass for no value."""
+    if isinstance(value, str) and value.strip() not in ("", "null", '""', "[]"):
+        return value
+    return escape_text(json.dumps(value, ensure_ascii=False))
 
 
 def format_command(*arguments: str) -> str:

@@ -240,5 +240,7 @@ def build_value_error(record: SourceRecord, name: str, expected: str, found: str
 
 def describe_typed_value(value: Any) -> str:
     """Describe a value with its type, to distinguish ``Decimal("1")`` from ``"1"``."""
+    if value is None:
+        return format_value(None)
     shown = value if isinstance(value, bool | int | float) else str(value)
     return f"{type(value).__name__} {format_value(shown)}"
