@@ -35,6 +35,7 @@ from consumers.writer.writer import BindingWriter, publish_policy
 from ledger.core.binding import ANY_BRANCH, DEFAULT_BRANCH, DestinationBinding
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UnavailableError
+from ledger.core.telemetry import log_notice
 from ledger.database.errors import (
     IntegrityError,
     LeaseHeldError,
@@ -55,6 +56,8 @@ _MAX_RESTART_DELAY = 300.0
 _MAX_RETRY_DELAY = 60.0
 _HANDOVER_POLLS = 5  # Ample time for another worker to claim, because the next attempt here refuses the plan.
 _MAX_LOGGED_FINDINGS = 3
+_NOTICES = {RunState.APPLIED: "is applied", RunState.PROPOSED: "is proposed", RunState.WAITING: "waits for approval"}
+"""The endings that are logged as a sentence at any log level."""
 _STARTING = "starting"
 
 _PERMANENT_ERRORS = (ConfigurationError, IntegrityError, LedgerPermissionError)
@@ -398,7 +401,9 @@ class _Supervisor:
         fields = {"run_id": outcome.run_id, "ending": outcome.ending}
         if outcome.findings:
             fields["findings"] = " ".join(finding.message for finding in outcome.findings[:_MAX_LOGGED_FINDINGS])
-        if outcome.state.is_complete or outcome.state in (RunState.OPEN, RunState.SUPERSEDED):
+        if outcome.run is not None and outcome.state in _NOTICES:
+            log_notice(f"Run {outcome.run_id} {_NOTICES[outcome.state]} ({outcome.run.title}).")
+        if outcome.state in (*_NOTICES, RunState.OPEN, RunState.SUPERSEDED):
             self._log.info("run ended", **fields)
         else:
             self._log.warning("run ended", **fields)

@@ -29,7 +29,6 @@ from ledger.app.settings import Settings, load_settings
 from ledger.app.sync.passes import Prompts, SyncResult, run_sync
 from ledger.audit.changes import ChangeFilter
 from ledger.audit.history import Blame, History
-from ledger.audit.lookup import parse_selector
 from ledger.core.errors import (
     ApplyLedgerError,
     ConfigurationError,
@@ -51,6 +50,7 @@ from ledger.infrahub.errors import DestinationReadError, IncompleteExtractionErr
 from ledger.lifecycle.approvals import Approval, Decision
 from ledger.lifecycle.run import Run
 from ledger.plan.errors import PlanArtifactError
+from ledger.plan.selectors import parse_selector
 from producers.errors import PlanningError, PlanRefusedError, SyncBusyError
 from producers.planner.request import PlanOptions
 from producers.planner.result import Plan

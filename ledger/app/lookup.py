@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Collection, Sequence
 from contextlib import suppress
@@ -28,6 +29,15 @@ MAX_SUGGESTIONS = 5
 _MAX_CANDIDATES = 1000
 """Number of committed runs that are searched for a close match."""
 
+_NAME_PART = re.compile(r"[A-Za-z0-9._-]{1,128}")
+
+
+class RunIndex(Protocol):
+    """A ledger, or a way to ask one."""
+
+    async def list_run_ids(self, ending: str, source: str | None) -> Sequence[str]:
+        """Return the IDs of a few committed runs that end so, the shortest first."""
+
 
 class _HasBinding(Protocol):
     @property
@@ -40,6 +50,41 @@ _Binding = TypeVar("_Binding", bound=_HasBinding)
 def parse_run_id(name: str) -> str:
     """Return the run ID in ``<sync-name>/<run-id>`` or ``<run-id>``."""
     return require_run_id(name.rsplit("/", 1)[-1])
+
+
+async def find_run(name: str, root: Path | None, index: RunIndex | None) -> str:
+    """Return ``<sync-name>/<ending>`` or ``<ending>`` with the whole ID of the one run that ends so.
+
+    A whole ID wins over longer ones. A name that fits no run is returned as it is, so that the use case can say where
+    it has looked.
+
+    Args:
+        name: What the user has typed.
+        root: The folder of the saved plans, if they count.
+        index: The committed runs, if there is a ledger.
+
+    Raises:
+        UsageError: Several runs have this ending.
+    """
+    sync, separator, ending = name.rpartition("/")
+    if not _NAME_PART.fullmatch(ending) or (separator and not _NAME_PART.fullmatch(sync)):
+        return name
+    run_ids = set() if root is None else _list_saved_run_ids(root, ending, sync)
+    if index is not None and ending not in run_ids:
+        run_ids.update(await index.list_run_ids(ending, sync or None))
+    if not run_ids or ending in run_ids:
+        return name
+    if len(run_ids) > 1:
+        examples = ", ".join(sorted(run_ids, reverse=True)[:MAX_SUGGESTIONS])
+        raise UsageError(
+            f"Several runs have an ID that ends with {ending!r}, such as {escape_text(examples)}.",
+            next_action="give a longer ending, or the whole ID",
+        )
+    return sync + separator + run_ids.pop()
+
+
+def _list_saved_run_ids(root: Path, ending: str, sync: str) -> set[str]:
+    return {path.parent.name for path in root.glob(f"{sync or '*'}/*{ending}/{PLAN_DIRECTORY}")}
 
 
 def find_run_directory(root: Path, name: str) -> Path:

@@ -27,6 +27,7 @@ from ledger.store.ledger import Ledger
 
 if TYPE_CHECKING:
     from ledger.app.context import Context
+    from ledger.app.settings import Settings
     from ledger.store.tokens import StoredToken, TokenQueries
 
 PREFIX = "alt_"
@@ -102,6 +103,15 @@ class Caller:
                 f"{self.principal} acts only for {', '.join(sorted(self.sources))}, and so may not {action}.",
                 next_action="use a token that is not bound to a source",
             )
+
+
+def advise_role(settings: Settings, *, read_only: bool = False) -> Role:
+    """Return the role with which a person can decide in the dashboard on all that waits under these settings."""
+    if read_only:
+        return Role.READER
+    has_approval_rule = any(destination.require_approval != "never" for destination in settings.destination)
+    has_deletes_to_approve = any(entry.prune and entry.approve_deletes for entry in settings.sync)
+    return Role.APPROVER if has_approval_rule or has_deletes_to_approve else Role.OPERATOR
 
 
 def redact_tokens(text: str) -> str:

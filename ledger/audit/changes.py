@@ -22,7 +22,7 @@ from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
 from ledger.audit.components import find_components
 from ledger.audit.history import ValueChange
 from ledger.audit.links import list_link_changes
-from ledger.audit.lookup import Identity, Notify, ObjectSelector, find_nodes, parse_selector, require_known_kind
+from ledger.audit.lookup import Notify, find_nodes, require_known_kind
 from ledger.audit.reasons import build_reason_pattern
 from ledger.core.errors import NotFoundError, TamperingError, UsageError
 from ledger.core.models import Position
@@ -37,6 +37,7 @@ from ledger.plan.coverage import EditAuthor, SourceEdit, select_source_edits
 from ledger.plan.describe import SENSITIVE, format_value, has_peers, mask_fields, mask_value
 from ledger.plan.masking import Maskable
 from ledger.plan.records import asserted_fields
+from ledger.plan.selectors import Identity, ObjectSelector, parse_selector
 from ledger.store.changes import WHOLE_LOG, ChangeKey, LoggedRun, Period, Selection
 from ledger.store.history import Action, Node, RecordedMerge
 from ledger.store.ledger import Ledger

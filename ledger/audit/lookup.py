@@ -3,23 +3,20 @@
 from __future__ import annotations
 
 import difflib
-import json
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
-from ledger.core.errors import NotFoundError, UsageError
+from ledger.core.errors import NotFoundError
 from ledger.core.text import with_close_match
-from ledger.plan.canonical import canonical_identity, object_key
+from ledger.plan.canonical import object_key
 from ledger.plan.describe import escape_name, format_name, format_object, is_reference, looks_secret
-from ledger.plan.errors import UnserializablePayloadValueError
+from ledger.plan.selectors import UNSTORABLE, Identity, ObjectSelector, has_fields, iter_leaves, match_name
 from ledger.store.history import NameMatch, Node, ValueMatch
 from ledger.store.ledger import Ledger
 
-Identity = Mapping[str, Any]
 Notify = Callable[[str], None]
 """A callback that shows a sentence to the user."""
 
@@ -30,8 +27,6 @@ _MAX_RENAMED_PEERS = 10
 _MAX_NAMES = 200
 _MAX_IDENTITIES = 5000
 _OBJECT_KEY = re.compile(r"[0-9a-f]{64}")
-_UNSTORABLE = re.compile(r"[\x00\ud800-\udfff]")
-"""The characters that PostgreSQL refuses in a text, and that no name can therefore contain."""
 
 
 class AmbiguousNameError(NotFoundError):
@@ -51,96 +46,6 @@ def _build_ambiguous_error(clause: str, candidates: Sequence[Node]) -> Ambiguous
     )
 
 
-@dataclass(frozen=True, slots=True)
-class ObjectSelector:
-    """How a user has named one object.
-
-    Attributes:
-        kind: The kind, if it was given.
-        name: A node id, a whole name, the last parts of a name, such as ``MX80`` for ``Juniper / MX80``, or a value.
-        identity: Some or all fields of an identity. ``site`` matches any value in the identity of a peer, and
-            ``site.name`` only its name.
-    """
-
-    kind: str | None = None
-    name: str = ""
-    identity: Identity = field(default_factory=dict)
-
-    def to_term(self) -> str:
-        """Return the text from which ``parse_selector`` gets the same name and identity."""
-        return self.name or json.dumps(canonical_identity(self.identity, kind=""), ensure_ascii=False)
-
-    def __str__(self) -> str:
-        return escape_name(self.name) if self.name else format_name(self.identity, kind=self.kind or "")
-
-
-def parse_selector(terms: Sequence[str | Identity]) -> ObjectSelector:
-    """Parse an optional kind, followed by a name, a node id, an identity or ``FIELD=VALUE`` pairs.
-
-    An identity is a mapping, or the text of a JSON object.
-
-    Raises:
-        UsageError: The terms have none of these forms.
-    """
-    if not terms or any(isinstance(term, str) and (not term or _UNSTORABLE.search(term)) for term in terms):
-        raise _build_usage_error("The name of the object is empty or has an invalid character.")
-    kind = None
-    if len(terms) > 1 and isinstance(terms[0], str) and "=" not in terms[0]:
-        kind, terms = terms[0], terms[1:]
-    first = terms[0]
-    if len(terms) > 1:
-        return ObjectSelector(kind, identity=_parse_pairs([str(term) for term in terms]))
-    if not isinstance(first, str):
-        return select_identity(kind, first)
-    if first.lstrip().startswith("{"):
-        return select_identity(kind, _parse_json(first))
-    # A name can contain "=" too, so keep both readings.
-    return ObjectSelector(kind, first, _parse_pairs([first]) if "=" in first[1:] else {})
-
-
-def select_identity(kind: str | None, identity: Any) -> ObjectSelector:
-    """Return the selector for a decoded identity, or raise ``UsageError``. ``{"id": ...}`` gives a node id."""
-    if not isinstance(identity, Mapping) or not identity:
-        raise _build_usage_error("The identity is not a JSON object with at least one field.")
-    _require_storable(identity)
-    if list(identity) == ["id"]:
-        return ObjectSelector(kind, name=str(identity["id"]))
-    return ObjectSelector(kind, identity=identity)
-
-
-def _parse_pairs(pairs: Sequence[str]) -> dict[str, Any]:
-    identity: dict[str, Any] = {}
-    for pair in pairs:
-        path, equals, text = pair.partition("=")
-        if not equals or not path or path in identity:
-            raise _build_usage_error(f"'{escape_name(pair)}' is not a new FIELD=VALUE pair.")
-        value = _parse_json(text)
-        identity[path] = value if is_reference(value) else text
-    _require_storable(identity)
-    return identity
-
-
-def _require_storable(identity: Identity) -> None:
-    """Refuse the values that no plan can contain. Call it after decoding, because a JSON escape can hide one."""
-    try:
-        canonical_identity(identity, kind="")
-    except UnserializablePayloadValueError:
-        raise _build_usage_error("The identity has an invalid character or value.") from None
-
-
-def _parse_json(text: str) -> Any:
-    try:
-        return json.loads(text)
-    except (ValueError, RecursionError):
-        return None
-
-
-def _build_usage_error(message: str) -> UsageError:
-    return UsageError(
-        message, next_action='name one object, such as `sw1`, `"Juniper / MX80"` or `DcimDevice name=sw1`'
-    )
-
-
 async def search_nodes(
     ledger: Ledger, text: str, *, kind: str | None = None, binding_id: int | None = None, limit: int = 20
 ) -> list[NameMatch]:
@@ -149,7 +54,7 @@ async def search_nodes(
     Case is ignored. Whole names come first, and deleted objects and former names come last among equals.
     """
     words = text.split()
-    if not words or _UNSTORABLE.search(text):
+    if not words or UNSTORABLE.search(text):
         return []
     binding_ids = None if binding_id is None else [binding_id]
     matches = await _match_id(ledger, binding_ids, kind, text.strip())
@@ -171,7 +76,7 @@ async def search_values(
 
     A field that a review would mask is never matched, so that a search cannot confirm a guessed secret (G12).
     """
-    if not text.strip() or _UNSTORABLE.search(text):
+    if not text.strip() or UNSTORABLE.search(text):
         return []
     secret_fields: set[str] = set()
     while True:
@@ -210,6 +115,16 @@ async def find_nodes(
         AmbiguousNameError: The selector fits different names, or is a value of different objects.
         NotFoundError: No object matches. The message suggests a similar kind or name.
     """
+    readings = selector.list_readings()
+    for reading in readings:
+        if nodes := await _find_by_name(ledger, binding_ids, reading):
+            return nodes
+    # A value can begin with a word that looks like a kind, as in "PowerEdge R640".
+    has_kind = len(readings) > 1 and readings[-1].kind in await ledger.list_node_kinds(binding_ids)
+    return await _find_by_value(ledger, binding_ids, readings[-1] if has_kind else selector, notify)
+
+
+async def _find_by_name(ledger: Ledger, binding_ids: Sequence[int], selector: ObjectSelector) -> list[Node]:
     kind, name, identity = selector.kind, selector.name, selector.identity
     id_matches = await _match_id(ledger, binding_ids, kind, name) if name else []
     if id_matches:
@@ -221,11 +136,9 @@ async def find_nodes(
         matches = await _match_name(ledger, binding_ids, kind, name)
     if not matches and identity:
         matches = await _match_through_renamed_peer(ledger, binding_ids, kind, identity)
-    if not matches:
-        return await _find_by_value(ledger, binding_ids, selector, notify)
 
     nodes = [match.node for match in _keep_first_per_node(matches)]
-    if not _share_one_name(matches):
+    if nodes and not _share_one_name(matches):
         raise _build_ambiguous_error(f"'{selector}' matches several objects", nodes)
     return nodes
 
@@ -286,7 +199,7 @@ async def require_known_kind(ledger: Ledger, binding_ids: Sequence[int], kind: s
 
 
 async def _match_id(ledger: Ledger, binding_ids: Sequence[int] | None, kind: str | None, key: str) -> list[NameMatch]:
-    if _UNSTORABLE.search(key):
+    if UNSTORABLE.search(key):
         return []
     nodes = await ledger.list_nodes(binding_ids, {key, key.lower()})
     if not nodes and _OBJECT_KEY.fullmatch(key):
@@ -296,13 +209,7 @@ async def _match_id(ledger: Ledger, binding_ids: Sequence[int] | None, kind: str
 
 
 async def _match_name(ledger: Ledger, binding_ids: Sequence[int], kind: str | None, name: str) -> list[NameMatch]:
-    """Return the names that equal ``name``, or else those that do so in another case, or else those that end so."""
-    matches = await ledger.match_names(binding_ids, kind, name_parts=[name], limit=_MAX_NAMES)
-    folded = name.casefold()
-    exact = [match for match in matches if match.name == name]
-    other_case = [match for match in matches if match.name.casefold() == folded]
-    last_parts = [match for match in matches if match.name.casefold().endswith(f" / {folded}")]
-    return exact or other_case or last_parts
+    return match_name(name, await ledger.match_names(binding_ids, kind, name_parts=[name], limit=_MAX_NAMES))
 
 
 async def _match_identity(
@@ -313,9 +220,9 @@ async def _match_identity(
         exact = await ledger.match_names(binding_ids, kind, key=object_key(kind, identity), limit=_MAX_NAMES)
         if exact:
             return exact
-    texts = [leaf for value in identity.values() for leaf in _iter_leaves(value)]
+    texts = [leaf for value in identity.values() for leaf in iter_leaves(value)]
     candidates = await ledger.match_names(binding_ids, kind, identity_values=texts, limit=_MAX_IDENTITIES)
-    return [match for match in candidates if _has_fields(match.identity, identity)]
+    return [match for match in candidates if has_fields(match.identity, identity)]
 
 
 async def _match_through_renamed_peer(
@@ -349,29 +256,6 @@ async def _list_aliases(ledger: Ledger, binding_ids: Sequence[int], value: Any) 
         for other in await ledger.list_node_names(match.node.binding_id, [match.node.key]):
             aliases.update(str(other.identity[name]) for name in fields if name in other.identity)
     return sorted(aliases - {value})
-
-
-def _has_fields(identity: Identity, wanted: Identity) -> bool:
-    for path, expected in wanted.items():
-        value: Any = identity
-        for name in path.split("."):
-            fields = value["identity"] if is_reference(value) else value
-            value = fields.get(name) if isinstance(fields, Mapping) else None
-        is_match = value == expected or expected in list(_iter_leaves(value))
-        if not is_match:
-            return False
-    return True
-
-
-def _iter_leaves(value: Any) -> Iterator[str]:
-    """Yield the values in a field of an identity as a user would type them, following references."""
-    if is_reference(value):
-        for inner in value["identity"].values():
-            yield from _iter_leaves(inner)
-    elif isinstance(value, str):
-        yield value
-    elif isinstance(value, int | float):
-        yield json.dumps(value)
 
 
 def _flatten(identity: Identity, prefix: str = "") -> Iterator[tuple[str, Any]]:

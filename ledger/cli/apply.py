@@ -23,6 +23,8 @@ from ledger.app.settings import Settings
 from ledger.cli.invocation import call_app, call_daily, create_stop_event, get_settings
 from ledger.cli.options import (
     APPLYING_SECTION,
+    OBJECT_FORMS,
+    RUN_HELP,
     SOURCE_SECTION,
     ActorOption,
     MovedConfigOption,
@@ -34,6 +36,7 @@ from ledger.cli.options import (
     WaitTimeoutOption,
     ask,
     build_unused_option_error,
+    expand_run,
     require_terminal,
     with_option_groups,
 )
@@ -215,7 +218,7 @@ def commit(
 def apply(
     context: typer.Context,
     *,
-    run: Annotated[str | None, typer.Argument(metavar="RUN", help="<sync-name>/<run-id>, or just the run ID.")] = None,
+    run: Annotated[str | None, typer.Argument(metavar="RUN", callback=expand_run, help=RUN_HELP)] = None,
     name: Annotated[
         str | None,
         typer.Option(
@@ -225,7 +228,11 @@ def apply(
     run_id: Annotated[
         str | None,
         typer.Option(
-            "--run-id", metavar="RUN_ID", help="The plan to apply, instead of RUN.", rich_help_panel=SOURCE_SECTION
+            "--run-id",
+            metavar="RUN_ID",
+            callback=expand_run,
+            help="The plan to apply, instead of RUN.",
+            rich_help_panel=SOURCE_SECTION,
         ),
     ] = None,
     expected_checksum: ChecksumOption = None,
@@ -394,7 +401,7 @@ def reject(
         typer.Option(
             "--only",
             metavar="OBJECT",
-            help="Reject only the change to this object, given as 'NAME', 'KIND NAME' or its id. Repeatable.",
+            help=f"Reject only the change to this object: {OBJECT_FORMS}. Repeatable.",
         ),
     ] = None,
     actor: ActorOption = None,

@@ -25,6 +25,7 @@ from ledger.audit.reasons import parse_reason
 from ledger.cli.exports import ExportOptions, check_export_options
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (
+    OBJECT_FORMS,
     BranchOption,
     OptionGroup,
     OutputOption,
@@ -55,11 +56,8 @@ from ledger.store.history import Node
 
 Result = TypeVar("Result", History, Blame)
 
-_OBJECT_HELP = (
-    'A present or former name, such as sw1 or "Juniper / MX80", a node id, FIELD=VALUE pairs, or a value such as a'
-    " serial number."
-)
-ObjectArgument = Annotated[list[str], typer.Argument(metavar="[KIND] NAME", help=_OBJECT_HELP)]
+_OBJECT_HELP = f"The object: {OBJECT_FORMS}. A former name, or a value such as a serial number, works too."
+ObjectArgument = Annotated[list[str], typer.Argument(metavar="OBJECT", help=_OBJECT_HELP)]
 AtOption = Annotated[
     str | None, typer.Option("--at", metavar="WHEN", help="Show the object as of an event position or a time.")
 ]
@@ -69,14 +67,16 @@ TERMINAL_ROWS = 40
 """The number of the latest changes that a table has at a terminal."""
 HISTORY_COLUMNS = ("position", "recorded_at", "outcome", "action", "source", "actor", "run_id", "reason", "changes")
 COMPONENT_COLUMNS = (*HISTORY_COLUMNS[:4], "component", *HISTORY_COLUMNS[4:])
+ATTEMPT_COLUMNS = ("outcome", "action", "component", "changes")
+"""The columns that remain under the heading of a run."""
 CHANGE_COLUMNS = ("time", "action", "kind", "name", "changes")
 BLAME_COLUMNS = ("field", "value", "owner", "position", "recorded_at", "source", "actor", "run_id", "reason")
 CLAIM_COLUMNS = ("field", "source", "says", "result")
 OPTIONAL_COLUMNS = ("in_doubt", "approver", "merged_at")
 """Columns that are shown only if a row has a value."""
-SPARE_COLUMNS = ("merged_at", "position", "source", "run_id", "action")
-"""Columns to drop on a narrow terminal. Actor, time and reason are always shown."""
-FOLDED_COLUMNS = ("component", "field", "value", "changes", "reason", "in_doubt")
+SPARE_COLUMNS = ("merged_at", "position", "source", "run_id")
+"""Columns that ``blame`` drops on a narrow terminal. Actor, time and reason are always shown."""
+FOLDED_COLUMNS = ("component", "field", "value", "changes", "reason", "in_doubt", "outcome")
 _NO_CHANGES = "No run has written anything that this selects."
 
 
@@ -127,7 +127,7 @@ def history(
     context: typer.Context,
     where: Annotated[ChangeFilter, OptionGroup(_build_filter)],
     export: ExportOptions,
-    terms: Annotated[list[str] | None, typer.Argument(metavar="[KIND] NAME", help=_OBJECT_HELP)] = None,
+    terms: Annotated[list[str] | None, typer.Argument(metavar="OBJECT", help=_OBJECT_HELP)] = None,
     url: UrlOption = None,
     branch: BranchOption = None,
     output: Annotated[
@@ -378,23 +378,35 @@ def _print_history(item: History) -> None:
 
 
 def _print_attempts(histories: Sequence[History], columns: Sequence[str]) -> list[HistoryEntry]:
-    """Print the entries of some objects as one table, and return those that it has. A terminal gets the latest."""
+    """Print the entries of some objects, and return those that are shown.
+
+    A pipe gets one table. A terminal gets the latest, under a heading for each run, because a row would be too wide.
+    """
     attempts = []
     for item in histories:
         attempts += [(entry, item.node) for entry in item.entries]
     attempts.sort(key=lambda attempt: (attempt[0].position, attempt[0].branch_position))
-    total = len(attempts)
-    if get_stdout().isatty():
-        attempts = attempts[::-1][:TERMINAL_ROWS]
+    if not get_stdout().isatty():
+        rows = [_describe_attempt(entry, node) for entry, node in attempts]
+        if rows:
+            print_long_table(rows, _add_optional_columns(rows, columns))
+        return [entry for entry, _ in attempts]
 
-    rows = []
-    for entry, node in attempts:
-        rows.append(_describe_entry(entry) | {"component": node.name, "changes": _format_changes(entry)})
-    if rows:
-        print_long_table(rows, _add_optional_columns(rows, columns), spare=SPARE_COLUMNS, folded=FOLDED_COLUMNS)
-    if len(rows) < total:
-        _print_how_to_see_all(f"{len(rows)} of {total:,} attempts")
-    return [entry for entry, _ in attempts]
+    latest = attempts[::-1][:TERMINAL_ROWS]
+    table_columns = [column for column in columns if column in ATTEMPT_COLUMNS]
+    for run_id, group in groupby(latest, lambda attempt: attempt[0].run_id):
+        own = list(group)
+        print_line("")
+        print_line(f"Run {run_id}", "bold")
+        print_line(_describe_origin(own[0][0]))
+        print_table([_describe_attempt(entry, node) for entry, node in own], table_columns, folded=FOLDED_COLUMNS)
+    if len(latest) < len(attempts):
+        _print_how_to_see_all(f"{len(latest)} of {len(attempts):,} attempts")
+    return [entry for entry, _ in latest]
+
+
+def _describe_attempt(entry: HistoryEntry, node: Node) -> dict[str, Any]:
+    return _describe_entry(entry) | {"component": node.name, "changes": _format_changes(entry)}
 
 
 def _print_blame(item: Blame) -> None:

@@ -11,9 +11,9 @@ import os
 import platform
 import shlex
 import sys
-import textwrap
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from importlib.metadata import version
+from itertools import chain
 from pathlib import Path
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Annotated, NamedTuple
@@ -21,9 +21,9 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 import typer
 from typer.core import TyperArgument, TyperCommand, TyperGroup
 from typer.exceptions import TyperException
-from typer.main import get_group
+from typer.main import get_command, get_group
 
-from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
+from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text, with_close_match
 
 if TYPE_CHECKING:
@@ -31,13 +31,6 @@ if TYPE_CHECKING:
 
 GC_THRESHOLDS = (200_000, 20, 50)
 """Thresholds of the garbage collector. With the defaults, rescanning a large plan takes most of the run time."""
-
-
-_EPILOG = "\b\nExit codes:\n" + "\n".join(
-    textwrap.fill(f"  {code.value:>3}  {meaning}", 76, subsequent_indent=" " * 7)
-    for code, meaning in EXIT_CODE_DESCRIPTIONS.items()
-)
-"""The leading ``\\b`` stops the help formatter from joining the lines."""
 
 
 class LazyCommand(NamedTuple):
@@ -53,11 +46,8 @@ SECTIONS = {
         LazyCommand("sync", "sync:sync", "Plan, ask for confirmation, and apply."),
         LazyCommand("status", "schedules:show_status", "Show the state of each sync, and what waits for a person."),
         LazyCommand("plan", "plan:plan", "Compare a source with its destination and save the changes."),
-        LazyCommand("diff", "plan:plan", "Another name for `plan`."),
         LazyCommand("show", "plan:show", "Review a saved plan."),
         LazyCommand("apply", "apply:apply", "Apply a reviewed plan and wait for the result."),
-        LazyCommand("commit", "apply:commit", "Queue a reviewed plan without waiting."),
-        LazyCommand("snapshot", "plan:snapshot", "Print the objects of a destination as a document."),
     ),
     "Manage runs": (
         LazyCommand("runs", "runs:runs", "List runs, or show one."),
@@ -69,38 +59,43 @@ SECTIONS = {
         LazyCommand("unfreeze", "freezes:unfreeze", "End a freeze."),
         LazyCommand("revert", "plan:revert", "Save the plan that undoes a run."),
         LazyCommand("resolve", "ownership:resolve", "Choose the value to use in a conflict."),
-        LazyCommand("ownership", "ownership:ownership", "Release or transfer everything that a source claims."),
     ),
     "Audit": (
         LazyCommand("history", "history:history", "Show what was written, by whom and why."),
         LazyCommand("blame", "history:blame", "Show which run last set each field of an object."),
         LazyCommand("conflicts", "ownership:conflicts", "List the fields on which sources disagree."),
         LazyCommand("drift", "ownership:drift", "List the values that were changed outside the ledger."),
-        LazyCommand("replay", "replay:replay", "Read the event log, or the state at a position."),
         LazyCommand("verify", "audit:verify", "Check that the ledger has not been altered."),
-        LazyCommand("checkpoint", "audit:checkpoint_commands", "Sign the state of the ledger, and manage the keys."),
-        LazyCommand("export", "audit:export", "Export the ledger for offline verification."),
     ),
-    "Run the service": (
+    "Set up and run the service": (
+        LazyCommand("init", "setup:init", "Write the configuration of a sync from its source and Infrahub."),
+        LazyCommand("doctor", "setup:doctor", "Check the destinations, the ledger and Kafka."),
         LazyCommand("work", "service:work", "Run scheduled syncs and apply committed plans."),
         LazyCommand("syncs", "schedules:syncs", "Show the state of each sync, or trigger or pause one."),
         LazyCommand("serve", "service:serve", "Serve the dashboard and the HTTP API."),
         LazyCommand("up", "service:up", "Run the database, a worker and the dashboard."),
-        LazyCommand("down", "service:down", "Stop the embedded database."),
-    ),
-    "Set up and maintain": (
-        LazyCommand("init", "setup:init", "Write the configuration of a sync from its source and Infrahub."),
-        LazyCommand("doctor", "setup:doctor", "Check the destinations, the ledger and Kafka."),
-        LazyCommand("migrate", "service:migrate", "Update the database schema."),
-        LazyCommand("rebuild", "audit:rebuild", "Rebuild the projections from the event log."),
-        LazyCommand("accept-loss", "losses:accept_loss", "Go on after the database has lost events."),
         LazyCommand("token", "service:token_commands", "Create, list and revoke API tokens."),
-        LazyCommand("kafka", "service:kafka_commands", "Create the Kafka topics."),
     ),
 }
-"""All commands, by section of the help."""
+"""The everyday commands, by section of the help."""
 
-COMMANDS = {entry.name: entry for entries in SECTIONS.values() for entry in entries}
+OTHER_COMMANDS = (
+    LazyCommand("diff", "plan:plan", "Another name for `plan`."),
+    LazyCommand("commit", "apply:commit", "Queue a reviewed plan without waiting."),
+    LazyCommand("snapshot", "plan:snapshot", "Print the objects of a destination as a document."),
+    LazyCommand("ownership", "ownership:ownership", "Release or transfer everything that a source claims."),
+    LazyCommand("replay", "replay:replay", "Read the event log, or the state at a position."),
+    LazyCommand("checkpoint", "audit:checkpoint_commands", "Sign the state of the ledger, and manage the keys."),
+    LazyCommand("export", "audit:export", "Export the ledger for offline verification."),
+    LazyCommand("down", "service:down", "Stop the embedded database."),
+    LazyCommand("migrate", "service:migrate", "Update the database schema."),
+    LazyCommand("rebuild", "audit:rebuild", "Rebuild the projections from the event log."),
+    LazyCommand("accept-loss", "losses:accept_loss", "Go on after the database has lost events."),
+    LazyCommand("kafka", "service:kafka_commands", "Create the Kafka topics."),
+)
+"""The commands that the help only names, so that it fits on a screen."""
+
+COMMANDS = {entry.name: entry for entries in (*SECTIONS.values(), OTHER_COMMANDS) for entry in entries}
 
 
 class SectionedCommand(TyperCommand):
@@ -166,15 +161,42 @@ class LazyGroup(TyperGroup):
             app.command(entry.name, cls=SectionedCommand)(target)
         command = get_group(app).commands[entry.name]
         command.short_help = entry.summary
-        _hide_argument_types(command)
+        for member in _walk_commands(command):
+            _hide_argument_types(member)
+            _add_verbose_option(member)
         return command
 
     def format_commands(self, ctx: Context, formatter: HelpFormatter) -> None:  # noqa: ARG002
         """Write the sections of the help."""
-        width = max(map(len, COMMANDS))
+        width = max(len(entry.name) for entry in chain(*SECTIONS.values()))
         for title, entries in SECTIONS.items():
             with formatter.section(title):
                 formatter.write_dl([(entry.name.ljust(width), entry.summary) for entry in entries])
+        with formatter.section("Other commands (see `apply-ledger COMMAND -h`)"):
+            formatter.write_text(", ".join(entry.name for entry in OTHER_COMMANDS))
+
+
+def _walk_commands(command: Command) -> Iterator[Command]:
+    yield command
+    if isinstance(command, TyperGroup):
+        for subcommand in command.commands.values():
+            yield from _walk_commands(subcommand)
+
+
+def _add_verbose_option(command: Command) -> None:
+    """Let a command accept ``--verbose`` for its log, unless it declares the option to print more itself."""
+    if any(parameter.name == "verbose" for parameter in command.params):
+        return
+    from ledger.cli.options import VerboseOption  # The main help does not need it.
+
+    def declare(verbose: bool = False) -> None: ...
+
+    declare.__annotations__["verbose"] = VerboseOption  # Typer builds options only from a function's signature.
+    app = typer.Typer(add_completion=False)
+    app.command()(declare)
+    [option] = get_command(app).params
+    option.expose_value = False
+    command.params.append(option)
 
 
 def _hide_argument_types(command: Command) -> None:
@@ -182,9 +204,6 @@ def _hide_argument_types(command: Command) -> None:
     for parameter in command.params:
         if isinstance(parameter, TyperArgument):
             parameter.display_type_rich = lambda ctx: None  # type: ignore[method-assign] # noqa: ARG005
-    if isinstance(command, TyperGroup):
-        for subcommand in command.commands.values():
-            _hide_argument_types(subcommand)
 
 
 def build_cli() -> typer.Typer:
@@ -196,8 +215,8 @@ def build_cli() -> typer.Typer:
         add_completion=True,
         rich_markup_mode=None,  # Rich's tables truncate option names at 80 columns.
         pretty_exceptions_enable=False,
-        help="Plan, review and apply changes to Infrahub from several sources, with a record of every operation.",
-        epilog=_EPILOG,
+        help="Plan, review and apply changes to Infrahub, and record every write.",
+        context_settings={"help_option_names": ["-h", "--help"]},
     )
     app.callback()(_store_global_options)
     return app
@@ -216,7 +235,7 @@ def _store_global_options(
         typer.Option(
             "--config",
             metavar="FILE",
-            help="Settings file. Default: ./apply-ledger.toml, then the user's.",
+            help="Settings file. Default: apply-ledger.toml.",
             show_default=False,
         ),
     ] = None,

@@ -14,11 +14,16 @@ from typing import Annotated, Any, TypeVar
 
 import typer
 
+from ledger.cli.invocation import call_app
 from ledger.cli.output import OutputFormat, stderr
 from ledger.core.errors import UsageError
+from ledger.plan.files import has_whole_run_id
 
 MAX_LIMIT = 1_000_000_000
 """The largest value of a ``--limit`` option, which must fit the database's integers."""
+
+OBJECT_FORMS = "NAME, 'KIND NAME', FIELD=VALUE pairs or a node id"
+"""The help's summary of ``ledger.plan.selectors``."""
 
 T = TypeVar("T")
 
@@ -77,11 +82,21 @@ def _combine_verbose(context: typer.Context, verbose: bool) -> bool:
     return bool(context.obj.verbose)
 
 
+def expand_run(context: typer.Context, name: str | None) -> str | None:
+    """Replace the ending of a run's ID in a parameter by the whole ID."""
+    if name is None or context.obj is None or has_whole_run_id(name):
+        return name
+    from ledger.app.backend import find_named_run  # Slow to import, and `status` does not need it.
+
+    return call_app(context, lambda app: find_named_run(app, name))
+
+
 VerboseOption = Annotated[
-    bool, typer.Option("--verbose", "-v", callback=_combine_verbose, help="Also show how plans and runs work.")
+    bool, typer.Option("--verbose", "-v", callback=_combine_verbose, is_eager=True, help="Show and log more detail.")
 ]
 OutputOption = Annotated[OutputFormat, typer.Option("--output", "-o", help="Format of the data on stdout.")]
-RunArgument = Annotated[str, typer.Argument(metavar="RUN", help="<sync-name>/<run-id>, or just the run ID.")]
+RUN_HELP = "The run's ID or a unique ending of it, with or without <sync-name>/ in front."
+RunArgument = Annotated[str, typer.Argument(metavar="RUN", callback=expand_run, help=RUN_HELP)]
 UrlOption = Annotated[str | None, typer.Option("--url", metavar="URL", help="Only the destination with this URL.")]
 BranchOption = Annotated[
     str | None, typer.Option("--branch", metavar="BRANCH", help="Only the destination with this branch.")

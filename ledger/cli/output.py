@@ -191,16 +191,14 @@ def print_table(
         stderr.print(f"too narrow for {', '.join(hidden)}; use a wider terminal or --output json", style="dim")
 
 
-def print_long_table(
-    rows: Sequence[Mapping[str, Any]], columns: Sequence[str], *, spare: Sequence[str] = (), folded: Sequence[str] = ()
-) -> None:
+def print_long_table(rows: Sequence[Mapping[str, Any]], columns: Sequence[str], *, folded: Sequence[str] = ()) -> None:
     """Print a table as :func:`print_table` does at a terminal, and with one whole line for each row elsewhere.
 
     Rich takes about a millisecond to lay out a row, which is too long for a file with all changes of a ledger.
     """
     stdout = get_stdout()
     if stdout.isatty():
-        print_table(rows, columns, spare=spare, folded=folded)
+        print_table(rows, columns, folded=folded)
         return
     widths = _measure_columns(rows, columns)
     headings = {column: _get_heading(column) for column in columns}

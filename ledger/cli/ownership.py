@@ -17,6 +17,7 @@ from ledger.app.reports.drift import DriftView
 from ledger.audit.claims import UNCONFIRMED_ADVICE
 from ledger.cli.invocation import call_app, call_daily, get_settings
 from ledger.cli.options import (
+    OBJECT_FORMS,
     ActorOption,
     BranchOption,
     OutputOption,
@@ -182,7 +183,7 @@ def _print_advice(found: Sequence[ConflictView], *, is_remote: bool) -> None:
 def resolve(
     context: typer.Context,
     objects: Annotated[
-        list[str], typer.Argument(metavar="OBJECT...", help="Objects with a conflict, as 'NAME', 'KIND NAME' or ids.")
+        list[str], typer.Argument(metavar="OBJECT...", help=f"Objects with a conflict, each as {OBJECT_FORMS}.")
     ],
     source: Annotated[str, typer.Option("--use", metavar="SOURCE", help="The source whose value is right.")],
     reason: Annotated[str, typer.Option("--reason", metavar="TEXT", help="Why. It is recorded permanently.")],

@@ -20,6 +20,7 @@ from ledger.app.planning.review import Review, review_plan
 from ledger.app.runs.execution import format_apply_command, format_run_arguments
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import (
+    OBJECT_FORMS,
     PLANNING_SECTION,
     SOURCE_SECTION,
     BranchOption,
@@ -30,6 +31,7 @@ from ledger.cli.options import (
     VerboseOption,
     allow_only,
     build_unused_option_error,
+    expand_run,
     with_option_groups,
 )
 from ledger.cli.output import (
@@ -231,7 +233,7 @@ class PlanFlags:
         typer.Option(
             "--only",
             metavar="KIND|OBJECT",
-            help="Only this kind, or this object given as 'NAME', 'KIND NAME' or its id, with its needs. Repeatable.",
+            help=f"Only this kind, or this object with its needs: {OBJECT_FORMS}. Repeatable.",
         ),
     ] = None
 
@@ -272,6 +274,7 @@ def plan(
         typer.Option(
             "--from-plan",
             metavar="RUN_ID",
+            callback=expand_run,
             help="Only show this saved plan, as `show` does.",
             rich_help_panel=PLANNING_SECTION,
         ),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
-from dataclasses import replace
 from typing import Annotated, Any, TypeVar
 
 import typer
@@ -14,12 +13,13 @@ from ledger.app.context import Context
 from ledger.app.reports import history as queries
 from ledger.app.reports.history import ChangeRecord, EventFilter, StateRecord
 from ledger.audit.bounds import Bound, parse_bound
-from ledger.audit.lookup import parse_selector
+from ledger.audit.changes import ChangeFilter
 from ledger.audit.records import event_to_dict
 from ledger.cli.exports import VERIFY_OPTIONS, ExportOptions, check_export_options
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (
     MAX_LIMIT,
+    OBJECT_FORMS,
     BranchOption,
     OutputOption,
     UrlOption,
@@ -60,7 +60,7 @@ KindOption = Annotated[
 ]
 IdentityOption = Annotated[
     list[str] | None,
-    typer.Option("--identity", metavar="NAME", help="Only this object: its name, node id or a FIELD=VALUE pair."),
+    typer.Option("--identity", metavar="OBJECT", help=f"Only this object: {OBJECT_FORMS}."),
 ]
 AfterOption = Annotated[
     int, typer.Option("--after", metavar="POSITION", min=0, help="Only the events after this position.")
@@ -107,7 +107,7 @@ def replay(
     _check_replay_options(context)
     check_export_options(context, export, url, branch)
     as_of = _parse_upper_bound(at, "--at")
-    selector = replace(parse_selector(identity), kind=kind) if identity else None
+    selector = ChangeFilter(kind=kind).with_object(identity).selector if identity else None
 
     async def write(app: Context) -> None:
         if diff is not None:

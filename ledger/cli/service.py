@@ -306,7 +306,8 @@ async def _run_server(
         elif settings.oidc is not None:
             reporter.info(f"People sign in at {settings.dashboard_url}/login, through {settings.oidc.issuer}.")
         else:
-            reporter.info("Log in with a token. To create one, run `apply-ledger token create NAME --role operator`.")
+            role = tokens.advise_role(settings, read_only=read_only)
+            reporter.info(f"Log in with a token. To create one, run `apply-ledger token create NAME --role {role}`.")
         reporter.info("Press Ctrl-C to stop.")
         await serve_until(stop, web_app, listener, shutdown_timeout=5, certificate=tls)
 
@@ -315,8 +316,8 @@ async def _run_server(
 def create_token(
     context: typer.Context,
     name: Annotated[str, typer.Argument(metavar="NAME", help="The person or program that will use the token.")],
-    role: Annotated[
-        Role,
+    roles: Annotated[
+        list[Role],
         typer.Option(
             "--role",
             help="reader: view runs; auditor: also events; operator: commit; approver: approve; trigger: webhooks.",
@@ -335,6 +336,12 @@ def create_token(
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Create a token for the HTTP API and print it. Only its digest is stored."""
+    if len(roles) > 1:
+        raise UsageError(
+            "A token has one role, but --role is given several times.",
+            next_action="create a token with a name of its own for each role",
+        )
+    [role] = roles
     actor = get_current_user()
     token = call_app(
         context, lambda app: tokens.create_token(app, name, role, days=days, sources=sources or (), actor=actor)
@@ -367,7 +374,7 @@ def list_tokens(context: typer.Context, output: OutputOption = OutputFormat.TABL
         print_table(_list_token_actions(stored), columns, spare=("token_id",))
     if not rows:
         stderr.print("There are no tokens.")
-        print_next("apply-ledger token create NAME --role reader")
+        print_next(f"apply-ledger token create NAME --role {tokens.advise_role(get_settings(context))}")
 
 
 def _describe_token(token: StoredToken) -> dict[str, object]:

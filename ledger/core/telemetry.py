@@ -32,17 +32,19 @@ def configure_logging(level: LogLevel, *, structured: bool = True) -> None:
     messages of a command.
     """
     renderer: structlog.typing.Processor = structlog.processors.JSONRenderer()
+    time_format = "iso"
     if not structured:
         renderer = _render_plain
     elif sys.stderr.isatty():
         # The default exception formatter prints local variables, which include tokens (G12).
         renderer = structlog.dev.ConsoleRenderer(
-            colors="NO_COLOR" not in os.environ, exception_formatter=structlog.dev.plain_traceback
+            colors="NO_COLOR" not in os.environ, pad_level=False, exception_formatter=structlog.dev.plain_traceback
         )
+        time_format = "%Y-%m-%dT%H:%M:%SZ"
     processors: list[structlog.typing.Processor] = [
         structlog.contextvars.merge_contextvars,
         structlog.processors.add_log_level,
-        structlog.processors.TimeStamper(fmt="iso", utc=True),
+        structlog.processors.TimeStamper(fmt=time_format, utc=True),
         structlog.processors.format_exc_info,
     ]
     formatter = structlog.stdlib.ProcessorFormatter(

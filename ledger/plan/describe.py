@@ -181,11 +181,6 @@ def quote_object(kind: str, name: str) -> str:
     return f"{escape_name(kind)} {_quote(name)}"
 
 
-def list_spellings(kind: str, name: str) -> list[str]:
-    """Return the ways in which ``--only`` names an object, besides its id."""
-    return [name, f"{kind} {name}", quote_object(kind, name)]
-
-
 def format_objects(
     objects: Iterable[tuple[str, Mapping[str, Any]]], *, secrets: SecretFields | None = None
 ) -> list[str]:

@@ -55,6 +55,11 @@ def generate_run_id(now: datetime) -> str:
     return f"{now.astimezone(UTC):%Y%m%dT%H%M}-{secrets.token_hex(4)}"
 
 
+def has_whole_run_id(name: str) -> bool:
+    """Return whether a run's name has an id as :func:`generate_run_id` makes them, and so is no ending of another."""
+    return re.fullmatch(r"(.*/)?\d{8}T\d{4}-[0-9a-f]{8}", name) is not None
+
+
 def require_run_id(run_id: str) -> str:
     """Validate a run id and return it.
 

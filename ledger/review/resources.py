@@ -5,7 +5,8 @@ With ``detail``, a list is complete and shows fields. Without it, a list ends af
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+import heapq
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import Any
@@ -52,6 +53,7 @@ BRANCH_AGNOSTIC_WARNING = (
 SUMMARY_LIMIT = 20
 
 _EXCERPT_STYLES = {"+": "green", "-": "red", "@": "cyan"}
+_MAX_EXAMPLES = 3
 _MAX_GROUP_EXCERPT_LINES = 6
 _MAX_REASON_LENGTH = 400
 _CONFLICT_HEADINGS: Mapping[ConflictStatus, tuple[str, str]] = {
@@ -67,19 +69,28 @@ _MAX_HOLD_TEXT_LENGTH = 1000
 
 
 def print_writes(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
-    """Print the creates and the updates with their fields if they are few, and otherwise their numbers by kind."""
+    """Print the creates and the updates with their fields if they are few, and otherwise a line for each kind."""
     for action in ("create", "update"):
         writes = [resource for resource in resources if resource.action == action]
         if len(writes) > SUMMARY_LIMIT and not detail:
-            counts = Counter(resource.kind for resource in writes)
-            for kind, count in sorted(counts.items()):
-                printer.add_line(Text(f"{SIGNS[action]} {count:,} {escape_name(kind)}", style=STYLES[action]))
+            by_kind = defaultdict(list)
+            for resource in writes:
+                by_kind[resource.kind].append(resource)
+            for kind, members in sorted(by_kind.items()):
+                text = Text(f"{SIGNS[action]} {len(members):,} {escape_name(kind)}", style=STYLES[action])
+                printer.add_line(Text.assemble(text, f": {_format_examples(members)}"))
         else:
             for resource in sorted(writes, key=lambda item: (item.kind, _get_name_order(item))):
                 _print_write(printer, resource)
         if writes:
             printer.add_blank()
     print_change_groups(printer, resources)
+
+
+def _format_examples(resources: Sequence[Resource]) -> str:
+    names = heapq.nsmallest(_MAX_EXAMPLES, (format_name(item.identity) for item in resources), key=split_numbers)
+    others = len(resources) - len(names)
+    return ", ".join(names) + (f" and {others:,} more" if others else "")
 
 
 def _print_write(printer: Printer, resource: Resource) -> None:

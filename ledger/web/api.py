@@ -57,6 +57,7 @@ from ledger.lifecycle.freezes import Freeze
 from ledger.lifecycle.run import OutcomeName, Run, RunStatus, RunSummary
 from ledger.plan.canonical import parse_json
 from ledger.plan.masking import mask_result
+from ledger.plan.selectors import parse_selector, select_identity
 from ledger.store.history import END_OF_LOG, Node
 from ledger.store.inbox import RefusedMessage, RunCommand
 from ledger.store.runs import Operation, OperationFilter, RunFilter
@@ -181,6 +182,13 @@ class RunsQuery(BindingRunsQuery):
     count: bool = Field(default=False, description="Also return `total`.")
 
 
+class RunIdsQuery(ApiQuery):
+    """The ending of a run's ID."""
+
+    ending: str = Field(pattern=r"^[A-Za-z0-9._-]{1,128}$")
+    source: SourceName | None = None
+
+
 class OperationsQuery(Pagination):
     """Filters for the operations of a run."""
 
@@ -232,6 +240,12 @@ async def list_runs(service: Service, caller: CurrentCaller, query: Annotated[Ru
     runs = [add_review_url(service.settings, run) for run in page.items]
     total = await service.ledger.count_runs() if query.count else None
     return RunPage(items=runs, next=page.next, total=total)
+
+
+@_runs.get("/run-ids")
+async def list_run_ids(service: Service, query: Annotated[RunIdsQuery, Query()]) -> list[str]:
+    """Return up to five IDs of runs that have an ending. The commands use this to accept a short ID."""
+    return await service.ledger.list_run_ids(query.ending, query.source)
 
 
 @_runs.get("/bindings/{binding_id}/runs")
@@ -403,7 +417,7 @@ async def find_objects(service: Service, notices: Notices, query: Annotated[Obje
     # This comes before any search, so that an unknown binding gives 404 in each.
     rows = await ledger.list_bindings() if query.binding is None else [await service.get_binding_row(query.binding)]
     if query.object is not None:
-        selector = lookup.parse_selector([query.kind, query.object] if query.kind else [query.object])
+        selector = parse_selector([query.kind, query.object] if query.kind else [query.object])
         return await lookup.find_nodes(ledger, query.among or [row.id for row in rows], selector, notices.info)
     if query.name is not None:
         matches = await lookup.search_nodes(
@@ -417,7 +431,7 @@ async def find_objects(service: Service, notices: Notices, query: Annotated[Obje
         nodes += [match.node for match in values if match.node not in nodes]
         return nodes[: query.limit]
 
-    selector = lookup.select_identity(query.kind, _parse_identity(str(query.identity)))
+    selector = select_identity(query.kind, _parse_identity(str(query.identity)))
     try:
         nodes = await lookup.find_nodes(ledger, [row.id for row in rows], selector)
     except lookup.AmbiguousNameError as error:

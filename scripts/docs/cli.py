@@ -22,7 +22,6 @@ _HEADER = (
 def render() -> str:
     """Return the page as Markdown."""
     program = get_command(build_cli())
-    program.epilog = None  # Exit codes have their own page.
     text = get_docs_for_click(obj=program, ctx=typer.Context(program, info_name="apply-ledger"), name="apply-ledger")
     body = text.split("\n", 1)[1]  # Drop Typer's title.
     body = re.sub(r"[ \t]+$", "", body.replace("\b\n", ""), flags=re.MULTILINE)

@@ -45,6 +45,14 @@ select body from ledger.inbox where binding_id = $1 and run_id = $2 and kind = '
 -- name: bindings_of_run
 select binding_id from ledger.inbox where run_id = $1 and kind = 'commit' order by binding_id;
 
+-- name: run_ids_with_ending
+-- The committed runs whose ID ends with $1, of the source $2 or of any. An ID that equals $1 comes first.
+select run_id from ledger.inbox
+where kind = 'commit' and right(run_id, length($1)) = $1 and ($2::text is null or source = $2)
+group by run_id
+order by length(run_id), run_id desc
+limit 5;
+
 -- name: interrupted_runs
 -- The fields of InterruptedRun for the server $1 and its branch $2, or all branches, from $4 ago until $3 ago. A delivered
 -- run is listed under the default branch, where it has failed. $5 is the writer as a principal.

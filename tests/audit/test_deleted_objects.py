@@ -14,7 +14,7 @@ import pytest
 from rich.console import Console
 
 from ledger.audit.history import Blame, History, get_blame, get_history
-from ledger.audit.lookup import find_nodes, parse_selector
+from ledger.audit.lookup import find_nodes
 from ledger.audit.state import list_state_changes, list_states
 from ledger.core.schema import parse_schema
 from ledger.events.commit import Policy
@@ -24,6 +24,7 @@ from ledger.infrahub.reader import open_reader
 from ledger.plan import read_saved_plan
 from ledger.plan.model import PlannedOperation
 from ledger.plan.records import encode_old_and_new
+from ledger.plan.selectors import parse_selector
 from ledger.review.document import build_review_document
 from ledger.review.render import render_review
 from ledger.store.ledger import Ledger

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from ledger.audit.history import Blame, History, get_blame, get_history
-from ledger.audit.lookup import find_nodes, parse_selector
+from ledger.audit.lookup import find_nodes
 from ledger.audit.state import list_states
+from ledger.plan.selectors import parse_selector
 from ledger.store.history import END_OF_LOG, Node
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_scenario import CREATED, DELETED, make_covered_plan, tag

@@ -11,10 +11,11 @@ from unittest.mock import AsyncMock
 import pytest
 
 from ledger.audit.history import get_blame, get_history
-from ledger.audit.lookup import AmbiguousNameError, find_nodes, get_node, parse_selector, search_nodes
+from ledger.audit.lookup import AmbiguousNameError, find_nodes, get_node, search_nodes
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.plan.canonical import object_key
 from ledger.plan.model import PlannedOperation
+from ledger.plan.selectors import parse_selector
 from ledger.store.history import Node
 from ledger.store.ledger import Ledger
 from tests.support.harness.cli import CommandLine

@@ -10,11 +10,11 @@ import pytest
 from ledger.app.context import LogReporter
 from ledger.app.reports.history import SelectedHistory, resolve_history
 from ledger.audit.changes import ChangeFilter
-from ledger.audit.lookup import parse_selector
 from ledger.audit.reasons import parse_reason
 from ledger.core.errors import UsageError
 from ledger.core.principal import Principal
 from ledger.events.catalog import EventKind
+from ledger.plan.selectors import parse_selector
 from ledger.store.ledger import Ledger
 from tests.sql.test_reference import QUERIES
 from tests.support.ledgers.audit_scenario import commit, make_covered_plan, tag

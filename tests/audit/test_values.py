@@ -8,8 +8,9 @@ from collections.abc import AsyncIterator, Iterator
 import pytest
 
 from ledger.audit import lookup
-from ledger.audit.lookup import AmbiguousNameError, find_nodes, parse_selector, search_values
+from ledger.audit.lookup import AmbiguousNameError, find_nodes, search_values
 from ledger.core.errors import NotFoundError
+from ledger.plan.selectors import parse_selector
 from ledger.store.ledger import Ledger
 from tests.projections.tags import Tags, claim, delete_tags
 from tests.support.ledgers.audit_scenario import changed_tag, tag

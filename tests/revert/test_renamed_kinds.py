@@ -13,12 +13,13 @@ import pytest
 
 from ledger.app.reports.drift import find_drift
 from ledger.audit.history import get_blame
-from ledger.audit.lookup import find_nodes, parse_selector
+from ledger.audit.lookup import find_nodes
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.core.schema import parse_schema
 from ledger.events.catalog import ApprovalRules, Precedence, SchemaRecorded
 from ledger.events.commit import Policy
 from ledger.ownership.field_history import FieldHistory
+from ledger.plan.selectors import parse_selector
 from producers.planner.result import Plan
 from tests.revert.lab import RevertLab
 from tests.support.harness.lab import NODES, REFERENCES, SCHEMA, Inventory, Lab, is_settled

@@ -12,9 +12,10 @@ import pytest
 from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.tokens import Role
 from ledger.audit.history import get_blame, get_history
-from ledger.audit.lookup import find_nodes, get_node, select_identity
+from ledger.audit.lookup import find_nodes, get_node
 from ledger.audit.state import list_states
 from ledger.plan.model import PlannedOperation
+from ledger.plan.selectors import select_identity
 from ledger.store.ledger import Ledger
 from tests.support.harness.real_writer import TOKEN, RealWriter
 from tests.support.plans.committed import commit_of, cover, in_order, save

@@ -10,7 +10,8 @@ from __future__ import annotations
 
 from ledger.app.backend.interface import Backend
 from ledger.app.backend.local import LocalBackend
-from ledger.app.context import Context
+from ledger.app.context import Context, ledger_exists
+from ledger.app.lookup import find_run
 
 
 def get_backend(context: Context) -> Backend:
@@ -20,3 +21,10 @@ def get_backend(context: Context) -> Backend:
     from ledger.app.backend.remote import RemoteBackend  # Its message types are slow to build.
 
     return RemoteBackend(context)
+
+
+async def find_named_run(context: Context, name: str) -> str:
+    """Return what ``find_run`` finds among this host's plans and the ledger's runs. This creates no ledger."""
+    settings = context.settings
+    has_ledger = settings.server is not None or ledger_exists(settings)
+    return await find_run(name, settings.cache_dir, get_backend(context) if has_ledger else None)

@@ -160,6 +160,9 @@ class Backend(Protocol):
     async def get_run(self, run: str) -> Run:
         """Return a committed run, or the latest one of a plan that has several. Raise ``NotFoundError`` if none."""
 
+    async def list_run_ids(self, ending: str, source: str | None) -> Sequence[str]:
+        """Return the IDs of a few committed runs that end so, the shortest first."""
+
     # The rest of a pass
 
     async def adds_to_baseline(self, binding: DestinationBinding, source: str, manifest: PlanManifest) -> bool:

@@ -204,6 +204,10 @@ class LocalBackend:
     async def get_run(self, run: str) -> Run:
         return await get_run(self.context, run)
 
+    async def list_run_ids(self, ending: str, source: str | None) -> Sequence[str]:
+        ledger = await self.context.get_existing_ledger()
+        return await ledger.list_run_ids(ending, source)
+
     async def adds_to_baseline(self, binding: DestinationBinding, source: str, manifest: PlanManifest) -> bool:
         ledger = await self.context.get_ledger()
         row = await ledger.get_binding(binding)

@@ -26,11 +26,11 @@ if TYPE_CHECKING:
     from ledger.audit.bounds import Bound
     from ledger.audit.changes import ChangeFilter
     from ledger.audit.history import Blame
-    from ledger.audit.lookup import Identity
     from ledger.events.commit import PolicyChanges
     from ledger.lifecycle.approvals import Approval, Decision
     from ledger.lifecycle.freezes import Freeze
     from ledger.lifecycle.run import Run
+    from ledger.plan.selectors import Identity
     from ledger.store.syncs import SyncStatus
     from producers.planner.result import Plan
 

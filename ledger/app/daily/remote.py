@@ -39,7 +39,6 @@ from ledger.app.runs.submit import Receipt, validate_reason
 from ledger.audit.bounds import Bound
 from ledger.audit.changes import PAGE_SIZE, ChangeFilter, FieldChange
 from ledger.audit.history import Blame, History
-from ledger.audit.lookup import Identity, ObjectSelector, parse_selector
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.core.models import MAX_PAGE_SIZE, Page
@@ -47,6 +46,7 @@ from ledger.events.commit import PolicyChanges, SourceName
 from ledger.lifecycle.approvals import Approval, Decision
 from ledger.lifecycle.freezes import Freeze
 from ledger.lifecycle.run import Run
+from ledger.plan.selectors import Identity, ObjectSelector, parse_selector
 from ledger.store.history import Node
 from ledger.store.syncs import SyncStatus
 from producers.planner.result import Plan

@@ -6,7 +6,6 @@ needs only the claims in the ledger. :mod:`ledger.app.reports.drift` compares th
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Self
 
@@ -18,14 +17,14 @@ from ledger.app.runs.branches import try_noticing_endings
 from ledger.audit.claims import describe_claims, read_claimed_nodes
 from ledger.core.errors import UsageError
 from ledger.core.models import Position
-from ledger.core.text import with_close_match
 from ledger.database.log import BindingRow
 from ledger.lifecycle.proposals import BRANCH_PREFIX
 from ledger.ownership.precedence import format_precedence_lines
 from ledger.ownership.rules import ConflictStatus
-from ledger.plan.describe import format_name, list_spellings, mask_identity
+from ledger.plan.describe import format_name, mask_identity
 from ledger.plan.masking import Maskable
 from ledger.plan.model import NODE_ID
+from ledger.plan.selectors import ObjectIndex, join_terms
 from ledger.store.history import Node
 from ledger.store.ledger import Ledger
 
@@ -138,22 +137,22 @@ def select_conflicts(
     Raises:
         UsageError: A name matches no such conflict, or several objects, fields or destinations.
     """
-    by_name: dict[str, list[ConflictView]] = defaultdict(list)
+    index = ObjectIndex[ConflictView]()
     for item in found:
-        for spelling in {item.node_id, *list_spellings(item.kind, item.name)}:
-            by_name[spelling].append(item)
+        index.add(item, kind=item.kind, name=item.name, identity=item.identity, object_id=item.node_id)
 
     selected = []
-    for name in names:
-        if name not in by_name:
-            raise UsageError(f"No object named {with_close_match(name, by_name)} has a conflict.", next_action=_LIST)
+    for name in join_terms(names, {item.kind for item in found}):
+        named = index.find(name)
+        if not named:
+            raise UsageError(f"No object named {index.quote_with_close_match(name)} has a conflict.", next_action=_LIST)
         # The branch of a proposal shows the same conflict as it will be after the merge.
-        matches = [item for item in by_name[name] if not item.branch.startswith(BRANCH_PREFIX)] or by_name[name]
+        matches = [item for item in named if not item.branch.startswith(BRANCH_PREFIX)] or named
         node_ids = sorted({item.node_id for item in matches})
         if len(node_ids) > 1:
             raise UsageError(
                 f"Several objects named {name!r} have conflicts.",
-                next_action=f"add the kind to the name, or use one of these ids: {', '.join(node_ids)}",
+                next_action=f"give the kind and the whole name, or use one of these ids: {', '.join(node_ids)}",
             )
         wanted = _select_fields(name, matches, fields, source)
         selected += [item for item in matches if item.field in wanted]

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, Protocol
 
 from ledger.app.context import Context, Reporter
 from ledger.app.lookup import (
+    find_run,
     find_run_binding,
     parse_run_id,
     require_one_binding,
@@ -28,7 +29,7 @@ from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, list_cha
 from ledger.audit.components import find_components
 from ledger.audit.evidence import get_export_end
 from ledger.audit.history import Blame, History, HistoryEntry, get_blame, get_history, list_histories
-from ledger.audit.lookup import Identity, ObjectSelector, find_nodes, parse_selector, require_known_kind
+from ledger.audit.lookup import find_nodes, require_known_kind
 from ledger.audit.report import stream_report
 from ledger.audit.state import ObjectState, StateChange, get_state, list_state_changes, list_states
 from ledger.audit.verify import VerifyReport
@@ -36,6 +37,7 @@ from ledger.core.text import format_count
 from ledger.database.log import BindingRow
 from ledger.events.catalog import StoredEvent
 from ledger.plan.coverage import select_source_edits
+from ledger.plan.selectors import Identity, ObjectSelector, parse_selector
 from ledger.store.changes import Selection
 from ledger.store.history import Node, Order
 from ledger.store.ledger import Ledger
@@ -326,10 +328,11 @@ async def replay(
         NotFoundError: The run or the object is not in the ledger.
     """
     where = where or EventFilter()
-    run_id = None if where.run is None else parse_run_id(where.run)
     async with _open_origin(context, export, url, branch, start=where.start, end=where.end) as origin:
         ledger = origin.ledger
-        if run_id is not None:
+        run_id = None
+        if where.run is not None:
+            run_id = parse_run_id(await find_run(where.run, None, ledger))
             await find_run_binding(ledger, run_id)  # Raises if the run is unknown.
         rows = await select_bindings(ledger, origin.url, origin.branch)
         nodes = await _find_nodes(context, ledger, rows, where.selector) if where.selector else []

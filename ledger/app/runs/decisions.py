@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections import defaultdict
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 
@@ -27,15 +26,16 @@ from ledger.app.runs.submit import (
 from ledger.app.tokens import parse_token_id
 from ledger.core.errors import ConflictError, UsageError
 from ledger.core.principal import Principal
-from ledger.core.text import format_duration, shorten_text, with_close_match
+from ledger.core.text import format_duration, shorten_text
 from ledger.database.errors import CommandRefusedError, DecisionForbiddenError
 from ledger.database.log import BindingRow
 from ledger.events.catalog import EventKind
 from ledger.lifecycle.approvals import Approval, Decision
 from ledger.plan.changes import Change
-from ledger.plan.describe import format_name, format_object, list_spellings
+from ledger.plan.describe import format_name
 from ledger.plan.ids import TargetId
 from ledger.plan.read import PlanArtifact
+from ledger.plan.selectors import ObjectIndex
 from ledger.store.ledger import Ledger
 
 MAX_DECISION_REASON = 4096
@@ -184,21 +184,20 @@ def select_approver_token(context: Context, token: SecretStr | None) -> SecretSt
 
 def _resolve_names(names: Sequence[str], plan: PlanArtifact, run: str) -> list[TargetId]:
     """Return the target of the one change that each name stands for."""
-    changes_by_name: dict[str, list[Change]] = defaultdict(list)
+    index = ObjectIndex[Change]()
     for change in plan.content.changes:
         named = change.merge_operations() if change.operation else change.loss
         if named is None:
             continue
-        label = format_object(change.kind, named.identity)
-        for spelling in {change.target, label, *list_spellings(change.kind, format_name(named.identity))}:
-            changes_by_name[spelling].append(change)
+        name = format_name(named.identity)
+        index.add(change, kind=change.kind, name=name, identity=named.identity, object_id=change.target)
 
     targets = []
     for name in names:
-        matches = changes_by_name.get(name, [])
+        matches = index.find(name)
         if not matches:
             raise UsageError(
-                f"The plan changes no object named {with_close_match(name, changes_by_name)}.",
+                f"The plan changes no object named {index.quote_with_close_match(name)}.",
                 next_action=f"use a name or an id from `apply-ledger show {run}`; "
                 "an object in a cascade goes with the one whose delete removes it",
             )

@@ -10,13 +10,14 @@ import structlog
 from fastapi import APIRouter, Depends, Form, Query, Request
 from starlette.responses import RedirectResponse, Response
 
-from ledger.app.tokens import generate_token
+from ledger.app.tokens import advise_role, generate_token
 from ledger.core.errors import ForbiddenError, NotFoundError, UnavailableError
 from ledger.store.tokens import TokenQueries
 from ledger.web.auth import CSRF_CHECK, authenticate_page, get_authenticator
 from ledger.web.dashboard.rendering import render, sanitize_local_url
 from ledger.web.oidc import CALLBACK_PATH, OidcClient
 from ledger.web.problems import UnauthenticatedError
+from ledger.web.service import get_service
 
 _ATTEMPT_SECONDS = 15 * 60
 """How long a person may take at the identity provider."""
@@ -119,6 +120,7 @@ def _render_failure(request: Request, next_url: str, error: ForbiddenError | Una
 
 
 def _render_form(request: Request, next_url: str, *, status: int = 200, problem: str = "") -> Response:
+    service = get_service(request)
     return render(
         request,
         "login.html",
@@ -126,6 +128,7 @@ def _render_form(request: Request, next_url: str, *, status: int = 200, problem:
         status=status,
         next_url=next_url,
         problem=problem,
+        advised_role=advise_role(service.settings, read_only=service.commands is None),
         has_provider=request.app.state.sign_in is not None,
         seconds=get_authenticator(request).session_seconds,
     )

@@ -1,6 +1,6 @@
 """Find the objects that a user names with ``--only``.
 
-A *term* is the name of an object, such as ``sw1 / eth0``, its kind and name, such as ``DcimDevice sw1``, or a node id.
+A *term* names an object in one of the forms of ``ledger.plan.selectors``, such as ``sw1 / eth0`` or ``DcimDevice sw1``.
 It is looked up among the rows of the source, including the invalid and the filtered ones, and among the nodes.
 
 The result must lead to the object's line in the plan, even if the object has neither a node nor a valid name. Lines are
@@ -13,15 +13,15 @@ therefore recognised by their *line key*, which is the first of these that an ob
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ledger.core.errors import UsageError
 from ledger.core.text import escape_text, shorten_text
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.coverage import CoverageLine
-from ledger.plan.describe import format_name, list_spellings
+from ledger.plan.describe import format_name
+from ledger.plan.selectors import Identity, ObjectIndex, ObjectSelector
 from producers.planner.coverage import SOURCE_ID, get_source_id
 from producers.planner.extract.exclusions import ExcludedRow
 from producers.planner.extract.records import UNKNOWN_PART, SourceRecord
@@ -36,6 +36,7 @@ class NamedObject:
 
     Attributes:
         name: As ``format_name`` gives it. ``UNKNOWN_PART`` stands for a parent whose name cannot be told.
+        identity: The fields of that name. It is empty if they are not known.
         node_id: Its node, if it has one.
         create_id: The id of its create, if it has a row with a name but no node.
         record: Its row, if the mapping selects one.
@@ -44,6 +45,7 @@ class NamedObject:
 
     kind: str
     name: str
+    identity: Identity = field(default_factory=dict)
     node_id: str | None = None
     create_id: str | None = None
     record: SourceRecord | None = None
@@ -90,25 +92,15 @@ def find_named_objects(
     """
     if not terms:
         return {}
-    by_spelling: dict[str, list[NamedObject]] = defaultdict(list)  # By full name, with or without the kind, and by id.
-    by_last_part: dict[str, list[NamedObject]] = defaultdict(list)
+    index = ObjectIndex[NamedObject](context.schema.concrete_kinds)
+    incomplete = []
     for item in iter_objects(context, matches):
-        for spelling in {*list_spellings(item.kind, item.name), item.primary_line_key}:
-            if spelling is not None:
-                by_spelling[spelling].append(item)
-        by_last_part[_get_last_part(item.name)].append(item)
-
-    found = {}
-    for term in terms:
-        first_word, _, rest = term.partition(" ")
-        has_kind = first_word in context.schema.kinds
-        name = rest if has_kind else term
-        similar = by_last_part[_get_last_part(name)]
-        if has_kind:
-            kinds = context.schema.concrete_kinds(first_word)
-            similar = [item for item in similar if item.kind in kinds]
-        found[term] = _choose_objects(term, by_spelling.get(term) or _match_in_part(name, similar))
-    return found
+        index.add(item, kind=item.kind, name=item.name, identity=item.identity, object_id=item.primary_line_key)
+        if item.name.startswith(UNKNOWN_PART + _SEPARATOR):
+            incomplete.append(item)
+    return {
+        term: _choose_objects(term, index.find(term) or _match_in_part(context, term, incomplete)) for term in terms
+    }
 
 
 def iter_objects(context: PlanningContext, matches: Matches) -> Iterator[NamedObject]:
@@ -117,8 +109,9 @@ def iter_objects(context: PlanningContext, matches: Matches) -> Iterator[NamedOb
     for node in context.destination.nodes.values():
         row = matches.get_row(node.id)
         if row is None or row.ref != node.ref:  # Otherwise its row has the same name.
-            name = format_name(node.identity or {"id": node.id})
-            yield NamedObject(node.kind, name, node_id=node.id, record=row.record if row else None)
+            identity = node.identity or {"id": node.id}
+            record = row.record if row else None
+            yield NamedObject(node.kind, format_name(identity), identity, node_id=node.id, record=record)
     yield from _iter_excluded_rows(context, matches)
 
 
@@ -126,17 +119,18 @@ def _iter_rows(context: PlanningContext, matches: Matches) -> Iterator[NamedObje
     for row in matches.rows:
         name = format_name(row.ref.identity)
         if node := matches.get_node(row):
-            yield NamedObject(row.kind, name, node_id=node.id, record=row.record)
+            yield NamedObject(row.kind, name, row.ref.identity, node_id=node.id, record=row.record)
         else:
             create_id = canonical_operation_id("create", row.kind, row.ref.identity)
-            yield NamedObject(row.kind, name, create_id=create_id, record=row.record)
+            yield NamedObject(row.kind, name, row.ref.identity, create_id=create_id, record=row.record)
     for record in matches.unidentified:
         if record.entry.update_only:
-            yield NamedObject(record.kind, format_name(record.row_keys[0].identity), record=record)
+            identity = record.row_keys[0].identity
+            yield NamedObject(record.kind, format_name(identity), identity, record=record)
             continue
         identifiers = context.mapping.kinds[record.kind].identifiers
         values = {name: record.values[name] for name in identifiers if name in record.values}
-        yield NamedObject(record.kind, UNKNOWN_PART + _SEPARATOR + format_name(values), record=record)
+        yield NamedObject(record.kind, UNKNOWN_PART + _SEPARATOR + format_name(values), values, record=record)
 
 
 def _iter_excluded_rows(context: PlanningContext, matches: Matches) -> Iterator[NamedObject]:
@@ -151,22 +145,14 @@ def _iter_excluded_rows(context: PlanningContext, matches: Matches) -> Iterator[
             yield NamedObject(entry.kind, exclusions.format_name(excluded), excluded=excluded)
 
 
-def _get_last_part(name: str) -> str:
-    return name.rpartition(_SEPARATOR)[2]
-
-
-def _match_in_part(name: str, objects: Sequence[NamedObject]) -> list[NamedObject]:
-    """Return the objects whose names end with ``name``, as ``ams / sw1 / eth0`` ends with ``sw1 / eth0``.
-
-    If there are none, return those that may have the name, such as an ``eth0`` whose device is unknown.
-    """
-    ending = _SEPARATOR + name
-    certain = [item for item in objects if (_SEPARATOR + item.name).endswith(ending)]
-    if certain:
-        return certain
-    incomplete = [item for item in objects if item.name.startswith(UNKNOWN_PART + _SEPARATOR)]
-    # The known part of such a name, " / eth0", is shorter than the term, so the test is the other way round.
-    return [item for item in incomplete if ending.endswith(item.name.removeprefix(UNKNOWN_PART))]
+def _match_in_part(context: PlanningContext, term: str, incomplete: Sequence[NamedObject]) -> list[NamedObject]:
+    """Return the objects that may have a name, such as an ``eth0`` whose device is unknown for ``sw1 / eth0``."""
+    reading = ObjectSelector(name=term).list_readings()[-1]
+    if reading.kind is not None and reading.kind in context.schema.kinds:
+        kinds = context.schema.concrete_kinds(reading.kind)
+        incomplete = [item for item in incomplete if item.kind in kinds]
+        term = reading.name
+    return [item for item in incomplete if (_SEPARATOR + term).endswith(item.name.removeprefix(UNKNOWN_PART))]
 
 
 def _choose_objects(term: str, objects: Sequence[NamedObject]) -> list[NamedObject]:
