@@ -89,6 +89,7 @@ nav:
   - Reference:
       - reference/guarantees.md
       - reference/cli.md
+      - reference/naming.md
       - reference/output.md
       - reference/plan-format.md
       - reference/exit-codes.md

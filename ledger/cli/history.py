@@ -67,7 +67,7 @@ TERMINAL_ROWS = 40
 """The number of the latest changes that a table has at a terminal."""
 HISTORY_COLUMNS = ("position", "recorded_at", "outcome", "action", "source", "actor", "run_id", "reason", "changes")
 COMPONENT_COLUMNS = (*HISTORY_COLUMNS[:4], "component", *HISTORY_COLUMNS[4:])
-ATTEMPT_COLUMNS = ("outcome", "action", "component", "changes")
+ATTEMPT_COLUMNS = ("position", "outcome", "action", "component", "changes")
 """The columns that remain under the heading of a run."""
 CHANGE_COLUMNS = ("time", "action", "kind", "name", "changes")
 BLAME_COLUMNS = ("field", "value", "owner", "position", "recorded_at", "source", "actor", "run_id", "reason")
@@ -399,7 +399,8 @@ def _print_attempts(histories: Sequence[History], columns: Sequence[str]) -> lis
         print_line("")
         print_line(f"Run {run_id}", "bold")
         print_line(_describe_origin(own[0][0]))
-        print_table([_describe_attempt(entry, node) for entry, node in own], table_columns, folded=FOLDED_COLUMNS)
+        rows = [_describe_attempt(entry, node) for entry, node in own]
+        print_table(rows, table_columns, spare=("position",), folded=FOLDED_COLUMNS)
     if len(latest) < len(attempts):
         _print_how_to_see_all(f"{len(latest)} of {len(attempts):,} attempts")
     return [entry for entry, _ in latest]

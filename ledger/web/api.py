@@ -185,7 +185,7 @@ class RunsQuery(BindingRunsQuery):
 class RunIdsQuery(ApiQuery):
     """The ending of a run's ID."""
 
-    ending: str = Field(pattern=r"^[A-Za-z0-9._-]{1,128}$")
+    ending: str = Field(default="", pattern=r"^[A-Za-z0-9._-]{0,128}$")
     source: SourceName | None = None
 
 

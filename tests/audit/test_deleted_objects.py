@@ -267,3 +267,7 @@ async def test_terminal_gets_the_latest_changes_and_a_pipe_all(scene: Scene, com
     assert (latest.count("delete"), "create" in latest) == (2, False)
     own, _, components = (await command.run("history", "sw1", *branch)).partition("2 components of sw1")
     assert (own.index("delete") < own.index("create"), "create" in components) == (True, False)
+
+    command.monkeypatch.setenv("COLUMNS", "80")
+    narrow = await command.run("history", "sw1", *branch)
+    assert ("Run second" in narrow, "Run first" in narrow) == (True, True)

@@ -27,7 +27,11 @@ from ledger.cli.replay import summarize_event
             {"source": "netbox", "actor": "eve", "reason": "renewed"},
             "source netbox, actor eve (unverified), reason renewed",
         ),
-        ("run.resumed", {"actor": "eve", "reason": "looked\nat it"}, r"actor eve (unverified), reason looked\u000aat it"),
+        (
+            "run.resumed",
+            {"actor": "eve", "reason": "looked\nat it"},
+            r"actor eve (unverified), reason looked\u000aat it",
+        ),
         ("plan.refused", {"findings": [{"code": "StaleError"}], "actor": "eve"}, "StaleError; actor eve (unverified)"),
         ("operation.applied", {"node_id": "18000b68", "sent_ms": 1}, "node 18000b68"),
         ("operation.unknown", {"error": "ReadTimeout", "message": "long"}, "error ReadTimeout"),

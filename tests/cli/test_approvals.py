@@ -126,3 +126,19 @@ def test_idle_pass_records_a_new_policy_which_then_binds_everyone(cli: CommandLi
     planned = cli.plan()
     assert planned["holds"] == [{"cause": "approval_rule", "reason": "it changes BuiltinTag"}]
     cli.expect(7, "apply", *reviewed(planned))
+
+
+@pytest.mark.slow
+def test_run_is_named_by_an_ending_among_saved_plans_and_committed_runs(
+    cli: CommandLine, waiting: str, approver: dict[str, str]
+) -> None:
+    ending = waiting[-7:]
+    assert waiting in cli.expect(0, "show", f"tags/{ending}")
+    assert cli.read(0, "replay", "--run", ending)[0]["run_id"] == waiting
+    assert "has not been committed" in cli.expect(1, "runs", "show", f"other/{ending}")
+
+    elsewhere = {"INFRAHUB_SYNC_CACHE_DIR": str(cli.folder / "elsewhere")}
+    (cli.folder / f"elsewhere/other/20200101T0000-0{ending}/plan").mkdir(parents=True)
+    reject = ("--reason", "in use", "--only", "BuiltinTag name=c")
+    assert "Several runs" in cli.expect(64, "reject", ending, *reject, **approver, **elsewhere)
+    assert cli.read(0, "reject", f"tags/{ending}", *reject, **approver, **elsewhere)["run_id"] == waiting

@@ -99,7 +99,7 @@ async def test_each_object_gets_the_chosen_value_and_both_syncs_are_in_sync(site
 
 
 async def test_choice_outlasts_a_rename_transfers_and_a_rebuild_and_is_in_an_export(site: Installation) -> None:
-    resolve(site, "tags", "a", "b")
+    resolve(site, "tags", "LabTag", "A", "name=b")
     for old, new, description in (("sheet", "assets", "wrong"), ("tags", "scan", "right")):
         site.cli.expect(0, "ownership", "transfer", old, new, "--yes")
         write(site, new, description, names="ac")

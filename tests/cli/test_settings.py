@@ -10,6 +10,7 @@ import pytest
 from pydantic import SecretStr
 
 from ledger.app.settings import Settings, load_settings
+from ledger.app.tokens import advise_role
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ConfigurationError
 
@@ -228,3 +229,23 @@ def test_entry_uses_its_time_zone_and_folder(tmp_path: Path) -> None:
     [entry] = load_settings(config=path).sync
     assert entry.get_next_pass(datetime(2026, 1, 1, tzinfo=UTC)) == datetime(2026, 1, 1, 17, tzinfo=UTC)
     assert entry.document == tmp_path / "a.yml"
+
+
+@pytest.mark.parametrize(
+    ("destination", "sync", "role"),
+    [
+        ("", "", "operator"),
+        ("require_approval = { more_than = 200 }", "", "approver"),
+        ("", "prune = true", "approver"),
+        ("", "prune = true\napprove_deletes = false", "operator"),
+    ],
+)
+def test_advised_token_can_decide_on_what_the_settings_hold(
+    tmp_path: Path, destination: str, sync: str, role: str
+) -> None:
+    file = tmp_path / "advice.toml"
+    file.write_text(
+        f'[[destination]]\nurl = "http://infrahub.example"\n{destination}\n'
+        f'[[sync]]\nname = "a"\nconfig_file = "a.yml"\nschedule = "@daily"\n{sync}\n'
+    )
+    assert advise_role(load_settings(config=file)) == role

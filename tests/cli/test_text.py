@@ -8,10 +8,12 @@ import unicodedata
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from markupsafe import Markup
 
 from ledger.core.errors import MAX_LISTED_FINDINGS, ApplyLedgerError, ErrorGroup, Finding, RefusalError
 from ledger.core.text import MAX_TEXT_LENGTH, escape_json, escape_text, sanitize_message, shorten_text, with_close_match
-from ledger.plan.describe import quote_name
+from ledger.plan.describe import format_value, quote_name
+from ledger.web.dashboard.rendering import ENVIRONMENT
 
 INVISIBLE_CATEGORIES = {"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp"}
 ANY_TEXT = st.text(st.characters(exclude_categories=[]), max_size=40)  # surrogates too
@@ -135,3 +137,9 @@ KINDS = ("DcimDevice", "DcimDeviceType", "IpamPrefix")
 )
 def test_suggests_single_close_or_affix_match(name: str, known: tuple[str, ...], expected: str) -> None:
     assert with_close_match(name, known) == expected
+
+
+@pytest.mark.parametrize(("value", "text"), [(None, "null"), ("", '""'), ([], "[]"), ("null", '"null"')])
+def test_terminal_and_dashboard_spell_missing_values_alike(value: object, text: str) -> None:
+    macros = ENVIRONMENT.get_template("object_macros.html").module
+    assert Markup(macros.value(None, value)).striptags() == format_value(value) == text  # type: ignore[attr-defined]

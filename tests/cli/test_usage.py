@@ -11,6 +11,7 @@ import sys
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
+from unittest.mock import AsyncMock
 
 import pytest
 import typer
@@ -47,20 +48,24 @@ def offline(tmp_path: Path) -> CommandLine:
 
 
 def test_help_lists_every_command_and_each_has_help_that_fits(offline: CommandLine) -> None:
-    overview = offline.expect(0, "--help")
+    overview = offline.expect(0, "-h", COLUMNS="80")
+    assert len(overview.splitlines()) <= 50
     for name in COMMANDS:
-        assert f"\n  {name} " in overview
-        assert max(map(len, offline.expect(0, name, "--help", COLUMNS="80").splitlines())) <= 80
+        assert re.search(rf"(\n  |, ){name}(  |,|\n)", overview), name
+        assert max(map(len, offline.expect(0, name, "-h", COLUMNS="80").splitlines())) <= 80
     assert offline.expect(0, "--version").startswith("apply-ledger ")
 
 
-def test_help_of_no_command_shows_a_python_type() -> None:
+def test_help_of_each_command_has_the_short_options_and_no_python_type() -> None:
     python_type = re.compile(r"<(?:str|int|float|bool|path|file|dir|directory|list|datetime)\b.*", re.IGNORECASE)
     types_by_command = {}
-    pending = [typer.Context(get_command(build_cli()), info_name="apply-ledger")]
+    root = get_command(build_cli())
+    pending = [typer.Context(root, info_name="apply-ledger", **root.context_settings)]
     while pending:
         context = pending.pop()
-        types_by_command[context.command_path] = python_type.findall(context.get_help())
+        text = context.get_help()
+        assert ("-h, --help" in text, "-v, --verbose" in text) == (True, True), context.command_path
+        types_by_command[context.command_path] = python_type.findall(text)
         if isinstance(context.command, TyperGroup):
             for name in context.command.list_commands(context):
                 subcommand = context.command.get_command(context, name)
@@ -131,6 +136,7 @@ def test_every_exit_code_is_documented() -> None:
         (f"apply {RUN} --replan", "Pass --expected-checksum"),
         (f"resume {RUN} --no-wait --wait-timeout 1", "--wait-timeout has no effect"),
         (f"stop {RUN} --reason gr\udcfc", "not valid UTF-8"),
+        ("token create ada --role operator --role approver", "A token has one role"),
         ("replay --state --diff 1 2", "--diff"),
         ("replay --kind BuiltinTag", "--kind"),
     ],
@@ -161,6 +167,24 @@ def test_unknown_plan_gets_suggestions(offline: CommandLine) -> None:
     assert f"recent plan: tags/{RUN}" in offline.expect(1, "show", "elsewhere/run-1")
     (offline.folder / "runs/other" / RUN / "plan").mkdir(parents=True)
     assert f"other/{RUN}, tags/{RUN}" in offline.expect(1, "show", RUN)
+
+
+@pytest.mark.parametrize("command", ["-v token list", "token -v list", "token list -v"])
+def test_verbose_raises_the_log_level_wherever_it_stands(
+    offline: CommandLine, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    levels = []
+    monkeypatch.setattr("ledger.cli.invocation.configure_logging", lambda level, **_: levels.append(level))
+    monkeypatch.setattr("ledger.app.tokens.list_tokens", AsyncMock(return_value=[]))
+    offline.expect(0, *command.split())
+    assert levels == ["info"]
+
+
+@pytest.mark.parametrize("command", ["show", "runs show", "apply", "apply --run-id", "diff --from-plan", "revert"])
+def test_ambiguous_ending_of_a_run_is_refused(offline: CommandLine, command: str) -> None:
+    for run in (f"tags/{RUN}", "other/20261130T1200-10000000"):
+        (offline.folder / "runs" / run / "plan").mkdir(parents=True)
+    assert f"such as 20261130T1200-10000000, {RUN}." in offline.expect(64, *command.split(), "0000")
 
 
 def test_system_error_is_one_line(offline: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:

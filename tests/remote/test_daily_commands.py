@@ -154,6 +154,9 @@ def team(service: Service, tmp_path_factory: pytest.TempPathFactory) -> RemoteTe
         ("syncs trigger ../runs/a/b", 1, "There is no sync"),
         ("runs --limit 3 -o json", 0, "showing 3 of"),
         ("runs show {waiting} -o json", 0, "/review"),
+        ("runs show {ending} -o json", 0, "/review"),
+        ("reject first/{ending} --reason x --only nothing", 64, "changes no object"),
+        ("""blame "BuiltinTag 'ams / edge'" -v""", 0, "BuiltinTag 'ams / edge' on"),
         ("history", 0, "ams / edge"),
         ("history --kind BuiltinTag --source first --actor 'the operator' --from 2020-01-01 -o csv", 0, "fra / edge"),
         ("history BuiltinTag x -o csv", 0, "description"),
@@ -185,7 +188,7 @@ def test_reports_and_mistakes_are_the_same(
     monkeypatch.setattr("ledger.app.daily.remote.MAX_PAGE_SIZE", 2)
     for module in ("ledger.app.daily.remote", "ledger.audit.changes"):
         monkeypatch.setattr(f"{module}.PAGE_SIZE", 5)
-    arguments = shlex.split(command.format(**vars(team), branch=team.cli.branch))
+    arguments = shlex.split(command.format(**vars(team), branch=team.cli.branch, ending=team.waiting[-7:]))
     with_token = team.cli.expect(code, *arguments)
     assert text in with_token
     assert with_token == service.host.expect(code, *arguments)
@@ -208,6 +211,11 @@ def test_token_of_one_source_cannot_act_on_the_runs_of_another(service: Service,
     for command in commands:
         assert "may act for other, but not" in team.cli.expect(1, *command.split(), APPLY_LEDGER_TOKEN=token)
     assert (team.cli.read(0, "runs"), sorted(team.cli.folder.glob("runs/*/*"))) == before
+
+
+def test_reader_names_a_run_of_another_host_by_its_ending(service: Service, team: RemoteTeam, tmp_path: Path) -> None:
+    reader = {"APPLY_LEDGER_TOKEN": service.tokens[Role.READER], "INFRAHUB_SYNC_CACHE_DIR": str(tmp_path)}
+    assert team.cli.read(0, "runs", "show", team.applied[-7:], **reader)["run_id"] == team.applied
 
 
 def test_reader_sees_runs_without_the_messages_of_infrahub(service: Service, team: RemoteTeam) -> None:

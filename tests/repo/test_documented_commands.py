@@ -41,7 +41,7 @@ def find_commands(text: str) -> Iterator[list[str]]:
     text = _FENCED_BLOCK.sub(lambda block: textwrap.indent(block[0], " "), text)
     for line in text.splitlines():
         for mention in _MENTION.finditer(line):
-            is_known = mention["word"] in COMMANDS or mention["word"].startswith("--")
+            is_known = mention["word"] in COMMANDS or re.match(r"--\w", mention["word"])
             if is_known or _COMMAND_START.search(line[: mention.start()]):
                 yield _split_arguments(mention["rest"])
 
@@ -65,13 +65,15 @@ def parse(arguments: list[str]) -> None:
     command = root = _load_command()
     while isinstance(command, TyperGroup):
         context = typer.Context(command)
+        if arguments and command is not root:  # The options of the root would act, as --install-completion does.
+            command.make_context(command.name, list(arguments))
         _, arguments, _ = command.make_parser(context).parse_args(arguments)
         if not arguments:
             return
-        name, *arguments = arguments
-        command = _load_command(name) if command is root else command.get_command(context, name)
-        if command is None:
-            context.fail(f"No such command: {name}")
+        if command is root:
+            command, arguments = _load_command(arguments[0]), arguments[1:]
+        else:
+            _, command, arguments = command.resolve_command(context, arguments)
     assert command is not None
     if arguments and arguments not in (["-h"], ["--help"]):
         command.make_context(command.name, arguments)
