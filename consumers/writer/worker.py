@@ -36,6 +36,7 @@ from ledger.core.binding import ANY_BRANCH, DEFAULT_BRANCH, DestinationBinding
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UnavailableError
 from ledger.core.telemetry import log_notice
+from ledger.core.text import format_count, shorten_text
 from ledger.database.errors import (
     IntegrityError,
     LeaseHeldError,
@@ -45,6 +46,7 @@ from ledger.database.errors import (
     StoreError,
 )
 from ledger.events.run_state import RunState
+from ledger.lifecycle.run import Run
 from ledger.store.inbox import CommandListener, RunCommand
 from ledger.store.ledger import Ledger
 
@@ -56,8 +58,6 @@ _MAX_RESTART_DELAY = 300.0
 _MAX_RETRY_DELAY = 60.0
 _HANDOVER_POLLS = 5  # Ample time for another worker to claim, because the next attempt here refuses the plan.
 _MAX_LOGGED_FINDINGS = 3
-_NOTICES = {RunState.APPLIED: "is applied", RunState.PROPOSED: "is proposed", RunState.WAITING: "waits for approval"}
-"""The endings that are logged as a sentence at any log level."""
 _STARTING = "starting"
 
 _PERMANENT_ERRORS = (ConfigurationError, IntegrityError, LedgerPermissionError)
@@ -401,9 +401,21 @@ class _Supervisor:
         fields = {"run_id": outcome.run_id, "ending": outcome.ending}
         if outcome.findings:
             fields["findings"] = " ".join(finding.message for finding in outcome.findings[:_MAX_LOGGED_FINDINGS])
-        if outcome.run is not None and outcome.state in _NOTICES:
-            log_notice(f"Run {outcome.run_id} {_NOTICES[outcome.state]} ({outcome.run.title}).")
-        if outcome.state in (*_NOTICES, RunState.OPEN, RunState.SUPERSEDED):
+        if outcome.run is not None and (notice := _describe_ending(outcome.run)):
+            log_notice(f"{outcome.run.source}: run {outcome.run_id} {notice}.")
+        if outcome.state.is_complete or outcome.state in (RunState.OPEN, RunState.SUPERSEDED, RunState.WAITING):
             self._log.info("run ended", **fields)
         else:
             self._log.warning("run ended", **fields)
+
+
+def _describe_ending(run: Run) -> str | None:
+    """Return the words for an ending that is logged at any level. The writer's fold has no counts for ``Run.title``."""
+    if run.state is RunState.APPLIED:
+        return f"applied {format_count(run.applied, 'operation')}"
+    if run.state is RunState.PROPOSED:
+        return "is proposed, and waits for a merge"
+    if run.state is RunState.WAITING and run.approval is not None:
+        reasons = " and ".join(hold.reason for hold in run.approval.request.holds)
+        return f"waits for approval, because {shorten_text(reasons)}" if reasons else "waits for approval"
+    return None

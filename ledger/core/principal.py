@@ -4,7 +4,7 @@ Commands and events record a principal as fields of their body::
 
     {"actor": "ada", "proof": "token", "via": "5f0c9d1e2b3a4c6d", "reason": "CHG-1007"}
 
-People see it as ``ada (token)``. Somebody who passes that text as ``--actor`` is shown as ``"ada (token)" (unverified)``.
+People see it as ``ada (token)``. That text as an ``--actor`` is shown as ``"ada (token)" (unverified)``.
 """
 
 from __future__ import annotations

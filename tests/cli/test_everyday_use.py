@@ -42,10 +42,10 @@ def test_verbose_shows_the_internals(cli: CommandLine, command: str) -> None:
     assert [word for word in INTERNALS if word not in output] == []
 
 
-def test_many_changes_are_counted_by_kind(cli: CommandLine) -> None:
+def test_many_changes_are_counted_by_kind_with_some_names(cli: CommandLine) -> None:
     cli.source(*({"name": f"tag{number}"} for number in range(SUMMARY_LIMIT + 1)))
     result = cli.run("plan")
-    assert result.stdout.splitlines()[:2] == [f"+ {SUMMARY_LIMIT + 1} BuiltinTag", ""]
+    assert result.stdout.splitlines()[:2] == ["+ 21 BuiltinTag: tag0, tag1, tag2 and 18 more", ""]
     assert " --detail" in result.stderr
 
 

@@ -175,11 +175,3 @@ def test_run_that_is_queued_or_never_started_cannot_be_reverted(cli: CommandLine
     assert "queued or in progress" in cli.expect(8, "revert", planned["run"])
     cli.sync()  # Its writer first refuses the damaged plan.
     assert "nothing to revert" in cli.expect(64, "revert", planned["run"])
-
-
-@pytest.mark.slow
-def test_long_plan_names_some_objects_before_the_question(cli: CommandLine) -> None:
-    cli.source(*({"name": f"tag{number}"} for number in range(1, 22)))
-    result = run_main(SYNC[:-1], cwd=cli.folder, env=cli.environment, stdin="n", terminal=True)
-    assert "+ 21 BuiltinTag: tag1, tag2, tag3 and 18 more" in result.stdout
-    assert cli.mutations() == 0

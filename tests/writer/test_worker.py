@@ -121,7 +121,7 @@ async def test_worker_goes_on_after_a_failed_run_an_internal_error_and_a_lost_le
     assert [(await harness.kinds(name))[3] for name in "ab"] == ["run.failed", "run.interrupted"]
     assert await harness.outcomes("c") == [(0, "unknown", 1), (0, "applied", 2)]
     assert [entry["log_level"] for entry in logs if entry["event"] == "run ended"] == ["warning", "info"]
-    assert "Run c is applied" in "\n".join(entry["event"] for entry in logs)
+    assert "run c applied 1 operation." in "\n".join(entry["event"] for entry in logs)
     assert any(entry.get("exc_info") is failures[1] for entry in logs)
 
 
