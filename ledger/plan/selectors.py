@@ -258,8 +258,8 @@ class ObjectIndex(Generic[T]):
                 return [entry.item for entry in entries]
         return []
 
-    def quote_with_close_match(self, term: str) -> str:
-        """Quote a term that fits nothing, and suggest a similar name."""
+    def with_close_match(self, term: str) -> str:
+        """Return a term that fits nothing, with the suggestion of a similar name."""
         names = set()
         for entry in self._entries:
             names.update([entry.name, f"{entry.kind} {entry.name}"])

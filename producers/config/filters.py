@@ -89,8 +89,9 @@ class CompiledFilter:
         try:
             return bool(_PREDICATES[operation](value, self.value))
         except (TypeError, ValueError, OverflowError) as exc:
+            found = "null" if value is None else f"a value of type {type(value).__name__}"
             raise InvalidRowError(
-                f"The filter {self.text!r} cannot be applied to a value of type {type(value).__name__}.",
+                f"The filter {self.text!r} cannot be applied to {found}.",
                 next_action="exclude such rows with an earlier filter, or correct the source",
             ) from exc
 

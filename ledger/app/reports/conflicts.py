@@ -145,7 +145,7 @@ def select_conflicts(
     for name in join_terms(names, {item.kind for item in found}):
         named = index.find(name)
         if not named:
-            raise UsageError(f"No object named {index.quote_with_close_match(name)} has a conflict.", next_action=_LIST)
+            raise UsageError(f"No object named {index.with_close_match(name)} has a conflict.", next_action=_LIST)
         # The branch of a proposal shows the same conflict as it will be after the merge.
         matches = [item for item in named if not item.branch.startswith(BRANCH_PREFIX)] or named
         node_ids = sorted({item.node_id for item in matches})

@@ -197,7 +197,7 @@ def _resolve_names(names: Sequence[str], plan: PlanArtifact, run: str) -> list[T
         matches = index.find(name)
         if not matches:
             raise UsageError(
-                f"The plan changes no object named {index.quote_with_close_match(name)}.",
+                f"The plan changes no object named {index.with_close_match(name)}.",
                 next_action=f"use a name or an id from `apply-ledger show {run}`; "
                 "an object in a cascade goes with the one whose delete removes it",
             )

@@ -119,7 +119,7 @@ def _parse_reference(item: Any, field: str, plain: PlainValues) -> Reference:
         return RowId(item) if plain.text == "id" else UniqueId(item)
     number = normalise_float(item) if isinstance(item, float) else item
     if type(number) is not int:
-        raise _build_shape_error(field, f"a value of type {type(item).__name__}")
+        raise _build_shape_error(field, "null" if item is None else f"a value of type {type(item).__name__}")
     if plain.number is None:
         raise InvalidRowError(
             f"The number in the reference {field!r} could be a row id or a key, because only some of the peer's kinds "

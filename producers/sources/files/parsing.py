@@ -79,7 +79,7 @@ def parse_json_line(line: bytes, position: str) -> Mapping[str, Any]:
     else:
         if isinstance(value, dict):
             return value
-        found = f"a {type(value).__name__}"
+        found = "null" if value is None else f"a {type(value).__name__}"
     raise SourceUnreadableError(
         f"{position} is not a valid JSON object: found {found}.", next_action="correct this line of the source"
     )
