@@ -78,8 +78,8 @@ class ObjectSelector:
             return [self]
         try:
             return [self, replace(parse_selector(terms), kind=kind)]
-        except UsageError:
-            return [self]
+        except UsageError:  # A name can look like broken JSON.
+            return [self, ObjectSelector(kind, terms[0])] if len(terms) == 1 and terms[0] else [self]
 
     def __str__(self) -> str:
         return escape_name(self.name) if self.name else format_name(self.identity, kind=self.kind or "")

@@ -23,7 +23,7 @@ OBJECTS: dict[str, tuple[str, dict[str, Any]]] = {
     "like-a-kind": ("BuiltinTag", {"name": "DcimDevice sw1"}),
     "quote": ("BuiltinTag", {"name": "ada's"}),
     "brace": ("BuiltinTag", {"name": "{site}"}),
-    "cable": ("DcimCable", {"id": "cable"}),
+    "cable": ("DcimCable", {"id": "id-cable"}),
 }
 
 
