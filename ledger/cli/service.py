@@ -320,6 +320,7 @@ def create_token(
         list[Role],
         typer.Option(
             "--role",
+            metavar="ROLE",
             help="reader: view runs; auditor: also events; operator: commit; approver: approve; trigger: webhooks.",
         ),
     ],

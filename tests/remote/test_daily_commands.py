@@ -155,7 +155,7 @@ def team(service: Service, tmp_path_factory: pytest.TempPathFactory) -> RemoteTe
         ("runs --limit 3 -o json", 0, "showing 3 of"),
         ("runs show {waiting} -o json", 0, "/review"),
         ("runs show {ending} -o json", 0, "/review"),
-        ("reject first/{ending} --reason x --only nothing", 64, "changes no object"),
+        ("reject {ending} --reason x --only nothing", 64, "changes no object"),
         ("""blame "BuiltinTag 'ams / edge'" -v""", 0, "BuiltinTag 'ams / edge' on"),
         ("history", 0, "ams / edge"),
         ("history --kind BuiltinTag --source first --actor 'the operator' --from 2020-01-01 -o csv", 0, "fra / edge"),
