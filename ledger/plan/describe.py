@@ -153,7 +153,9 @@ def _get_name_order(field: str) -> tuple[bool, bool, str]:
 
 def short_repr(value: object) -> str:
     """Return a short, escaped form of a scalar, or the type of any other value. Never pass a secret."""
-    if not isinstance(value, str | int | float | None):
+    if value is None:
+        return "null"
+    if not isinstance(value, str | int | float):
         return type(value).__name__
     text = ascii(value)
     return text if len(text) <= _MAX_REPR_LENGTH else f"{text[: _MAX_REPR_LENGTH - 3]}..."
@@ -177,11 +179,6 @@ def format_object(kind: str, identity: Mapping[str, Any], *, secrets: SecretFiel
 def quote_object(kind: str, name: str) -> str:
     """Format an object whose name :func:`format_name` has already formatted."""
     return f"{escape_name(kind)} {_quote(name)}"
-
-
-def list_spellings(kind: str, name: str) -> list[str]:
-    """Return the ways in which ``--only`` names an object, besides its id."""
-    return [name, f"{kind} {name}", quote_object(kind, name)]
 
 
 def format_objects(

@@ -20,15 +20,19 @@ from ledger.cli.replay import summarize_event
         (
             "plan.committed",
             {"commit": {"source": "netbox", "actor": "ada", "reason": "CHG-1", "run_id": "r"}},
-            "source netbox, actor ada (claimed), reason CHG-1",
+            "source netbox, actor ada (unverified), reason CHG-1",
         ),
         (
             "run.started",
             {"source": "netbox", "actor": "eve", "reason": "renewed"},
-            "source netbox, actor eve (claimed), reason renewed",
+            "source netbox, actor eve (unverified), reason renewed",
         ),
-        ("run.resumed", {"actor": "eve", "reason": "looked\nat it"}, r"actor eve (claimed), reason looked\u000aat it"),
-        ("plan.refused", {"findings": [{"code": "StaleError"}], "actor": "eve"}, "StaleError; actor eve (claimed)"),
+        (
+            "run.resumed",
+            {"actor": "eve", "reason": "looked\nat it"},
+            r"actor eve (unverified), reason looked\u000aat it",
+        ),
+        ("plan.refused", {"findings": [{"code": "StaleError"}], "actor": "eve"}, "StaleError; actor eve (unverified)"),
         ("operation.applied", {"node_id": "18000b68", "sent_ms": 1}, "node 18000b68"),
         ("operation.unknown", {"error": "ReadTimeout", "message": "long"}, "error ReadTimeout"),
         ("checkpoint.published", {"position": 9}, "events up to 9"),

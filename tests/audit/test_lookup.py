@@ -11,10 +11,11 @@ from unittest.mock import AsyncMock
 import pytest
 
 from ledger.audit.history import get_blame, get_history
-from ledger.audit.lookup import AmbiguousNameError, find_nodes, get_node, parse_selector, search_nodes
+from ledger.audit.lookup import AmbiguousNameError, find_nodes, get_node, search_nodes
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.plan.canonical import object_key
 from ledger.plan.model import PlannedOperation
+from ledger.plan.selectors import parse_selector
 from ledger.store.history import Node
 from ledger.store.ledger import Ledger
 from tests.support.harness.cli import CommandLine
@@ -98,6 +99,10 @@ async def test_object_is_found_by_name_or_by_whole_or_partial_identity(ledger: L
         (["attic / r1"], "attic / r1"),
         ([RACK, "LAB / R1"], "lab / r1"),
         (["r2"], "lab / r2"),
+        ([f"{RACK} r2"], "lab / r2"),
+        ([f"{RACK} 'attic / r1'"], "attic / r1"),
+        ([f"{RACK} name=r1 site=attic"], "attic / r1"),
+        (["name=r1 site=attic"], "attic / r1"),
         (["a=b"], "a=b"),
         ([TAG, "name=a=b"], "a=b"),
         (["NODE-GREEN"], "green"),
