@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import os
 import shlex
+import textwrap
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -12,14 +13,16 @@ from pathlib import Path
 from typing import Annotated, Literal
 
 import typer
+from rich.cells import cell_len
 from rich.text import Text
 
 from ledger.app.admin.doctor import CheckResult, check_installation
 from ledger.app.context import Context
 from ledger.app.planning.advice import AdvisedError
 from ledger.app.planning.inputs import Source, get_scheduled_source
+from ledger.app.planning.naming import list_syncs
 from ledger.app.planning.scaffold import InitOptions, InitResult, detect_format, write_scaffold
-from ledger.app.planning.update import update_scaffold
+from ledger.app.planning.update import UpdateResult, update_scaffold
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import OutputOption, with_option_groups
 from ledger.cli.output import (
@@ -39,9 +42,9 @@ from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text, format_count
 from producers.config.generated import DEFAULT_CONFIG_FILE, get_lock_path
-from producers.config.paths import KEY_COLUMN
-from producers.planner.outdated import build_load_command
-from producers.scaffold.catalog import KNOWN_SOURCES
+from producers.config.secret_names import may_be_secret
+from producers.planner.outdated import build_load_command, build_restart_command
+from producers.scaffold.catalog import KNOWN_SOURCES, Column
 from producers.scaffold.draft import DraftEntry
 from producers.scaffold.pairing import Pair
 from producers.scaffold.pipeline import Choices, Scaffold
@@ -51,7 +54,7 @@ _DIFF_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 _NOT_CHECKED = "Infrahub did not check the extension, because it has no schema check for this account, or was busy."
 _LABELS = {"ok": ("ok    ", "green"), "warning": ("warn  ", "yellow"), "failed": ("FAIL  ", "bold red")}
 _PAIRS_WIDTH = 120
-_MAX_NAMED_COLUMNS = 8
+_MAX_COLUMN_WIDTH = 30
 
 
 def init(
@@ -70,7 +73,7 @@ def init(
     name: Annotated[
         str | None,
         typer.Option(
-            "--name", metavar="NAME", help="The name of the sync. Default: after the source's host or folder."
+            "--name", metavar="NAME", help="The name of the sync. Default: after the source's host, file or folder."
         ),
     ] = None,
     config_file: Annotated[
@@ -146,13 +149,13 @@ def init(
             print_next(shlex.join(_build_init_command(path, source, options, error.choices)))
         return error.exit_code
     print_line(f"The sync is named {result.name}.")
-    _print_pairs(result.scaffold)
-    _print_report(result.scaffold)
-    _print_columns(result, options)
-    _print_owned(result.owned)
+    if result.scaffold.files:
+        _print_columns(result.scaffold)
+    else:
+        _print_pairs(result.scaffold)
     _print_made_up(result.scaffold.made_up)
-    if result.advised is not None:
-        _print_fresh_start(result, _build_init_command(path, source, options, result.advised))
+    _print_report(result.scaffold)
+    _print_owned(result.owned)
     _print_next_steps(result, options)
     return ExitCode.DONE
 
@@ -220,21 +223,33 @@ def _update(context: typer.Context, options: InitOptions) -> None:
         print_warning(f"{get_lock_path(config_file)} was missing, so all that the files had counts as yours.")
     for warning in (*result.conflicts, *result.omissions):
         print_warning(warning)
-    if not result.is_checked:
+    if not result.is_checked and result.sandbox is None:
         print_warning(_NOT_CHECKED)
     print_line("Updated. Review the changes above." if result.diff else "Nothing is new.", "bold")
-
-    branch = _list_branch_options(result.binding, options)
-    if result.extension_file is not None:
-        print_next(shlex.join([*build_load_command(str(result.extension_file)), *branch]))
     if result.diff or result.extension_file is not None:
-        print_next(shlex.join([*_build_sync_command(config_file), *branch]))
+        _print_load_and_sync(result, config_file, options, has_invalid_rows=result.has_invalid_rows)
 
 
-def _build_sync_command(config_file: Path) -> list[str]:
-    if config_file == DEFAULT_CONFIG_FILE:
-        return ["apply-ledger", "sync"]
-    return ["apply-ledger", "sync", "--config-file", str(config_file)]
+def _print_load_and_sync(
+    result: InitResult | UpdateResult, config_file: Path, options: InitOptions, *, has_invalid_rows: bool
+) -> None:
+    branch = _list_branch_options(result.binding, options)
+    # Both commands prefer INFRAHUB_ADDRESS to the address in the file, and `--url` may have overridden it.
+    address = ["env", f"INFRAHUB_ADDRESS={result.binding.url}"] if options.url else []
+    if result.extension_file is not None and result.sandbox is not None:
+        print_line("The sandbox loads an extension only when it starts, and a restart discards its data.")
+        print_line("Stop it with Ctrl-C, run this in its terminal, and paste its new export line here:")
+        restart = build_restart_command(result.sandbox, result.binding.url, result.extension_file)
+        print_line(f"  {shlex.join(restart)}", no_wrap=True)
+        if len(list_syncs(config_file.parent)) > 1:
+            print_line("Then run the syncs of this folder again, in the order in which you added them.")
+    elif result.extension_file is not None:
+        print_next(shlex.join([*address, *build_load_command(str(result.extension_file)), *branch]))
+
+    is_found_by_name = config_file.resolve() in list_syncs(Path.cwd().resolve())
+    sync = [result.name] if is_found_by_name else ["--config-file", str(config_file)]
+    flags = ["--continue-on-error"] if has_invalid_rows else []
+    print_next(shlex.join([*address, "apply-ledger", "sync", *sync, *branch, *flags]))
 
 
 def _list_branch_options(binding: DestinationBinding, options: InitOptions) -> list[str]:
@@ -257,14 +272,7 @@ def _parse_pairs(arguments: list[str]) -> dict[str, str]:
 
 
 def _print_pairs(scaffold: Scaffold) -> None:
-    updating = [entry for entry in scaffold.files if entry.is_update_only]
-    if updating:
-        print_line("Tables that only update existing objects. To create the others, start over with --create:", "bold")
-    for entry in updating:
-        print_line(escape_text(f"  {entry.row_set}={entry.kind.kind}, by {_format_identifiers(entry)}"))
-
-    creating = [pair for pair in scaffold.pairs if pair.found is None or not pair.found.is_update_only]
-    existing = [pair for pair in creating if pair.kind.kind not in scaffold.new_kinds]
+    existing = [pair for pair in scaffold.pairs if pair.kind.kind not in scaffold.new_kinds]
     if existing:
         print_line("Tables and their kinds:", "bold")
     _print_in_columns([pair for pair in existing if not pair.guess])
@@ -279,19 +287,8 @@ def _print_pairs(scaffold: Scaffold) -> None:
     for pair in new:
         if doubt := next((other.doubt for other in scaffold.rejected if other.table.name == pair.table.name), None):
             print_line(f"  {_format_pair(pair)} is new, because {doubt}.")
-    if any(entry.table.endpoint == "." for entry in scaffold.files):
-        print_line("The table '.' is the directory itself, with a row for each file.")
     print_line("If a table has the wrong kind, remove the files that init created and run it with --pair 'TABLE=KIND'.")
     print_line("'TABLE=new' gives the table a kind of its own, and 'TABLE=none' leaves it out.")
-
-
-def _format_identifiers(entry: DraftEntry) -> str:
-    columns = []
-    for name in entry.identifiers:
-        part = entry.fields[name]
-        if part.column is not None:
-            columns.append(f"{part.column.name} (match: {part.match})" if part.match else part.column.name)
-    return " and ".join(columns) or KEY_COLUMN
 
 
 def _print_in_columns(pairs: Sequence[Pair]) -> None:
@@ -326,7 +323,8 @@ def _print_report(scaffold: Scaffold) -> None:
         print_line(f"{heading}:", "bold")
         for line in lines:
             print_line(f"  {line}")
-    _print_empty_fields(scaffold.empty_fields)
+    if not scaffold.files:  # A file seldom has more than a few of them.
+        _print_empty_fields(scaffold.empty_fields)
     if report.unmatched:
         kinds = format_counts(report.unmatched)
         print_warning(
@@ -335,30 +333,63 @@ def _print_report(scaffold: Scaffold) -> None:
         )
 
 
-def _print_columns(result: InitResult, options: InitOptions) -> None:
-    files = result.scaffold.files
-    for entry in files:
-        mapped = []
-        for column in entry.table.columns:
-            for field in entry.fields.values():
-                if field.reads(column) and not (entry.is_update_only and field.name in entry.identifiers):
-                    mapped.append(f"{column.name} → {field.name}")
-        pair = f"{entry.row_set}={entry.kind.kind}"
-        print_line(escape_text(f"{pair} maps {', '.join(mapped) or 'only its identifier'}."), "bold")
-        others = []
-        for name in entry.unmapped:
-            if name in entry.doubts:
-                print_line(escape_text(f"  {name} is not mapped, because {entry.doubts[name]}."))
-            else:
-                others.append(name)
-        if others:
-            more = f" and {len(others) - _MAX_NAMED_COLUMNS:,} more" if len(others) > _MAX_NAMED_COLUMNS else ""
-            print_line(escape_text(f"  Other columns: {', '.join(others[:_MAX_NAMED_COLUMNS])}{more}."))
-    if any(entry.unmapped for entry in files):
-        command = ["apply-ledger", "init", "--update", "--config-file", str(result.config_file)]
-        command += [*_list_branch_options(result.binding, options), "--add", "COLUMN=FIELD"]
-        print_line("The columns that are not mapped are comments in the file. To take one, fill in its name and field:")
-        print_line(f"  {shlex.join(command)}", no_wrap=True)
+def _print_columns(scaffold: Scaffold) -> None:
+    for entry in scaffold.files:
+        name = "Each file of the folder" if entry.row_set == "." else entry.row_set
+        kind = f"{entry.kind.kind}, a new kind" if entry.kind.kind in scaffold.new_kinds else entry.kind.kind
+        if entry.is_update_only:
+            print_line(f"{name} only updates {kind}. To create too, start over with --create.", "bold")
+        else:
+            print_line(f"{name} creates and updates {kind}.", "bold")
+
+        uses = {column.name: _describe_use(entry, column) for column in entry.table.columns if not column.derived}
+        for column_name in [] if entry.table.for_each else scaffold.columns[entry.table.endpoint].names:
+            if may_be_secret(column_name):
+                uses.setdefault(column_name, "left out on purpose: it may hold a secret")
+        width = min(max(map(cell_len, uses), default=0), _MAX_COLUMN_WIDTH)
+        for column_name, use in uses.items():
+            padding = " " * (width - cell_len(column_name))
+            line = escape_text(f"  {column_name}{padding}  {use}")
+            for part in textwrap.wrap(line, get_stdout_console().width, subsequent_indent=" " * (width + 4)):
+                print_line(part)
+
+
+def _describe_use(entry: DraftEntry, column: Column) -> str:
+    uses = []
+    for field in entry.fields.values():
+        if not field.reads(column):
+            continue
+        remarks = []
+        if field.column is not None and field.column.name != column.name:
+            remarks.append(f"with {field.column.name}")
+        if field.name in entry.identifiers:
+            remarks.append(f"key, match: {field.match}" if field.match else "key")
+        uses.append(f"{field.name} ({', '.join(remarks)})" if remarks else field.name)
+    if uses:
+        return f"→ {', '.join(uses)}"
+    if column.name not in entry.unmapped:
+        return "has its own entry"
+    return f"not mapped: {entry.doubts[column.name]}" if column.name in entry.doubts else "not mapped"
+
+
+def _print_adding(result: InitResult, options: InitOptions) -> None:
+    """Print the command that maps another column. Its example is one that can get a field of its own."""
+    unmapped = []
+    for entry in result.scaffold.files:
+        unmapped += [(entry, column) for column in entry.table.columns if column.name in entry.unmapped]
+    if not unmapped:
+        return
+    spare = [
+        column.name for entry, column in unmapped if column.name not in entry.doubts and not entry.is_empty(column)
+    ]
+    example = next((name for name in spare if "=" not in name and options.can_extend), None)
+    command = ["apply-ledger", "init", "--update", "--config-file", str(result.config_file)]
+    command += _list_branch_options(result.binding, options)
+    if example is None:
+        print_line(f"To map another column, run `{shlex.join(command)}` with --add COLUMN=FIELD.")
+    else:
+        print_line("To map another column, add it. For a field that exists, give COLUMN=FIELD:")
+        print_line(f"  {shlex.join([*command, '--add', example])}", no_wrap=True)
 
 
 def _print_empty_fields(fields: Mapping[str, Sequence[str]]) -> None:
@@ -377,31 +408,20 @@ def _print_owned(owned: Mapping[str, Mapping[str, int]]) -> None:
 
 def _print_made_up(values: Mapping[str, object]) -> None:
     if values:
-        print_line("Mandatory fields that the source lacks. Correct these guesses before the first sync:", "bold")
+        print_line("Mandatory fields that the source lacks. New objects get these placeholders:", "bold")
     for field, value in values.items():
         print_line(f"  {field}: {value}")
 
 
-def _print_fresh_start(result: InitResult, command: Sequence[str]) -> None:
-    created = [str(file) for file in (result.config_file, result.extension_file) if file is not None]
-    print_line("To map more of the files, start over. This guess works, but check it first:", "bold")
-    print_line(escape_text(f"  {shlex.join(['rm', *created])} && {shlex.join(command)}"), no_wrap=True)
-
-
 def _print_next_steps(result: InitResult, options: InitOptions) -> None:
-    config_file = result.config_file
-    branch = _list_branch_options(result.binding, options)
-    # Both commands prefer INFRAHUB_ADDRESS to the address in the file, and `--url` may have overridden it.
-    address = ["env", f"INFRAHUB_ADDRESS={result.binding.url}"] if options.url else []
+    _print_adding(result, options)
     if result.extension_file is None:
-        print_line(f"Created {config_file}. Review it.", "bold")
+        print_line(f"Created {result.config_file}. Review it.", "bold")
     else:
-        print_line(f"Created {config_file} and {result.extension_file}. Review both.", "bold")
-        if not result.is_checked:
+        print_line(f"Created {result.config_file} and {result.extension_file}. Review both.", "bold")
+        if not result.is_checked and result.sandbox is None:
             print_warning(_NOT_CHECKED)
-        print_next(shlex.join([*address, *build_load_command(str(result.extension_file)), *branch]))
-    flags = ["--continue-on-error"] if result.scaffold.report.has_invalid_rows else []
-    print_next(shlex.join([*address, *_build_sync_command(config_file), *branch, *flags]))
+    _print_load_and_sync(result, result.config_file, options, has_invalid_rows=result.scaffold.report.has_invalid_rows)
 
 
 @with_option_groups

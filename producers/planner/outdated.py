@@ -26,6 +26,7 @@ from dataclasses import dataclass, field
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import yaml
 
@@ -33,6 +34,8 @@ from ledger.core.binding import DEFAULT_BRANCH
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.core.text import escape_text, shorten_text
+from ledger.infrahub.reader import InfrahubReader
+from ledger.infrahub.server import SandboxFiles
 from ledger.plan.values import is_blank
 from producers.config.filters import CompiledFilter, compile_filter
 from producers.config.generated import (
@@ -62,14 +65,18 @@ _NAME_COLUMNS = ("device", "virtual_machine", "name", "address", "prefix", "cid"
 # Advice for errors
 
 
-def advise_loading(loaded: LoadedConfiguration, schema: DestinationSchema, branch: str) -> str | None:
+async def advise_loading(loaded: LoadedConfiguration, reader: InfrahubReader) -> str | None:
     """Return the next step if the schema lacks a part of the extension beside a configuration."""
     try:
         extension_file = find_extension_path(loaded.path)
     except ApplyLedgerError:  # The error that needs this advice matters more.
         return None
-    if is_extension_loaded(extension_file, schema):
+    if is_extension_loaded(extension_file, await reader.schema()):
         return None
+    if sandbox := await reader.read_sandbox_files():
+        restart = shlex.join(build_restart_command(sandbox, reader.binding.url, extension_file))
+        return escape_text(f"stop the sandbox, which discards its data, and start it again with `{restart}`")
+    branch = reader.binding.branch
     command = build_load_command(_shorten(extension_file))
     if branch != DEFAULT_BRANCH:
         command += ["--branch", branch]
@@ -79,6 +86,15 @@ def advise_loading(loaded: LoadedConfiguration, schema: DestinationSchema, branc
 def build_load_command(schema_file: str) -> list[str]:
     """Return the command that loads a schema file. Without ``--wait``, some API workers lack it when that ends."""
     return ["infrahubctl", "schema", "load", schema_file, "--wait", "60"]
+
+
+def build_restart_command(sandbox: SandboxFiles, url: str, extension_file: Path) -> list[str]:
+    """Return the command that starts the sandbox at ``url`` again, in its checkout, with one more extension."""
+    command = [".venv/bin/python", "-m", "scripts.servers.sandbox", "--schema", sandbox.schema_file]
+    command += ["--port", str(urlsplit(url).port)]
+    for path in dict.fromkeys([*sandbox.extensions, str(extension_file.resolve())]):
+        command += ["--extension", path]
+    return command
 
 
 def advise_updating(loaded: LoadedConfiguration) -> str | None:

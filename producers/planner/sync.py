@@ -104,7 +104,7 @@ async def _plan(
     if options.prune_mode:
         _require_prunable(config)
     schema = await request.reader.schema()
-    loading_advice = advise_loading(loaded, schema, request.reader.binding.branch)
+    loading_advice = await advise_loading(loaded, request.reader)
     mapping = _compile(config, schema, loading_advice)
     lineage = await resolve_lineage(config, request.reader, environ, run.warnings.append)
     fingerprints = compute_fingerprints(loaded, settings, mapping)

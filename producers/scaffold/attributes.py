@@ -106,6 +106,12 @@ class AttributeMapper:
         if entry.is_filled(attribute.name):
             return
 
+        if self.inventory.has_files and not is_key:
+            if entry.has_values(attribute.name):  # A blank cell says nothing. See ``fits.omit_junk``.
+                return
+            entry.fields.pop(attribute.name, None)
+            field = None
+
         # A key never gets a stand-in, because the rows that share it would be taken for one object.
         stand_in = None if is_key else self._find_stand_in(entry, attribute)
         if stand_in is not None:

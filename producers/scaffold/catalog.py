@@ -199,6 +199,7 @@ class Catalog(_Data):
         owners: The names of links whose peer owns a row, as a device owns its ports. The first that a table has counts.
         columns: The definitions of columns that mean the same in any table.
         counted_columns: Ignored columns that the report counts, because a table reads them in another shape.
+        withheld: The ignored endpoints and columns that hold people's own data, so that the report names them.
     """
 
     title: str = "the source"
@@ -209,6 +210,7 @@ class Catalog(_Data):
     ignored_endpoints: tuple[str, ...] = ()
     ignored_columns: tuple[str, ...] = ("id",)
     counted_columns: tuple[str, ...] = ()
+    withheld: tuple[str, ...] = ()
     tables: tuple[Table, ...] = ()
 
     @property

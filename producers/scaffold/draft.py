@@ -274,6 +274,10 @@ class DraftEntry:
             return True
         return not any(map(has_data, values))
 
+    def has_values(self, name: str) -> bool:
+        """Return whether a field is mapped, and has data in some row."""
+        return name in self.fields and any(map(has_data, self.evaluate(name)))
+
     def is_filled(self, name: str) -> bool:
         """Return whether a field is mapped, and has data in every row."""
         return name in self.fields and all(map(has_data, self.evaluate(name)))

@@ -57,7 +57,7 @@ class YamlFile:
     def append(self, target: CommentedSeq, item: Any) -> None:
         """Append an item of this file to a list of another one."""
         if target.fa.flow_style() and target:  # One line has no room for comments.
-            target.append(item)
+            target.append(_unfold(item))
             return
         target.fa.set_block_style()
         following = ""
@@ -90,6 +90,8 @@ def _is_inside(line: str, item: Any) -> bool:
 def set_value(target: CommentedMap, key: str, value: Any, *, before: str | None = None) -> None:
     """Set a key. A new one comes last, unless the map has the key ``before``."""
     _remove_trailing_lines(value)
+    if target.fa.flow_style():
+        value = _unfold(value)
     if key not in target and before in target:
         target.insert(list(target).index(before), key, value)
         return
@@ -97,6 +99,15 @@ def set_value(target: CommentedMap, key: str, value: Any, *, before: str | None 
     following = _remove_trailing_lines(target) if is_last else ""
     target[key] = value
     _add_trailing_lines(target, following)
+
+
+def _unfold(node: Any) -> Any:
+    """Return a value for a place in braces or brackets. There, ruamel.yaml writes a bell character for each fold."""
+    if isinstance(node, dict):
+        return CommentedMap({key: _unfold(value) for key, value in node.items()})
+    if isinstance(node, list):
+        return CommentedSeq(map(_unfold, node))
+    return str(node) if isinstance(node, FoldedScalarString) else node
 
 
 def remove_item(target: CommentedSeq, index: int) -> None:

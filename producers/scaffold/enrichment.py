@@ -111,7 +111,8 @@ class EnrichmentFinder:
     async def find(self, table: Table, paired: Kind | None = None) -> list[DraftEntry]:
         """Return an entry, with only its identifiers, for each kind that a table or its nested tables describe.
 
-        Most rows or objects must match. If the user has ``paired`` the table with a kind, one is enough.
+        Most rows or objects must match. If the user has ``paired`` the table with a kind, one is enough, and rows
+        may repeat.
 
         Raises:
             DestinationReadError: The destination cannot be read.
@@ -183,19 +184,7 @@ class EnrichmentFinder:
 
     async def _identify(self, layout: _Layout, targets: Sequence[Target], *, needs_most: bool) -> Match | None:
         """Return the match of the single column that identifies the rows."""
-        own, others = [], []
-        needs_row_id = self._inventory.has_repeated_ids(layout.table.endpoint)
-        for column in layout.distinct:
-            if needs_row_id and len(set(layout.keys[column].values())) < len(layout.keys[column]):
-                continue  # It would replace the column id, and a sync refuses a row id that repeats.
-            for target in targets:
-                if target.parent is not None or not layout.allows(column, target.attribute.name):
-                    continue
-                if self._names_own_object(layout, column, target):
-                    own.append((column, target))
-                else:
-                    others.append((column, target))
-
+        own, others = self._list_identifying(layout, targets, may_repeat=not needs_most)
         matches = await self._match_all(layout, own, needs_most=needs_most)
         if not matches and not needs_most and not self._creates:
             matches = await self._match_all(layout, others, needs_most=False)
@@ -210,6 +199,24 @@ class EnrichmentFinder:
             if rival.count_objects() > best.count_objects() and is_most(len(same), len(best.nodes)):
                 best = rival
         return best
+
+    def _list_identifying(
+        self, layout: _Layout, targets: Sequence[Target], *, may_repeat: bool
+    ) -> tuple[list[tuple[Column, Target]], list[tuple[Column, Target]]]:
+        """Return the columns and targets that would name the rows' own objects, and those that may name peers."""
+        own, others = [], []
+        needs_row_id = self._inventory.has_repeated_ids(layout.table.endpoint)
+        for column in layout.keys if may_repeat else layout.distinct:
+            if needs_row_id and len(set(layout.keys[column].values())) < len(layout.keys[column]):
+                continue  # It would replace the column id, and a sync refuses a row id that repeats.
+            for target in targets:
+                if target.parent is not None or not layout.allows(column, target.attribute.name):
+                    continue
+                if self._names_own_object(layout, column, target):
+                    own.append((column, target))
+                elif column in layout.distinct or not layout.names:  # Beside a name, what repeats is a peer.
+                    others.append((column, target))
+        return own, others
 
     def _names_own_object(self, layout: _Layout, column: Column, target: Target) -> bool:
         """Return whether the objects that a column matches would be the rows' own, and not their peers."""
@@ -352,7 +359,7 @@ class EnrichmentFinder:
         keys = {index: (parents[index].id, *key) for index, key in layout.keys[column].items() if index in parents}
         if not layout.allows(column, target.attribute.name):
             return None
-        if not _is_distinct(keys) or not is_most(len(keys), len(parents)):
+        if (needs_most and not _is_distinct(keys)) or not is_most(len(keys), len(parents)):
             return None
         return await self._existing.match(column, target, keys, needs_most=needs_most)
 

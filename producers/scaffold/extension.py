@@ -482,10 +482,11 @@ def _define_end(kind: str, definition: Definition, far_end: Relationship) -> Add
 # New fields
 
 
-def propose_fields(proposed: Extension, entries: Sequence[DraftEntry], schema: Schema) -> Extension:
+def propose_fields(proposed: Extension, entries: Sequence[DraftEntry], schema: Schema, *, is_update: bool) -> Extension:
     """Return a proposal with a field for each column that some entries do not hold in full.
 
-    ``schema`` already has the proposal. The result also restates the relationships that must become optional.
+    ``schema`` already has the proposal. The result also restates the relationships that must become optional. An update
+    may see only some of the source's rows, so it needs a row without a peer for that.
     """
     proposal = _FieldProposal(proposed, entries, schema)
     relaxed: dict[tuple[str, str], Addition] = {}
@@ -495,7 +496,7 @@ def propose_fields(proposed: Extension, entries: Sequence[DraftEntry], schema: S
         for column in proposal.list_homeless_columns(entry):
             proposal.add_home(entry, column)
         for field in entry.fields.values():
-            if field.is_relaxed:
+            if field.is_relaxed and (not is_update or _has_row_without_peer(entry, field)):
                 definer = schema.find_definer(entry.kind, field.name)
                 definition = schema.restate_relationship(definer, field.name) | {"optional": True, "min_count": 0}
                 comment = (
@@ -504,6 +505,12 @@ def propose_fields(proposed: Extension, entries: Sequence[DraftEntry], schema: S
                 relaxed[definer, field.name] = Addition(definer, definition, comment)
     additions = [*proposed.additions, *proposal.list_homes(), *relaxed.values()]
     return Extension(list(proposal.nodes.values()), additions, proposal.generics)
+
+
+def _has_row_without_peer(entry: DraftEntry, field: Field) -> bool:
+    links = [Expression.from_column(column) for column in (field.column, *field.fallbacks) if column is not None]
+    rows = zip(*(link.evaluate(entry.rows) for link in links), strict=True)
+    return any(not any(map(list_peer_urls, cells)) for cells in rows)
 
 
 def _list_holders(entry: DraftEntry, column: Column) -> list[Field]:

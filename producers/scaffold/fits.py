@@ -419,7 +419,7 @@ def _refers_to_parent(entry: DraftEntry) -> bool:
 
 
 def omit_junk(entry: DraftEntry, schema: Schema) -> None:
-    """Let the fields omit markers and spaces, whether or not today's rows have any."""
+    """Let the fields omit markers, spaces and the blanks of mandatory fields, whether or not today's rows have any."""
     for name, mapped in entry.fields.items():
         attribute = entry.kind.attributes.get(name)
         if mapped.column is None:
@@ -427,15 +427,29 @@ def omit_junk(entry: DraftEntry, schema: Schema) -> None:
         if _can_replace_column(mapped, mapped.column, entry):  # Then the field still names the user's column.
             mapped.result_column = mapped.column.name
         if mapped.marker_test:
-            entry.fields[name] = replace(mapped, value=Expression(f"omit if {mapped.marker_test} else {mapped.value}"))
+            peer = f"{mapped.value} or omit" if _needs_value(entry, name) else mapped.value
+            entry.fields[name] = replace(mapped, value=Expression(f"omit if {mapped.marker_test} else {peer}"))
         elif name not in entry.identifiers:
             kept = _list_kept_markers(schema, entry, mapped.column, attribute) if attribute else []
-            entry.fields[name] = _omit_markers(mapped, mapped.column, kept, attribute)
+            known = entry.fields[name] = _omit_markers(mapped, mapped.column, kept, attribute)
+            if _needs_value(entry, name):
+                cell = replace(Expression.from_column(mapped.column), needs_lookup=True)
+                known.value = Expression(f"omit if {cell} | trim_text in [none, ''] else {known.value}")
         elif attribute and attribute.traits.is_free_text and not entry.is_update_only and not mapped.spellings:
             kept = list_real_markers(entry.table.name)
             cleaned = "$name | trim_text | omit_unknown" + (f"(keep={kept!r})" if kept else "")
             # If Infrahub has a name with a stray space, its removal would make a second object.
             mapped.spell(Templates(current=(cleaned,), former=("$name",)), entry.rows)
+
+
+def _needs_value(entry: DraftEntry, name: str) -> bool:
+    """Return whether a field cannot be cleared, so that a blank cell must leave it alone."""
+    if name in entry.identifiers:
+        return False
+    if name in entry.kind.relationships:
+        return not entry.kind.relationships[name].optional
+    attribute = entry.kind.attributes[name]
+    return not attribute.optional and attribute.default is None and not entry.is_update_only
 
 
 def finish_entry(entry: DraftEntry, nested_paths: Collection[str]) -> None:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import cached_property
 
 from ledger.core.errors import ConfigurationError
 from producers.errors import SourceUnreadableError
 from producers.planner.extract.references import format_row_id
 from producers.scaffold.catalog import Catalog
-from producers.scaffold.draft import Row
+from producers.scaffold.draft import Row, has_data
 from producers.scaffold.openapi import ApiDescription
 from producers.sources import Source
 from producers.sources.files import FileSource
@@ -103,6 +105,17 @@ class Inventory:
         document = fetch() if fetch else None
         self._lacks_description = fetch is not None and document is None
         return ApiDescription(document)
+
+    def count_withheld(self) -> dict[str, int]:
+        """Count the rows of the catalog's ``withheld`` endpoints, and the values of such columns in the rows read."""
+        counts: Counter[str] = Counter()
+        for name in self.catalog.withheld:
+            if name in self._endpoints and name not in self._rows:
+                with suppress(SourceUnreadableError):  # A token for the inventory need not see them.
+                    counts[name] = self._source.count(name) or 0
+            for rows in self._rows.values():
+                counts[name] += sum(has_data(row.get(name)) for row in rows)
+        return {name: count for name, count in counts.items() if count}
 
     def list_warnings(self) -> list[str]:
         """Return a sentence for each thing that has not been read, apart from the ``unreadable`` endpoints."""

@@ -8,7 +8,7 @@ The name can also be at the far end. If an interface has ``ip_addresses``, the o
 link from an address to its interface, whatever it is called. ``extension`` declares that end if the schema does not.
 
 If the relationship is mandatory and some rows can have no peer, the extension makes it optional. Where that is not
-possible, those rows get a placeholder, or are left out.
+possible, those rows get a placeholder, or are left out. A file only gets a placeholder if no row has a peer.
 """
 
 from __future__ import annotations
@@ -341,9 +341,12 @@ class LinkMapper:
         if entry.is_filled(relationship.name):
             return []
 
-        field = entry.fields.get(relationship.name)
-        is_by_id = field is not None and field.reference_by == "id"  # A placeholder's name would be taken for an id.
-        if not is_by_id and _allows_placeholder(entry, relationship, links):
+        if self._by_name and relationship.name in entry.fields:
+            if entry.has_values(relationship.name):  # A blank cell says nothing. See ``fits.omit_junk``.
+                return []
+            del entry.fields[relationship.name]
+
+        if _allows_placeholder(entry, relationship, links):
             # Of a generic's kinds, only one that the source links to will do: that of the widest link, such as a site.
             kinds = links[-1].kinds if links else {relationship.peer}
             placeholder = self._deriver.derive_placeholder(entry, relationship, kinds)

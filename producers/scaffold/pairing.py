@@ -41,7 +41,7 @@ NO_KIND = "none"
 _MIN_TELLING_COLUMNS = 3
 """The number of columns for which a kind must have fields to be confirmed without any relationship."""
 
-_COMMON_COLUMNS = ("name", "slug", "label", "description", "comments", "status", "role", "type", "tags", "tenant")
+COMMON_COLUMNS = ("name", "slug", "label", "description", "comments", "status", "role", "type", "tags", "tenant")
 
 
 @dataclass(frozen=True, slots=True)
@@ -243,7 +243,7 @@ def _match_names(table: Table, schema: Schema) -> Iterator[_Candidate]:
         elif table.is_location and _is_for_any_location(kind):
             yield _Candidate(table, kind, _Naming.LEFTOVER)
         elif matches:
-            telling = [name for name in _list_shared_columns(table, kind, schema) if name not in _COMMON_COLUMNS]
+            telling = [name for name in _list_shared_columns(table, kind, schema) if name not in COMMON_COLUMNS]
             yield _Candidate(table, kind, *min(matches), has_telling_fields=len(telling) >= _MIN_TELLING_COLUMNS)
 
 

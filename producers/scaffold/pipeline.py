@@ -12,6 +12,7 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -29,7 +30,7 @@ from producers.config.model import EntryTable, SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
 from producers.scaffold import fits
 from producers.scaffold.catalog import Table
-from producers.scaffold.draft import DraftEntry
+from producers.scaffold.draft import Constant, DraftEntry
 from producers.scaffold.enrichment import EnrichmentFinder
 from producers.scaffold.entries import MappingDraft, Trial, draft_entries, pair_tables
 from producers.scaffold.existing import ExistingObjects
@@ -42,6 +43,7 @@ from producers.scaffold.extension import (
     propose_kinds,
 )
 from producers.scaffold.inventory import Inventory
+from producers.scaffold.naming import name_fields
 from producers.scaffold.pairing import NEW_KIND, Overrides, Pair
 from producers.scaffold.render import render_configuration, render_extension
 from producers.scaffold.report import MappingReport, build_report, read_objects
@@ -153,9 +155,7 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
     existing = ExistingObjects(schema, reader, counts)
     tables, overrides = await asyncio.to_thread(_describe_tables, inventory, schema, choices)
     found = await _recognise_files(ends, existing, tables, overrides, choices) if inventory.has_files else []
-    draft, proposed = await asyncio.to_thread(
-        _draft, ends, tables, found, overrides, keyable, can_extend=choices.can_extend
-    )
+    draft, proposed = await asyncio.to_thread(_draft, ends, tables, found, overrides, keyable, choices)
     drafted, with_proposal = draft.entries, _extend(schema, proposed)
     added_fields = fits.list_added_fields(choices.added, drafted) if drafted else set()
     if inventory.has_files:
@@ -193,7 +193,9 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
         ]
         if is_new and all(index in report.failed for index in alike):
             problem = report.problems[0].message.removesuffix(".")
-            raise NoFitError(f"For {entry.row_set}, every row would fail: {problem}.", [entry])
+            advice = "correct the file, or choose other fields with --add COLUMN=FIELD"
+            raise NoFitError(f"For {entry.row_set}, every row would fail: {problem}.", [entry], next_action=advice)
+        _require_added_values(entry, report, added_fields)
     excluded = {table.endpoint for table in overrides.excluded} - mapped
     columns = await asyncio.to_thread(
         record_columns, inventory, schema, draft.entries, excluded, can_extend=choices.can_extend
@@ -202,7 +204,7 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
         configuration=text,
         extension=render_extension(extension) if extension else None,
         report=report,
-        made_up=_list_made_up(config),
+        made_up=_list_made_up(config) | _list_placeholders(draft.entries if inventory.has_files else ()),
         empty_fields=_list_empty_fields(schema, draft.pairs, report),
         pairs=draft.pairs,
         new_kinds=extended.kinds.keys() - schema.parsed.kinds.keys(),
@@ -211,6 +213,22 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
         files=files,
         added_fields=added_fields,
     )
+
+
+def _require_added_values(entry: DraftEntry, report: MappingReport, added_fields: Set[tuple[str, str]]) -> None:
+    """Refuse a column of ``--add`` whose values are all problems, such as addresses that Infrahub does not have."""
+    kind = entry.kind.kind
+    filled = report.filled_fields.get(kind)
+    for name, mapped in entry.fields.items():
+        column = mapped.column
+        if column is None or (kind, name) not in added_fields or filled is None or name in filled:
+            continue
+        if report.has_invalid_rows and not entry.is_empty(column) and not fits.has_only_markers(entry, column):
+            option = shlex.quote(f"{column.name}={name_fields(column.name, 'source')[-1]}")
+            raise ConfigurationError(
+                f"No value of the column {column.name!r} fits {name} of {kind}.",
+                next_action=f"leave the column out, or give it a field of its own with --add {option}",
+            )
 
 
 def _join_reasons(draft: MappingDraft) -> dict[str, str]:
@@ -224,6 +242,18 @@ def _list_made_up(config: SyncConfiguration) -> dict[str, Any]:
         constants = [item for item in entry.fields if item.create_only and item.mapping is None]
         values |= {f"{entry.name}.{item.name}": item.static for item in constants}
     return values
+
+
+def _list_placeholders(entries: Sequence[DraftEntry]) -> dict[str, Any]:
+    """Return a placeholder for each link that has some, also if it is part of a key or differs from site to site."""
+    placeholders = {}
+    for entry in entries:
+        for link in entry.fields.values():
+            if link.reference and link.is_made_up and entry.rows:
+                value = link.value
+                name = value.value if isinstance(value, Constant) else f"an unassigned {link.reference} in each site"
+                placeholders[f"{entry.kind.kind}.{link.name}"] = name
+    return placeholders
 
 
 def _list_empty_fields(schema: Schema, pairs: Sequence[Pair], report: MappingReport) -> dict[str, list[str]]:
@@ -310,10 +340,9 @@ def _draft(
     found: Sequence[Pair],
     overrides: Overrides,
     keyable: set[str],
-    *,
-    can_extend: bool,
+    choices: Choices,
 ) -> tuple[MappingDraft, Extension]:
-    inventory, schema = ends.inventory, ends.schema
+    inventory, schema, can_extend = ends.inventory, ends.schema, choices.can_extend
     recognised = {pair.table.endpoint for pair in found}
     tables = [table for table in described if table.endpoint not in recognised]
 
@@ -348,7 +377,7 @@ def _draft(
             proposed = replace(proposed, additions=[*proposed.additions, *missing_ends])
             with_kinds = _extend(schema, proposed)
             entries = draft_own_entries(pairs, with_kinds)
-        proposed = propose_fields(proposed, entries, with_kinds)
+        proposed = propose_fields(proposed, entries, with_kinds, is_update=bool(choices.written))
 
     extended = _extend(schema, proposed)
     draft = draft_entries(inventory, _rebind(pairs, extended), extended, can_extend=can_extend)

@@ -36,6 +36,7 @@ from producers.planner.request import PlanOptions
 from producers.scaffold.delivery import Delivery, DeliveryCounter, Share
 from producers.scaffold.draft import Row, has_data
 from producers.scaffold.inventory import Inventory
+from producers.sources.context import find_entry_paths
 
 _MAX_NAMED_ROWS = 5
 
@@ -78,6 +79,7 @@ class MappingReport:
             ``update_only`` entries find no object for are not meant to arrive, and do not count.
         delivery: The same for their values and links.
         left_out: The number of the other rows, by reason and endpoint. A reason is a clause.
+        withheld: The rows of the endpoints, and the values of the columns, that ``init`` leaves out on purpose.
         problems: What the plan would report.
         losses: What the plan would warn about, such as the links that merged duplicates lose.
         has_invalid_rows: Whether the plan would be refused without ``--continue-on-error``.
@@ -93,6 +95,7 @@ class MappingReport:
     objects: Share
     delivery: Delivery
     left_out: Mapping[str, Mapping[str, int]]
+    withheld: Mapping[str, int]
     problems: Sequence[Problem]
     losses: Sequence[str]
     has_invalid_rows: bool
@@ -129,6 +132,8 @@ class MappingReport:
     def list_omissions(self) -> list[str]:
         """Return a sentence for each reason why objects are left out, or endpoints could not be read."""
         sentences = []
+        if self.withheld:
+            sentences.append(f"Left out on purpose, and not counted: {format_counts(self.withheld)}.")
         for reason, counts in self.left_out.items():
             sentences.append(f"Left out, because {reason}: {format_counts(counts)}.")
         return [*sentences, *self.list_read_problems(), *self.losses]
@@ -228,10 +233,12 @@ def build_report(
                 left_out[reason][name] += 1
             counter.count(name, item.row, item.records if reason is None else ())
 
+    read_columns = {path[0] for entry in config.schema_mapping for path in find_entry_paths(entry) if path}
     return MappingReport(
         objects=objects,
         delivery=counter.delivery,
         left_out=left_out,
+        withheld={name: count for name, count in inventory.count_withheld().items() if name not in read_columns},
         problems=list_problems(config.name, computed),
         losses=computed.matches.warnings,
         has_invalid_rows=bool(computed.findings),

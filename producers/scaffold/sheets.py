@@ -14,7 +14,8 @@ type needs a manufacturer. The only file has these rows::
    other columns describe the device, so a rack does not get the row's tenant.
 
 The location of sw1 is then ``AMS__R1``, and that of sw2 is ``FRA``. A marker such as ``N/A`` is not blank like
-sw2's rack, but unknown: it makes no object, and the link that needs it is omitted.
+sw2's rack, but unknown: it makes no object, and the link that needs it is omitted. So is a mandatory link whose
+cells are blank. Only if no row names such a peer do new objects get a placeholder.
 """
 
 from __future__ import annotations
@@ -43,6 +44,7 @@ class _Peers:
         columns: The column that a row must fill to have one, and then those of its parents. A constant has none.
         entries: The entries that make the objects, after those of their parents.
         key_columns: The columns without which it is unknown which object a row means.
+        parent_columns: Those of them that name a parent in the key, and so must not be blank either.
     """
 
     kind: str
@@ -51,6 +53,7 @@ class _Peers:
     entries: Sequence[DraftEntry] = ()
     is_placeholder: bool = False
     key_columns: Sequence[Column] = ()
+    parent_columns: Sequence[Column] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,13 +75,12 @@ class Sheet:
         origin = self.origin
         options = self._list_options(relationship, [origin.kind])
         own = origin.fields.get(relationship.name)
-        if own is not None and not options:  # Its names must exist in Infrahub.
-            return []
-        is_complete = bool(options) and all(map(has_data, self._choose(options).evaluate(origin.rows)))
+        named = self._choose(options) if options else own and own.value
+        has_names = named is not None and any(map(has_data, named.evaluate(origin.rows)))
         # With a made-up part in its key, a row would be another object.
-        if not is_complete and not relationship.optional and relationship.name not in origin.key_fields:
-            options += self._list_placeholders(options[-1].kind if options else relationship.peer, [origin.kind])
-        if not options:
+        if not has_names and not relationship.optional and relationship.name not in origin.key_fields:
+            options = self._list_placeholders(options[-1].kind if options else relationship.peer, [origin.kind])
+        if not options:  # If it has a column, those names must exist in Infrahub.
             return []
         field = origin.fields[relationship.name] = self._build_link(relationship, options)
         field.comments += own.comments if own else []
@@ -191,24 +193,38 @@ class Sheet:
 
         columns = [column] if column else []
         key_columns = list(filter(None, [column, column and self._find_site_around(kind)]))
-        for link, options in parents.items():
-            columns += options[0].columns
+        parent_columns: list[Column] = []
+        for link, parent in parents.items():
+            columns += parent.columns
             if link in identifiers:
-                key_columns += options[0].key_columns
-        peers = _Peers(kind.kind, _join_identity(entry), columns, (), is_placeholder, key_columns)
+                key_columns += parent.key_columns
+                parent_columns += [*parent.columns[:1], *parent.parent_columns]
+        parent_columns = [other for other in dict.fromkeys(parent_columns) if other != column]
+        peers = _Peers(kind.kind, _join_identity(entry), columns, (), is_placeholder, key_columns, parent_columns)
         if has_file:
             return peers
 
-        loose = {link: options for link, options in parents.items() if link not in identifiers and options[0].columns}
         if not _fill_attributes(entry, name):
             return None
         entries = [entry]
         if column is not None:
-            direct = [options[0].columns[0] for options in parents.values() if options[0].columns]
+            direct = [parent.columns[0] for parent in parents.values() if parent.columns]
             self._prepare_for_twins(entry, column, direct)
-            for link, options in loose.items():
-                entries = self._split_orphans(entries, kind.relationships[link], options, column)
-        return replace(peers, entries=[*_list_parent_entries(entries, parents), *entries])
+            entries = self._select_complete_rows(entry, parents, parent_columns, column)
+        parent_entries = [other for parent in parents.values() for other in parent.entries]
+        return replace(peers, entries=[*parent_entries, *entries])
+
+    def _select_complete_rows(
+        self, entry: DraftEntry, parents: Mapping[str, _Peers], parent_columns: Sequence[Column], column: Column
+    ) -> list[DraftEntry]:
+        """Return an entry without the rows that lack a part of the key, and split by its other parents."""
+        for parent_column in parent_columns:
+            entry.add_filter(self._select_rows(parent_column, is_filled=True))
+        entries = [entry]
+        for link, parent in parents.items():
+            if link not in entry.identifiers and parent.columns:
+                entries = self._split_orphans(entries, entry.kind.relationships[link], parent, column)
+        return entries
 
     def _has_file(self, kind: Kind) -> bool:
         return any(other.kind.kind == kind.kind for other in self.files)
@@ -227,7 +243,7 @@ class Sheet:
         origin = self.origin
         entry = DraftEntry(origin.table, kind, origin.rows, list(origin.filters), is_derived=True)
         if column is None or is_placeholder:
-            entry.comments.append("Guess: a placeholder, because the schema needs a peer that some rows do not name.")
+            entry.comments.append("Guess: a placeholder, because the schema needs a peer that no row names.")
         else:
             entry.comments.append(f"One for each {column.name}.")
         if column is not None:
@@ -236,8 +252,8 @@ class Sheet:
 
     def _link_parents(
         self, entry: DraftEntry, path: Sequence[Kind], column: Column | None, *, has_file: bool
-    ) -> dict[str, list[_Peers]] | None:
-        """Add the links to an entry's parents, and return the options of each. The result is None if one is missing."""
+    ) -> dict[str, _Peers] | None:
+        """Add the links to an entry's parents, and return the peers of each. The result is None if one is missing."""
         kind = entry.kind
         parents = {}
         for relationship in list_writable_relationships(kind):
@@ -245,13 +261,11 @@ class Sheet:
             if not is_key and (has_file or not self._is_parent(kind, relationship)):
                 continue
             options = self._find_parent(entry, relationship, path) if column else []
-            is_complete = bool(options) and all(map(has_data, self._choose(options).evaluate(entry.rows)))
             is_needed = is_key or not relationship.optional
-            if is_needed and not is_complete and not has_file:
-                peer = options[0].kind if options else relationship.peer
-                options += self._list_placeholders(peer, path, is_constant=bool(options) or column is None)
+            if is_needed and not options and not has_file:
+                options = self._list_placeholders(relationship.peer, path, is_constant=column is None)
             if options:
-                parents[relationship.name] = options
+                parents[relationship.name] = options[0]
                 entry.fields[relationship.name] = self._build_link(relationship, options)
             elif is_needed:
                 return None
@@ -285,7 +299,7 @@ class Sheet:
         return best
 
     def _list_placeholders(self, peer: str, path: Sequence[Kind], *, is_constant: bool = False) -> list[_Peers]:
-        """Return placeholders of a kind. Each site gets its own floor, for example, so that racks keep their site."""
+        """Return a list with a kind's placeholders, if any. Each site gets its own floor, so racks keep their site."""
         kind = self.schema.parsed.node(peer)
         if kind is None and (len(path) == 1 or is_constant):  # Of a generic's kinds, the widest place says the least.
             heirs = [other for other in self.schema.kinds if peer in other.inherit_from]
@@ -293,13 +307,12 @@ class Sheet:
         if kind is None or kind in path:
             return []
         name = f"{PLACEHOLDER_PREFIX}{kind.kind.removeprefix(self.schema.get_namespace(kind)).lower()}"
-        placeholders = []
         site = None if is_constant else self._find_site_around(kind)
-        if site is not None:
-            placeholders.append(self._derive([*path, kind], Expression(f"{self._read(site)} ~ '/{name}'"), site))
-        if site is None or not all(self._read(site).evaluate(self.origin.rows)):
-            placeholders.append(self._derive([*path, kind], Constant(name), None))
-        return list(filter(None, placeholders))
+        if site is not None and any(self._read(site).evaluate(self.origin.rows)):
+            placeholders = self._derive([*path, kind], Expression(f"{self._read(site)} ~ '/{name}'"), site)
+        else:
+            placeholders = self._derive([*path, kind], Constant(name), None)
+        return [placeholders] if placeholders else []
 
     def _find_site_around(self, kind: Kind) -> Column | None:
         """Return the column of the sites, if a kind is a place within a site."""
@@ -332,13 +345,12 @@ class Sheet:
         return False
 
     def _split_orphans(
-        self, entries: Sequence[DraftEntry], relationship: Relationship, options: Sequence[_Peers], column: Column
+        self, entries: Sequence[DraftEntry], relationship: Relationship, parent: _Peers, column: Column
     ) -> list[DraftEntry]:
         """Let only the rows that name a parent make an object, because a row with a blank cell would contradict them.
 
         The *orphans*, for which no row names a parent, get an entry of their own.
         """
-        parent, *placeholders = options
         if parent.columns[0] == column:
             return list(entries)
         result = []
@@ -358,9 +370,8 @@ class Sheet:
             orphans = _narrow(entry, self._select_rows(parent.columns[0], is_filled=False))
             orphans.add_filter(FilterTable(field=column.name, operation="in", value=names))
             orphans.comments = [f"One for each {column.name} that has no {parent.columns[0].name} in any row."]
-            del orphans.fields[relationship.name]
-            if placeholders:
-                orphans.fields[relationship.name] = self._build_link(relationship, placeholders)
+            if relationship.optional:
+                del orphans.fields[relationship.name]
             result.append(orphans)
         return result
 
@@ -375,11 +386,12 @@ class Sheet:
         return FilterTable(field=column.name, operation="has_value" if is_filled else "has_no_value", value=kept)
 
     def _test_markers(self, options: Sequence[_Peers]) -> str:
-        """Return Jinja that is true if the option which a row chooses has a marker in its key."""
+        """Return Jinja that is true if the option which a row chooses has a marker or a gap in its key."""
         first, *others = options
         columns = dict.fromkeys(first.key_columns)
         tests = [format_marker_test(column) for column in columns]
-        untested = [option for option in others if not set(option.key_columns).issubset(columns)]
+        tests += [f"({self._read(first.columns[0])} and not {self._read(parent)})" for parent in first.parent_columns]
+        untested = [option for option in others if option.parent_columns or not set(option.key_columns) <= set(columns)]
         if untested:
             tests.append(f"(not {self._read(first.columns[0])} and ({self._test_markers(others)}))")
         return " or ".join(tests)
@@ -447,15 +459,3 @@ def _narrow(entry: DraftEntry, condition: FilterTable) -> DraftEntry:
     narrowed = replace(entry, filters=list(entry.filters), fields=dict(entry.fields))
     narrowed.add_filter(condition)
     return narrowed
-
-
-def _list_parent_entries(entries: Sequence[DraftEntry], parents: Mapping[str, Sequence[_Peers]]) -> list[DraftEntry]:
-    """Return the entries of the parents, without those of a placeholder that no row refers to."""
-    needed: list[DraftEntry] = []
-    for link, options in parents.items():
-        linking = [entry for entry in entries if link in entry.fields]
-        for option in options:
-            name = option.identity
-            if not isinstance(name, Constant) or any(name.value in entry.evaluate(link) for entry in linking):
-                needed += option.entries
-    return needed

@@ -14,11 +14,17 @@ A           A           absent      A stays.
 
 The last rule keeps the entry of an endpoint that is empty today, and the parts of an extension that are loaded already.
 Only filters and transforms, which serve other parts, are removed. Without a base, all that exists counts as an edit.
+
+The source may show fewer rows than before, as in a pilot of one site. So ``retain_known`` first gives the generated
+file what the base has learnt from other rows: ``{'A': 'a'}.get(tier)`` and today's ``{'B': 'b'}.get(tier)`` give a
+table of both. If the two cannot be joined, and the new one lacks a part of the old one, the old one stays.
 """
 
 from __future__ import annotations
 
+import ast
 import json
+import re
 from collections.abc import Callable, Container, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -36,6 +42,13 @@ _VALUE_KEYS = ("mapping", "static", "reference", "reference_by", "create_only")
 
 _NAMED_LISTS = ("generics", "nodes", "attributes", "relationships", "choices")
 """The lists of a schema file whose items have names."""
+
+_TEXT = r"""(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")"""
+_SCALAR = rf"(?:{_TEXT}|-?\d+|True|False)"
+_TABLE = re.compile(rf"\{{{_SCALAR}: {_SCALAR}(?:, {_SCALAR}: {_SCALAR})*\}}|(?<=[ =])\[{_SCALAR}(?:, {_SCALAR})*\]")
+"""A dictionary or a list of constants in an expression, as ``init`` writes it."""
+
+_JINJA_WORDS = {"if", "else", "and", "or", "not", "in", "is", "none", "get", "list", "length", "selectattr", "_row"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -241,6 +254,107 @@ def _extend_order(order: CommentedSeq, kinds: Sequence[str], root: _Item) -> Non
             order.insert(position, kind)
         if kind in order:
             position = max(position, order.index(kind) + 1)
+
+
+# What the base has learnt from rows that the source does not show today
+
+
+def retain_known(base: str, generated: str, added: Container[tuple[str, str]], generics: Container[str]) -> Merged:
+    """Return a generated configuration that maps all that ``base`` does. That may be empty.
+
+    The ``added`` kinds and fields may change in any way. ``generics`` has the names of the schema's generics.
+    """
+    if not base:
+        return Merged(generated)
+    file = YamlFile(generated)
+    old_entries, new_entries = YamlFile(base).root["schema_mapping"], file.root["schema_mapping"]
+    conflicts = []
+    for index, position in _match_entries(new_entries, old_entries).items():
+        old, new = old_entries[position], new_entries[index]
+        _retain_filter_values(old, new)
+        if old.get("merge_duplicates") and old["identifiers"] == new["identifiers"]:
+            set_value(new, "merge_duplicates", True, before="fields")
+        old_fields = _index(old, "fields", _get_name)
+        for field in new["fields"]:
+            old_field = old_fields.get(field["name"])
+            if old_field is None:
+                continue
+            _widen_field(old, old_field, new, field, generics)
+            if (new["name"], field["name"]) not in added:
+                conflicts += _restore_field(old, old_field, new, field)
+    return Merged(file.render(), conflicts)
+
+
+def _retain_filter_values(old: _Item, new: _Item) -> None:
+    lists = {item["field"]: item["value"] for item in old.get("filters") or () if item["operation"] == "in"}
+    for condition in new.get("filters") or ():
+        if condition["operation"] == "in":
+            condition["value"][:] = _join_lists(list(lists.get(condition["field"], ())), list(condition["value"]))
+
+
+def _widen_field(old: _Item, old_field: _Item, new: _Item, field: CommentedMap, generics: Container[str]) -> None:
+    """Give a field the translations, the peers and the twins that it had."""
+    old_transform, transform = _find_transform(old, old_field), _find_transform(new, field)
+    if old_transform and transform:
+        joined = _join_tables(old_transform["expression"], transform["expression"])
+        if joined != transform["expression"]:
+            transform["expression"] = joined
+    if old_field.get("qualify") and not field.get("qualify"):
+        field["qualify"] = old_field["qualify"]
+    if old_field.get("reference") in generics and field.get("reference") not in generics:
+        field["reference"] = old_field["reference"]
+
+
+def _restore_field(old: _Item, old_field: _Item, new: _Item, field: CommentedMap) -> list[str]:
+    """Restore a field that would lose a part. Return a sentence if that keeps something new out."""
+    old_transform, transform = _find_transform(old, old_field), _find_transform(new, field)
+    old_value = old_transform["expression"] if old_transform else old_field.get("mapping", "")
+    value = transform["expression"] if transform else field.get("mapping", "")
+    old_terms, terms = _list_terms(old_value), _list_terms(value)
+    if old_terms <= terms:
+        return []
+    for key in _VALUE_KEYS:
+        if key in old_field:
+            field[key] = old_field[key]
+        elif key in field:
+            del field[key]
+    if transform and old_transform and transform["field"] == old_transform["field"]:
+        transform["expression"] = old_transform["expression"]
+    if terms <= old_terms:
+        return []
+    place = f"{field['name']} of {new['name']} ({new['mapping']})"
+    return [f"{place} stays as it is, because it maps more than today's rows show. For those, init would write {value}"]
+
+
+def _find_transform(entry: _Item, field: _Item) -> Any:
+    return _index(entry, "transforms", lambda item: item["field"]).get(field.get("mapping"))
+
+
+def _list_terms(expression: str) -> set[str]:
+    """Return the words of an expression or a path that name columns, values and functions."""
+    return set(re.findall(r"\w+", expression)) - _JINJA_WORDS
+
+
+def _join_tables(old: str, new: str) -> str:
+    """Return the new expression with the items that its dictionaries and lists have in the old one."""
+    old_tables = [ast.literal_eval(text) for text in _TABLE.findall(old)]
+    new_tables = [ast.literal_eval(text) for text in _TABLE.findall(new)]
+    if list(map(type, old_tables)) != list(map(type, new_tables)):
+        return new
+    joined = []
+    for before, today in zip(old_tables, new_tables, strict=True):
+        if isinstance(today, list):
+            joined.append(repr(_join_lists(before, today)))
+        else:
+            items = before | today
+            joined.append(repr({key: items[key] for key in _join_lists(list(before), list(today))}))
+    return _TABLE.sub(lambda _: joined.pop(0), new)
+
+
+def _join_lists(old: list[Any], new: list[Any]) -> list[Any]:
+    if all(item in new for item in old):
+        return new
+    return [*old, *(item for item in new if item not in old)]
 
 
 # The extension

@@ -214,14 +214,15 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
         if in_depth:
             async for result in _check_server(gateway, resolved.destination):
                 yield result
-        schema = await InfrahubReader(gateway).schema()
+        reader = InfrahubReader(gateway)
+        schema = await reader.schema()
         if isinstance(resolved.content, Path):
             document = await asyncio.to_thread(parse_document, read_files(resolved.content), schema)
             yield _ok(f"The document matches the schema and has {format_count(len(document.operations), 'operation')}.")
             async for result in _check_permissions(gateway, schema, _list_document_kinds(document, schema), delivery):
                 yield result
             return
-        if advice := advise_loading(resolved.content, schema, resolved.destination.binding.branch):
+        if advice := await advise_loading(resolved.content, reader):
             yield _warn("Infrahub lacks a part of the schema extension.", format_sentence(advice))
         mapping = compile_mapping(resolved.content.config, schema)
         kinds = sorted(mapping.kinds)

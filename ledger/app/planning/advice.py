@@ -1,20 +1,19 @@
-"""Finding the options with which ``init`` succeeds, if a file does not clearly fit (ADR 0095).
+"""Advice for a file that does not clearly fit the schema (ADR 0106).
 
-Suppose that ``export.csv`` has the columns ``Box`` and ``Serial``. No kind is called "export", but a device has a field
-for one of them, and needs a name. So ``--pair export=DcimDevice --add Box=name`` is tried, and advised if it works.
-It is only advised, because it is a guess: the user sees the columns beside the fields, and decides.
+No kind is called "kit". But if ``kit.csv`` has the columns ``Hostname`` and ``Serial``, its headers fit a device better
+than any other kind, and give its key. So ``--pair kit=DcimDevice`` is tried, and advised if it works. With the columns
+``Box`` and ``Serial``, that needs rows that match existing devices. Any text can be a name, so a command that merely
+runs proves nothing. Without such support, the user only gets the columns and the likely kinds.
 """
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
-from itertools import islice
 from typing import Any
 
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
-from ledger.core.schema import Kind
 from ledger.core.text import find_close_match
 from producers.config.paths import KEY_COLUMN, WHOLE_ROW
 from producers.scaffold.catalog import Column, Table, load_vocabulary, stem
@@ -22,22 +21,24 @@ from producers.scaffold.draft import DraftEntry, Expression, has_data
 from producers.scaffold.enrichment import list_named_kinds
 from producers.scaffold.existing import is_most
 from producers.scaffold.fits import changes_with_each_poll
-from producers.scaffold.naming import name_fields, split_words
-from producers.scaffold.pairing import NEW_KIND, NO_KIND
+from producers.scaffold.likely_kinds import LikelyKind, list_fields, rank_kinds
+from producers.scaffold.naming import name_fields
+from producers.scaffold.pairing import NO_KIND
 from producers.scaffold.pipeline import Choices, Ends, NoFitError, Scaffold, build_scaffold
-from producers.scaffold.schema import Schema, is_built_in, list_writable_relationships
+from producers.scaffold.schema import Schema, is_built_in
 from producers.scaffold.tables import describe_file, list_items, list_nested_tables, list_tables
 
 _MAX_TABLES = 5
-_MAX_TRIALS = 8
+_MAX_KINDS = 3
+_MAX_COLUMNS = 3
 
 
 class AdvisedError(ConfigurationError):
     """A file does not clearly fit the schema, but other options of ``init`` may help.
 
     Attributes:
-        comparison: Lines with the columns of each file, and the fields of its likely kind.
-        choices: Those that work, if any were found.
+        comparison: Lines with the columns of each file, and the fields of its likely kinds.
+        choices: Those that work, if headers or existing objects support any.
     """
 
     def __init__(
@@ -50,7 +51,7 @@ class AdvisedError(ConfigurationError):
 
 def require_known_fields(added: Mapping[str, str], schema: Schema) -> None:
     """Raise ``UsageError`` if ``--add COLUMN=FIELD`` has an invalid name, or seems to misspell a field."""
-    fields = {name for kind in schema.kinds for name in _list_fields(kind)}
+    fields = {name for kind in schema.kinds for name in list_fields(kind)}
     nouns = {noun for kind in schema.kinds for noun in schema.list_kind_names(kind)}
     for column, field in added.items():
         if not field or field in fields or stem(field) in nouns:
@@ -65,7 +66,7 @@ def require_known_fields(added: Mapping[str, str], schema: Schema) -> None:
 
 
 async def advise(error: NoFitError, header: Mapping[str, Any], ends: Ends, choices: Choices) -> ConfigurationError:
-    """Return the error to show. It has the first of some likely choices with which ``init`` succeeds."""
+    """Return the error to show, with the choices that the headers or the existing objects support, if those work."""
     if all(map(is_built_in, ends.schema.kinds)):
         return ConfigurationError(error.message, next_action="load a schema, because Infrahub has none")
     tables = [table for table in list_tables(ends.inventory) if _get_pair(choices, table) != NO_KIND]
@@ -78,64 +79,95 @@ async def advise(error: NoFitError, header: Mapping[str, Any], ends: Ends, choic
         entries = [entry for entry in error.entries if entry.table.endpoint == table.endpoint and not entry.is_derived]
         if error.entries and not entries:
             continue
-        entries = entries or [_guess_entry(table, ends, choices)]
-        comparison += [line for entry in entries for line in _compare(entry)]
-        working = await _find_choices(table, entries, header, ends, working or choices) or working
-        if working is None and await _try_choices(header, ends, _pair(choices, table, NO_KIND)):
-            working = _pair(choices, table, NO_KIND)
+        described = describe_file(ends.inventory, table, ends.inventory.read(table.endpoint), choices.added)
+        known = entries[0].kind if entries else ends.schema.parsed.node(_get_pair(choices, table))
+        likely = rank_kinds(described, ends.schema, known)
+        comparison += _compare(described, likely, entries)
+        working = await _find_choices(described, likely, entries, header, ends, working or choices) or working
 
-    advice = "name the kind with --pair TABLE=KIND, or a field with --add COLUMN=FIELD (--add COLUMN makes a new one)"
-    advice = f"{advice}. This guess works, but check it first" if working else f"correct the file, or {advice}"
-    return AdvisedError(error.message, advice, comparison, working)
+    if working is not None:
+        return AdvisedError(error.message, "if the first kind above is right, run this", comparison, working)
+    advice = (
+        f"name the kind with --pair {shlex.quote(tables[0].endpoint + '=KIND')}, and the field of a column with "
+        "--add COLUMN=FIELD. As KIND, `new` gives the file a kind of its own"
+    )
+    return AdvisedError(error.message, advice, comparison)
 
 
-async def advise_on_left_out(
-    scaffold: Scaffold, header: Mapping[str, Any], ends: Ends, choices: Choices
-) -> Choices | None:
-    """Return choices that also map some of the files which a scaffold leaves out, if any are found."""
-    if not ends.inventory.has_files:
-        return None
-    mapped = {entry.table.endpoint for entry in scaffold.files}
-    left_out = [table for table in list_tables(ends.inventory) if table.endpoint not in mapped]
-    working = None
-    for table in left_out[:_MAX_TABLES]:
-        if _get_pair(choices, table) == NO_KIND:
-            continue
-        found = await _find_choices(table, [_guess_entry(table, ends, choices)], header, ends, working or choices)
-        if found and found.creates == choices.creates:  # That option would also change the files that fit.
-            working = found
-    return working
+def _compare(table: Table, likely: Sequence[LikelyKind], entries: Sequence[DraftEntry]) -> Iterator[str]:
+    yield f"Columns of {table.endpoint}: {', '.join(column.name for column in table.columns if not column.derived)}"
+    for entry in entries:
+        for column, doubt in entry.doubts.items():
+            yield f"  {column} is not mapped, because {doubt}."
+    yield "Likely kinds, and their fields:" if likely else "No kind has a field for any of them."
+    for item in likely[:_MAX_KINDS]:
+        yield f"  {item.kind.kind}: {', '.join(list_fields(item.kind))}"
 
 
 async def _find_choices(
-    table: Table, entries: Sequence[DraftEntry], header: Mapping[str, Any], ends: Ends, choices: Choices
+    table: Table,
+    likely: Sequence[LikelyKind],
+    entries: Sequence[DraftEntry],
+    header: Mapping[str, Any],
+    ends: Ends,
+    choices: Choices,
 ) -> Choices | None:
-    """Return the first of some likely choices that maps a file."""
-    if not entries[0].is_update_only:
-        entries, choices = await _recognise_rows(table, entries, header, ends, choices)
-    for proposal in islice(_propose_choices(table, entries, ends, choices), _MAX_TRIALS):
+    """Return the first of the supported choices that maps a file."""
+    if not likely:
+        return None
+    best = likely[0]
+    paired = _pair(choices, table, best.kind.kind)
+    proposals: list[Choices] = []
+    if entries and entries[0].is_update_only:
+        proposals = _propose_updates(entries, ends, choices)
+    elif recognised := await _recognise_rows(table, header, ends, paired):
+        # The column that matches must stay the identifier, or ``--create`` would make each object again.
+        paired = _add(paired, _name_identifiers(recognised[0], ends))
+        proposals = [paired, *_propose_updates(recognised, ends, paired)]
+    elif best.is_supported:
+        keyed = _add(paired, {_format_column(table, column, ends): field for column, field in best.key.items()})
+        proposals = [keyed, replace(keyed, creates=True)]
+
+    for proposal in proposals:
         mapped = await _try_choices(header, ends, proposal)
         if any(entry.table.endpoint == table.endpoint for entry in mapped):
             return await _prefer_rivals(mapped, header, ends, proposal) or proposal
     return None
 
 
-async def _recognise_rows(
-    table: Table, entries: Sequence[DraftEntry], header: Mapping[str, Any], ends: Ends, choices: Choices
-) -> tuple[Sequence[DraftEntry], Choices]:
-    """Return the entries and choices to go on with. They change if the rows match objects, but would write no value.
-
-    The column that matches must then stay the identifier, or ``--create`` would make each object again.
-    """
-    paired = _pair(choices, table, entries[0].kind.kind)
+async def _recognise_rows(table: Table, header: Mapping[str, Any], ends: Ends, paired: Choices) -> list[DraftEntry]:
+    """Return the entries of a file if most of its rows match existing objects of the kind that it is paired with."""
     try:
-        await build_scaffold(header, ends, paired)
+        drafted = (await build_scaffold(header, ends, paired)).files
     except ApplyLedgerError as error:
         drafted = error.entries if isinstance(error, NoFitError) else ()
-        found = [entry for entry in drafted if entry.table.endpoint == table.endpoint]
-        if found and found[0].is_update_only:
-            return found, _add(paired, _name_identifiers(found[0], ends))
-    return entries, choices
+    found = [entry for entry in drafted if entry.table.endpoint == table.endpoint]
+    if found and found[0].is_update_only and is_most(len(found[0].rows_by_node), len(found[0].rows)):
+        return found
+    return []
+
+
+def _propose_updates(entries: Sequence[DraftEntry], ends: Ends, choices: Choices) -> list[Choices]:
+    """Return choices that give something to write to a file whose rows match existing objects."""
+    main = entries[0]
+    proposals = []
+    for nested in list_nested_tables(main.table, main.rows) if len(entries) == 1 else ():
+        items, _ = list_items(main.rows, nested.for_each)
+        # Columns alone do not tell a host's ports from its disks, so the list or the file must be named after a kind.
+        kinds = list_named_kinds(main.table if nested.for_each == WHOLE_ROW else nested, ends.schema)
+        if items and kinds and kinds[0].kind != main.kind.kind:
+            paired = _pair(choices, main.table, kinds[0].kind)
+            proposals += [paired, replace(paired, creates=True)]
+
+    spare = []
+    for entry in entries:
+        for column in entry.table.columns:
+            is_spare = column.name in entry.unmapped and column.name not in entry.doubts
+            if is_spare and not entry.is_empty(column) and not changes_with_each_poll(column):
+                spare.append(column.name)
+    if len(main.rows_by_node) < len(main.rows) and not spare:
+        proposals.append(replace(choices, creates=True))
+    return [*proposals, *(_add(choices, {name: ""}) for name in [*spare, *main.doubts][:_MAX_COLUMNS])]
 
 
 def _name_identifiers(entry: DraftEntry, ends: Ends) -> dict[str, str]:
@@ -168,7 +200,7 @@ async def require_no_rivals(scaffold: Scaffold, header: Mapping[str, Any], ends:
     for entry in scaffold.files:
         for field, column, rival in _list_rivals(entry):
             lines.append(f"In {entry.row_set}, {field} could come from {column.name} or from {rival.name}.")
-    advice = "choose one with --add COLUMN=FIELD. This guess works, but check it first"
+    advice = "choose one with --add COLUMN=FIELD, for example"
     raise AdvisedError("Two columns could fill one field.", advice, lines, preferred)
 
 
@@ -232,130 +264,12 @@ def _collect_texts(entry: DraftEntry, column: Column) -> set[str]:
     return {str(cell) for cell in Expression.from_column(column).evaluate(entry.rows) if has_data(cell)}
 
 
-# Likely kinds and options
+# Options
 
 
 def _format_column(table: Table, column: str, ends: Ends) -> str:
     """Return a column as ``--add`` takes it. Other files may have one of the same name."""
     return f"{table.endpoint}:{column}" if len(ends.inventory.counts) > 1 else column
-
-
-def _compare(entry: DraftEntry) -> Iterator[str]:
-    yield f"Columns of {entry.row_set}: {', '.join(item.name for item in entry.table.columns if not item.derived)}"
-    yield f"Fields of {entry.kind.kind}: {', '.join(_list_fields(entry.kind))}"
-    for column, doubt in entry.doubts.items():
-        yield f"  {column} is not mapped, because {doubt}."
-
-
-def _list_fields(kind: Kind) -> list[str]:
-    attributes = [name for name, attribute in kind.attributes.items() if not attribute.read_only]
-    return [*attributes, *(link.name for link in list_writable_relationships(kind))]
-
-
-def _guess_entry(table: Table, ends: Ends, choices: Choices) -> DraftEntry:
-    rows = ends.inventory.read(table.endpoint)
-    described = describe_file(ends.inventory, table, rows, choices.added)
-    paired = ends.schema.parsed.node(_get_pair(choices, table))
-    return DraftEntry(described, paired or _guess_kind(described, ends.schema), rows)
-
-
-def _find_named_kind(table: Table, schema: Schema) -> Kind | None:
-    for name in (table.name, *reversed(split_words(table.name))):
-        if named := list_named_kinds(table.model_copy(update={"name": name}), schema):
-            return named[0]
-    return None
-
-
-def _is_plausible(entry: DraftEntry, schema: Schema) -> bool:
-    """Return whether more speaks for a kind than the name, the parent and the description that any row may have."""
-    telling = set(_list_fields(entry.kind)) - entry.key_fields - {"description"}
-    for column in entry.table.columns:
-        is_host = stem(column.name) in map(stem, (*load_vocabulary().host_names, *load_vocabulary().places))
-        is_telling = any(schema.is_named_after(column, entry.kind, name) for name in telling)
-        if is_host or is_telling or column.name == KEY_COLUMN:
-            return True
-    return _find_named_kind(entry.table, schema) is not None
-
-
-def _guess_kind(table: Table, schema: Schema) -> Kind:
-    """Return the kind that a word of a table's name suggests, or else that with fields for most of its columns."""
-
-    def rank(kind: Kind) -> tuple[int, bool, bool]:
-        names = {name for field in _list_fields(kind) for name in schema.list_field_names(kind, field)}
-        fitting = [column for column in table.columns if not names.isdisjoint(column.list_names())]
-        kind_names = schema.list_kind_names(kind)
-        return len(fitting), stem("device") in kind_names, stem("physical interface") in kind_names
-
-    return _find_named_kind(table, schema) or max((kind for kind in schema.kinds if not is_built_in(kind)), key=rank)
-
-
-def _propose_choices(table: Table, entries: Sequence[DraftEntry], ends: Ends, choices: Choices) -> Iterator[Choices]:
-    """Yield other choices for a table. Those that only update, and leave the schema alone, come first."""
-    main = entries[0]
-    if not main.is_update_only:
-        key = {_format_column(table, column, ends): field for column, field in _guess_key(main, ends.schema).items()}
-        if not _get_pair(choices, table) and not _is_plausible(main, ends.schema):
-            name = {column: field for column, field in key.items() if field == "name"}
-            yield _add(_pair(choices, table, NEW_KIND), name)
-        paired = _pair(choices, table, main.kind.kind)
-        yield _add(paired, key)
-        yield paired
-        yield replace(_add(paired, key), creates=True)
-        return
-
-    for nested in list_nested_tables(main.table, main.rows) if len(entries) == 1 else ():
-        items, _ = list_items(main.rows, nested.for_each)
-        # Columns alone do not tell a host's ports from its disks.
-        if items and (nested.for_each == WHOLE_ROW or list_named_kinds(nested, ends.schema)):
-            kind = _guess_kind(describe_file(ends.inventory, nested, items, {}), ends.schema)
-            yield _pair(choices, table, kind.kind)
-            if kind.kind != main.kind.kind:
-                yield replace(_pair(choices, table, kind.kind), creates=True)
-    yield from _propose_columns(entries, choices)
-
-
-def _propose_columns(entries: Sequence[DraftEntry], choices: Choices) -> Iterator[Choices]:
-    """Yield choices that give a value to the rows of a file that only updates."""
-    main = entries[0]
-    spare = []
-    for entry in entries:
-        for column in entry.table.columns:
-            if column.name not in entry.unmapped or entry.is_empty(column) or changes_with_each_poll(column):
-                continue
-            if column.name not in entry.doubts:
-                spare.append(column.name)
-    if len(main.rows_by_node) < len(main.rows) and not spare:
-        yield replace(choices, creates=True)
-    for name in (*spare, *main.doubts):
-        yield _add(choices, {name: ""})
-
-
-def _guess_key(entry: DraftEntry, schema: Schema) -> dict[str, str]:
-    """Return a column for each field of a kind's key that lacks one. A port's parent takes the host's name first."""
-    host_names = set(map(stem, load_vocabulary().host_names))
-    parents = sorted(entry.key_fields.intersection(entry.kind.relationships))
-    columns = [column for column in entry.table.columns if column.type in ("text", "integer") and not column.derived]
-
-    def rank(column: Column, field: str) -> tuple[bool, ...]:
-        cells = [str(cell) for cell in Expression.from_column(column).evaluate(entry.rows) if has_data(cell)]
-        is_filled = is_most(len(cells), len(entry.rows))
-        has_names = field != "name" or _count_names(cells) == len(cells)
-        is_distinct = bool(parents) or len(set(cells)) == len(cells)
-        is_varied = is_distinct or len(set(cells)) > 1
-        is_host = stem(column.name) in host_names
-        suits_role = is_host == (field in parents or not parents)
-        is_named = schema.is_named_after(column, entry.kind, field)
-        return is_filled, is_varied, is_named, suits_role, has_names, is_distinct, stem(field) in stem(column.name)
-
-    added = {}
-    for field in (*parents, *sorted(entry.key_fields.difference(parents))):
-        if not columns or (field in parents and entry.kind.relationships[field].optional):
-            continue
-        best = max(columns, key=partial(rank, field=field))
-        columns.remove(best)
-        if not schema.is_named_after(best, entry.kind, field):
-            added[best.name] = field
-    return added
 
 
 def _get_pair(choices: Choices, table: Table) -> str:

@@ -8,8 +8,9 @@ Source                                 Name
 =====================================  ==================
 ``https://netbox.example.com``         ``netbox``
 ``https://inventory.example.com``      ``netbox-inventory``
-``assets/Asset register.csv``          ``assets``
-``campus/data/tags.csv``               ``campus-tags``
+The file ``devices.csv``               ``devices``
+The folder ``assets``                  ``assets``
+``campus/data``, with only tags.csv    ``campus-tags``
 =====================================  ==================
 """
 
@@ -42,9 +43,14 @@ _GENERIC_FOLDERS |= {"in", "input", "inputs", "json", "jsonl", "out", "output", 
 _GENERIC_FOLDERS |= {"xlsx", "yaml"}
 
 
-def derive_name(source_name: str, source: Source) -> str:
-    """Return a name that tells where a source's data is. ``source_name`` is its type, such as ``csv``."""
-    if isinstance(source, FileSource):
+def derive_name(source_name: str, source: Source, file: str = "") -> str:
+    """Return a name that tells where a source's data is. ``source_name`` is its type, such as ``csv``.
+
+    ``file`` is the name of the only file that the source reads, if the user has named one.
+    """
+    if _is_telling(Path(file).stem):
+        words = split_words(Path(file).stem)
+    elif isinstance(source, FileSource):
         words = _describe_folder(Path(source.location), source.list_endpoints())
     else:
         words = _describe_host(source_name, urlsplit(get_location(source) or "").hostname or "")
@@ -60,8 +66,8 @@ def _describe_folder(folder: Path, file_names: list[str]) -> list[str]:
     return words
 
 
-def _is_telling(folder_name: str) -> bool:
-    return any(word not in _GENERIC_FOLDERS and not word.isdigit() for word in split_words(folder_name))
+def _is_telling(name: str) -> bool:
+    return any(word not in _GENERIC_FOLDERS and not word.isdigit() for word in split_words(name))
 
 
 def _describe_host(product: str, host: str) -> list[str]:
@@ -123,7 +129,11 @@ def list_syncs(folder: Path) -> dict[Path, str]:
 
 def choose_config_file(name: str) -> Path:
     """Return the file for a new sync in the current folder: ``config.yml``, or one of its own name if that exists."""
-    return Path(f"{name}.yml") if os.path.lexists(DEFAULT_CONFIG_FILE) else DEFAULT_CONFIG_FILE
+    if not os.path.lexists(DEFAULT_CONFIG_FILE):
+        return DEFAULT_CONFIG_FILE
+    own = Path(f"{name}.yml")
+    is_data = own.is_file() and own not in list_syncs(Path())  # As after `init devices.yml`.
+    return Path(f"{name}.sync.yml") if is_data else own
 
 
 def choose_extension_file(config_file: Path) -> Path:

@@ -18,7 +18,7 @@ from ledger.app.backend import get_backend
 from ledger.app.context import Context, ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, select_destination
 from ledger.app.planning import naming
-from ledger.app.planning.advice import advise, advise_on_left_out, require_known_fields, require_no_rivals
+from ledger.app.planning.advice import advise, require_known_fields, require_no_rivals
 from ledger.core.binding import DestinationBinding
 from ledger.core.connection_settings import FILE_SETTINGS
 from ledger.core.errors import ConfigurationError, UsageError
@@ -26,7 +26,7 @@ from ledger.database.errors import LedgerUnavailableError
 from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.nodes import iter_batches
 from ledger.infrahub.reader import InfrahubReader
-from ledger.infrahub.server import check_schema_file
+from ledger.infrahub.server import SandboxFiles, check_schema_file, read_sandbox_files
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.files import translate_write_errors
 from producers.config.generated import EXTENSION_FILE, InitLock, get_lock_path
@@ -41,7 +41,7 @@ from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema
 from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import SourceContext
-from producers.sources.files.directory import list_folder
+from producers.sources.files.directory import get_suffix, list_folder
 
 _OWNERSHIP_BATCH_SIZE = 5000
 _FORMATS = {".csv": "csv", ".json": "json", ".jsonl": "jsonl", ".xlsx": "xlsx", ".xlsm": "xlsx"}
@@ -87,7 +87,7 @@ class InitResult:
         extension_file: None if no extension is needed.
         is_checked: Whether Infrahub could check the extension.
         owned: For each ``Kind.field`` that an update-only entry maps, the number of values that other sources own.
-        advised: Choices that would also map files which are left out, if any were found.
+        sandbox: The files of the destination, if it is the sandbox and needs the extension.
     """
 
     name: str
@@ -97,7 +97,7 @@ class InitResult:
     is_checked: bool
     scaffold: Scaffold
     owned: Mapping[str, Mapping[str, int]]
-    advised: Choices | None
+    sandbox: SandboxFiles | None
 
 
 def detect_format(path: Path) -> str:
@@ -108,8 +108,8 @@ def detect_format(path: Path) -> str:
     """
     files = [path]
     if path.is_dir():  # Without tables of its own, it may have folders with a file for each host.
-        files = [file for file in list_folder(path) if file.suffix in _FORMATS] or sorted(path.glob("[!.]*/*"))
-    formats = {_FORMATS[file.suffix] for file in files if file.suffix in _FORMATS}
+        files = [file for file in list_folder(path) if get_suffix(file) in _FORMATS] or sorted(path.glob("[!.]*/*"))
+    formats = {_FORMATS[get_suffix(file)] for file in files if get_suffix(file) in _FORMATS}
     if len(formats) > 1:
         formats.discard("yaml")  # Beside other files, those are usually configurations.
     if len(formats) > 1:
@@ -155,11 +155,11 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
         except NoFitError as error:
             raise await advise(error, header, ends, choices) from None
         await require_no_rivals(scaffold, header, ends, choices)
-        advised = await advise_on_left_out(scaffold, header, ends, choices)
-        is_checked = False
+        is_checked, sandbox = False, None
         if scaffold.extension is not None:
             _require_no_other_extension(extension_file, scaffold.extension)
             is_checked = await check_schema_file(ends.gateway, yaml.safe_load(scaffold.extension))
+            sandbox = await read_sandbox_files(ends.gateway)
     owned = await owners.count(scaffold.report.enriched_fields)
 
     # The configuration comes last, because it would block the next attempt if the extension could not be written.
@@ -180,13 +180,13 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
     _write_file(get_lock_path(config_file), lock.render())
     _write_file(config_file, scaffold.configuration)
     written_extension = extension_file if scaffold.extension else None
-    return InitResult(name, binding, config_file, written_extension, is_checked, scaffold, owned, advised)
+    return InitResult(name, binding, config_file, written_extension, is_checked, scaffold, owned, sandbox)
 
 
 async def _choose_name_and_file(
     context: Context, options: InitOptions, source: Source, binding: DestinationBinding
 ) -> tuple[str, Path]:
-    name = naming.derive_name(options.source, source) if options.name is None else options.name
+    name = naming.derive_name(options.source, source, options.file) if options.name is None else options.name
     naming.require_valid_name(name)
     if options.config_file is not None:
         _require_new(options.config_file)

@@ -21,7 +21,7 @@ from ledger.app.planning.scaffold import InitOptions, OtherOwners, open_both_end
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.core.text import escape_text
-from ledger.infrahub.server import check_schema_file
+from ledger.infrahub.server import SandboxFiles, check_schema_file, read_sandbox_files
 from ledger.plan.files import DurableFile, translate_write_errors
 from producers.config.generated import (
     DEFAULT_CONFIG_FILE,
@@ -42,7 +42,7 @@ from producers.scaffold.pipeline import Choices, Ends, Scaffold, build_scaffold
 from producers.scaffold.render import remove_comments
 from producers.scaffold.schema import Schema
 from producers.scaffold.tables import list_tables
-from producers.scaffold.update import find_malformed_list, merge_configuration, merge_extension
+from producers.scaffold.update import find_malformed_list, merge_configuration, merge_extension, retain_known
 from producers.sources import Source, open_source
 from producers.sources.context import SourceContext
 from producers.sources.object_types import normalize_endpoint
@@ -59,8 +59,11 @@ class UpdateResult:
         is_checked: False if Infrahub could not check the changes to the extension.
         omissions: A sentence for each table that the update had to leave out.
         had_lock: Whether the user's edits could be told from what ``init`` wrote.
+        has_invalid_rows: Whether a sync would need ``--continue-on-error``, as far as the generated mapping shows.
+        sandbox: The files of the destination, if it is the sandbox.
     """
 
+    name: str
     binding: DestinationBinding
     diff: str
     conflicts: Sequence[str]
@@ -68,6 +71,8 @@ class UpdateResult:
     is_checked: bool
     omissions: Sequence[str]
     had_lock: bool
+    has_invalid_rows: bool
+    sandbox: SandboxFiles | None
 
 
 async def update_scaffold(context: Context, options: InitOptions, report_progress: ProgressCallback) -> UpdateResult:
@@ -96,6 +101,9 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
     source = _open_source(loaded, lock)
     async with open_both_ends(source, loaded.config.source.name, infrahub, owners, report_progress) as ends:
         scaffold, omissions = await _scaffold_again(ends, loaded.config, lock, options)
+        generics = {name for kind in ends.schema.kinds for name in kind.inherit_from}
+        retained = retain_known(lock.configuration, scaffold.configuration, scaffold.added_fields, generics)
+        scaffold = replace(scaffold, configuration=retained.text)
 
         # The files are read only now, because somebody may have edited them while the source was read.
         old = {path: _read_text(path) for path in (extension_file, config_file)}
@@ -107,18 +115,22 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
         is_checked = True
         if extension_file in changed:
             is_checked = await check_schema_file(ends.gateway, yaml.safe_load(extension.text))
+        sandbox = await read_sandbox_files(ends.gateway)
 
     # The lock comes last. If it stays behind, the next update finds the same changes, and that the files have them.
     new_lock = _advance_lock(lock, scaffold)
     _replace_files(changed if new_lock == earlier else {**changed, get_lock_path(config_file): new_lock.render()})
     return UpdateResult(
+        name=loaded.config.name,
         binding=destination.binding,
         diff="".join(_build_diff(path, old[path], text, loaded) for path, text in reversed(changed.items())),
-        conflicts=[*configuration.conflicts, *extension.conflicts],
+        conflicts=[*retained.conflicts, *configuration.conflicts, *extension.conflicts],
         extension_file=None if is_extension_loaded(extension_file, ends.schema.parsed) else extension_file,
         is_checked=is_checked,
         omissions=omissions,
         had_lock=earlier is not None,
+        has_invalid_rows=scaffold.report.has_invalid_rows,
+        sandbox=sandbox,
     )
 
 

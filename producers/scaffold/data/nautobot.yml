@@ -11,6 +11,8 @@ ignored_columns: [id, url, display, object_type, natural_slug, notes_url, create
                   "termination_[ab]*", circuit_termination_*, host, mask_length, ip_version, network, broadcast,
                   prefix_length, nat_outside_list, prefixes, config_context, local_config_context_*]
 counted_columns: [termination_a, termination_b]
+withheld: [extras.config-contexts, extras.image-attachments, extras.notes, extras.relationship-associations,
+           local_config_context_data]
 owners: [device, virtual_machine, device_type, power_panel, circuit, provider, location, manufacturer]
 
 # The definition of a column that a table lists without one, or does not list.

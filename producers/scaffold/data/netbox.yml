@@ -14,6 +14,8 @@ ignored_columns: [id, url, display, display_url, slug, created, last_updated, _*
                   utilization, tagged_items, total_vlan_ids, front_ports, rear_ports, installed_module,
                   is_*_compatible, l2vpn_termination, wireless_link, object_id]
 counted_columns: [rear_ports]
+withheld: [extras.config-contexts, extras.config-templates, extras.image-attachments, extras.journal-entries,
+           local_context_data]
 owners: [device, virtual_machine, device_type, power_panel, circuit, virtual_circuit, provider, site, manufacturer]
 
 # The definition of a column that a table lists without one, or does not list.

@@ -14,7 +14,13 @@ from pydantic import Field
 
 from producers.errors import SourceUnreadableError
 from producers.sources.context import SourceContext, SourceSettings, build_setting_error
-from producers.sources.files.directory import FileSource, build_file_error, build_os_error, read_marked_encoding
+from producers.sources.files.directory import (
+    FileSource,
+    build_file_error,
+    build_os_error,
+    choose_encoding,
+    read_marked_encoding,
+)
 from producers.sources.files.headers import SAMPLE_LINES, Line, build_row, find_header, parse_header
 
 csv.field_size_limit(16 * 1024**2)  # The default of 128 KiB is too small for a cell with a device's configuration.
@@ -65,7 +71,7 @@ class CsvSource(FileSource):
         marked_encoding = None
         try:
             marked_encoding = read_marked_encoding(path)
-            with path.open(encoding=marked_encoding or encoding, newline="") as file:
+            with path.open(encoding=marked_encoding or choose_encoding(path, encoding), newline="") as file:
                 table = _CsvFile(file, path.name, self._find_mapped_columns(endpoint))
                 yield from table.read_rows(self._settings.delimiter or table.detect_delimiter())
         except UnicodeError as exc:

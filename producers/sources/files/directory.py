@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+import glob
 import hashlib
 import os
 from abc import ABC, abstractmethod
@@ -36,6 +37,7 @@ _ADVICE_BY_SUFFIX = {
     ".yml": "use --source yaml",
 }
 _MAX_NAMED_FILES = 10
+_CHUNK_SIZE = 1024**2
 
 
 class FileSource(ABC):
@@ -83,7 +85,7 @@ class FileSource(ABC):
         """Return the names of the directory's files, without their suffix."""
         if self._only_file:
             return [Path(self._only_file).stem]
-        return [path.stem for path in list_folder(self._directory) if path.suffix in self.SUFFIXES]
+        return [path.stem for path in list_folder(self._directory) if get_suffix(path) in self.SUFFIXES]
 
     def read_revision(self, endpoints: Sequence[str]) -> str:
         """Return a hash of the endpoints' files. Their times would miss an edit, or count a repeated export."""
@@ -106,8 +108,9 @@ class FileSource(ABC):
             names.append(f"and {omitted:,} more")
         advice = f"put a table in a {self.SUFFIXES[0]} file there, or correct the directory"
         for path in ignored:
-            if path.suffix in _ADVICE_BY_SUFFIX and path.suffix not in self.SUFFIXES:
-                advice = f"for {escape_text(path.name)}, {_ADVICE_BY_SUFFIX[path.suffix]}"
+            suffix = get_suffix(path)
+            if suffix in _ADVICE_BY_SUFFIX and suffix not in self.SUFFIXES:
+                advice = f"for {escape_text(path.name)}, {_ADVICE_BY_SUFFIX[suffix]}"
                 break
         found = f"Ignored: {', '.join(names)}" if ignored else "It is empty"
         return ConfigurationError(f"The source finds no table in {self._directory}. {found}.", next_action=advice)
@@ -116,9 +119,14 @@ class FileSource(ABC):
         return [self._resolve_path(endpoint)]
 
     def _list_candidates(self, endpoint: str) -> list[Path]:
-        if endpoint.endswith(self.SUFFIXES):
+        if endpoint.lower().endswith(self.SUFFIXES):
             return [self._directory / endpoint]
-        return [self._directory / f"{endpoint}{suffix}" for suffix in self.SUFFIXES]
+        candidates = [self._directory / f"{endpoint}{suffix}" for suffix in self.SUFFIXES]
+        folder, name = candidates[0].parent, candidates[0].stem
+        for path in sorted(folder.glob(f"{glob.escape(name)}.*")):  # Such as DEVICES.CSV.
+            if path.stem == name and get_suffix(path) in self.SUFFIXES and path not in candidates:
+                candidates.append(path)
+        return candidates
 
     def _resolve_path(self, endpoint: str) -> Path:
         candidates = self._list_candidates(endpoint)
@@ -169,6 +177,11 @@ def _find_computed_columns(entry: EntryTable) -> set[str]:
     return computed
 
 
+def get_suffix(path: Path) -> str:
+    """Return the suffix of a file's name in lower case."""
+    return path.suffix.lower()
+
+
 def list_folder(folder: Path) -> list[Path]:
     """Return a folder's files and folders by name, apart from hidden ones and the lock files of Excel."""
     try:
@@ -185,6 +198,28 @@ def read_marked_encoding(path: Path) -> str | None:
         if start.startswith(mark):
             return encoding
     return None
+
+
+def choose_encoding(path: Path, configured: str) -> str:
+    """Return the encoding of a file without a byte order mark. Valid UTF-8 wins over a single-byte encoding.
+
+    Such an encoding accepts almost any bytes, so it would silently read "Zürich" in UTF-8 as "ZÃ¼rich".
+
+    Raises:
+        LookupError: The configured encoding is unknown.
+    """
+    every_byte = bytes(range(256))
+    is_single_byte = len(every_byte.decode(configured, errors="replace")) == len(every_byte)
+    if not is_single_byte or codecs.lookup(configured).name == "utf-8":
+        return configured
+    is_ascii = True
+    try:
+        with path.open(encoding="utf-8") as file:
+            while text := file.read(_CHUNK_SIZE):
+                is_ascii = is_ascii and text.isascii()
+    except UnicodeDecodeError:
+        return configured
+    return configured if is_ascii else "utf-8"
 
 
 def build_os_error(path: Path, error: OSError) -> SourceUnreadableError:

@@ -16,6 +16,7 @@ from producers.sources.files.directory import (
     FileSource,
     build_file_error,
     build_os_error,
+    get_suffix,
     list_folder,
     read_marked_encoding,
 )
@@ -42,7 +43,7 @@ class JsonSource(FileSource):
         contents = dict(self._iter_readable(self._directory))
         settings = {path for path, content in contents.items() if _is_configuration(path, content)}
         files = [path for path in _list_data_files(self._directory) if path not in settings]
-        with_suffix = [path for path in files if path.suffix in self.SUFFIXES]
+        with_suffix = [path for path in files if get_suffix(path) in self.SUFFIXES]
         if with_suffix:
             has_hosts = are_host_files({path: contents.get(path) for path in with_suffix})
         else:
@@ -87,7 +88,7 @@ class JsonSource(FileSource):
         results = {}
         unreadable: dict[str, UnreadableRow] = {}
         for path in self._list_files(endpoint):
-            host = path.stem if path.suffix in self.SUFFIXES else path.name
+            host = path.stem if get_suffix(path) in self.SUFFIXES else path.name
             try:
                 content = self._parse_host_file(path)
             except SourceUnreadableError as exc:
@@ -108,7 +109,7 @@ class JsonSource(FileSource):
 
     def _parse_host_file(self, path: Path) -> Any:
         content = parse_file(path)
-        has_suffix = path.suffix in self.SUFFIXES
+        has_suffix = get_suffix(path) in self.SUFFIXES
         if not has_suffix and not isinstance(content, dict | list | None):  # Any note is a text in YAML.
             raise build_file_error(path.name, "it has no object", "correct it, or move it out of the folder")
         return content
@@ -140,7 +141,7 @@ def _list_data_files(folder: Path) -> list[Path]:
 
 def _is_configuration(path: Path, content: Any) -> bool:
     """Return whether a file is a sync's configuration or a schema, which ``init`` may write beside the data."""
-    if path.suffix not in YAML_SUFFIXES or not isinstance(content, dict):
+    if get_suffix(path) not in YAML_SUFFIXES or not isinstance(content, dict):
         return False
     return "schema_mapping" in content or {"version"} < set(content) <= _SCHEMA_KEYS
 

@@ -16,7 +16,7 @@ import yaml
 
 from producers.config.paths import ExactDecimal
 from producers.errors import SourceUnreadableError
-from producers.sources.files.directory import build_file_error, build_os_error
+from producers.sources.files.directory import build_file_error, build_os_error, get_suffix
 
 YAML_SUFFIXES = (".yaml", ".yml")
 
@@ -43,8 +43,8 @@ def parse_file(path: Path) -> Any:
         text = content.decode(json.detect_encoding(content))  # It knows the byte order marks of UTF-8, 16 and 32.
         if not text.strip():
             raise build_file_error(path.name, "it is empty", "export it again")
-        looks_like_json = path.suffix not in YAML_SUFFIXES and text.lstrip().startswith(("{", "["))
-        if path.suffix == ".json" or looks_like_json:
+        looks_like_json = get_suffix(path) not in YAML_SUFFIXES and text.lstrip().startswith(("{", "["))
+        if get_suffix(path) == ".json" or looks_like_json:
             return json.loads(text, object_pairs_hook=_build_object, parse_float=_Decimal.parse)
         return _YamlReader(text, path.name).read()
     except OSError as exc:

@@ -39,6 +39,7 @@ class Sandbox:
         self.journal = Journal()
         self._auth = Authenticator(token, reader_token)
         self.version = version
+        self.more_info: dict[str, Any] = {}
         endpoint = GraphQLEndpoint(Engine(store), self._auth, self.faults, self.journal)
         admin = AdminRoutes(self._auth, self.faults, self.journal)
         starlette = Starlette(
@@ -73,7 +74,7 @@ class Sandbox:
         return None if branch in self.store.branches else build_error_response(400, f"Branch: {branch} not found.")
 
     async def _get_info(self, _request: Request) -> Response:
-        return JSONResponse({"deployment_id": self.store.deployment_id, "version": self.version})
+        return JSONResponse({"deployment_id": self.store.deployment_id, "version": self.version, **self.more_info})
 
 
 def create_app(

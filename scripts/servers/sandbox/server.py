@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import signal
 import socket
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -47,22 +47,27 @@ def serve(
     token: str,
     *,
     seed: str | None = None,
-    extension: Path | None = None,
+    extensions: Sequence[Path] = (),
+    is_restartable: bool = False,
     fill: Callable[[SandboxStore], None] | None = None,
     middleware: Callable[[ASGIApp], ASGIApp] | None = None,
     started: Callable[[str], None] = lambda _url: None,
 ) -> None:
     """Serve a sandbox until SIGINT or SIGTERM, calling ``started`` with its URL once it accepts requests.
 
-    ``fill`` can create objects before that, and ``middleware`` wraps the application.
+    ``fill`` can create objects before that, and ``middleware`` wraps the application. With ``is_restartable``,
+    ``/api/info`` names the files, so that ``apply-ledger`` can print the command that loads one more extension.
 
     Raises:
         ConfigurationError: The schema document is invalid, or the address is not available.
     """
     document = load_schema_document(schema_path)
-    if extension is not None:
+    for extension in extensions:
         document = apply_extension(document, read_yaml_document(extension))
     sandbox = create_app(document, token=token, seed=seed)
+    if is_restartable:
+        paths = [str(extension.resolve()) for extension in extensions]
+        sandbox.more_info = {"sandbox": {"schema": str(schema_path), "extensions": paths}}
     if fill is not None:
         fill(sandbox.store)
     listener = open_listener(host, port)
