@@ -6,6 +6,8 @@ A command imports the worker, the web framework or the Kafka client only when it
 from __future__ import annotations
 
 import asyncio
+import json
+import os
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -136,6 +138,7 @@ def up(
                     "No destination is declared, so only the dashboard runs."
                     " Add a [[destination]] and a [[sync]] to apply-ledger.toml."
                 )
+                _print_sample_settings()
                 await dashboard(stop)
                 return
             options = ServiceOptions(metrics_port=metrics_port, metrics_host=metrics_host, dashboard=dashboard)
@@ -147,6 +150,22 @@ def up(
     ):
         call_app(context, lambda app: run(app, listener), traced=True)
     log_notice("Stopped. Open runs continue at the next start.")
+
+
+def _print_sample_settings() -> None:
+    """Print settings that run the syncs of the current folder."""
+    from ledger.app.planning.naming import list_syncs
+
+    config_files, url = list_syncs(Path()), os.environ.get("INFRAHUB_ADDRESS")
+    if not config_files or not url:
+        return
+    lines = ["[[destination]]", f"url = {json.dumps(url)}"]
+    for config_file in config_files:
+        name = json.dumps(str(config_file), ensure_ascii=False)
+        lines += ["", "[[sync]]", f"config_file = {name}", 'schedule = "*/5 * * * *"']
+    stderr.print("To run the syncs of this folder every five minutes, press Ctrl-C, paste this, and start up again:")
+    for line in ("cat >> apply-ledger.toml <<'END'", *lines, "END"):
+        stderr.print(line, no_wrap=True)
 
 
 def down(

@@ -42,7 +42,6 @@ from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text, format_count
 from producers.config.generated import DEFAULT_CONFIG_FILE, get_lock_path
-from producers.config.secret_names import may_be_secret
 from producers.planner.outdated import build_load_command, build_restart_command
 from producers.scaffold.catalog import KNOWN_SOURCES, Column
 from producers.scaffold.draft import DraftEntry
@@ -343,9 +342,8 @@ def _print_columns(scaffold: Scaffold) -> None:
             print_line(f"{name} creates and updates {kind}.", "bold")
 
         uses = {column.name: _describe_use(entry, column) for column in entry.table.columns if not column.derived}
-        for column_name in [] if entry.table.for_each else scaffold.columns[entry.table.endpoint].names:
-            if may_be_secret(column_name):
-                uses.setdefault(column_name, "left out on purpose: it may hold a secret")
+        for column_name in scaffold.secret_columns[entry.row_set]:
+            uses.setdefault(column_name, "left out on purpose: it may hold a secret")
         width = min(max(map(cell_len, uses), default=0), _MAX_COLUMN_WIDTH)
         for column_name, use in uses.items():
             padding = " " * (width - cell_len(column_name))

@@ -97,14 +97,29 @@ def build_restart_command(sandbox: SandboxFiles, url: str, extension_file: Path)
     return command
 
 
-def advise_updating(loaded: LoadedConfiguration) -> str | None:
+def advise_updating(loaded: LoadedConfiguration, schema: DestinationSchema) -> str | None:
     """Return the next step for a choice that the schema lacks, if ``init`` can read the source."""
     if loaded.config.source.name not in INIT_SOURCES or loaded.config.uses_adapter:
         return None
     command = _format_update_command(loaded)
     if loaded.config.source.name not in ("netbox", "nautobot"):
-        command += " --add COLUMN"
-    return f"correct the source or the mapping, or add the choice with `{command}`"
+        for column in _list_choice_columns(loaded, schema):
+            command += f" --add {shlex.quote(column)}"
+    return escape_text(f"correct the source or the mapping, or add the choice with `{command}`")
+
+
+def _list_choice_columns(loaded: LoadedConfiguration, schema: DestinationSchema) -> list[str]:
+    columns = set()
+    for entry in loaded.config.schema_mapping:
+        attributes = schema.kinds[entry.name].attributes
+        transforms = {transform.field: transform for transform in entry.transforms}
+        for mapped in entry.fields:
+            if mapped.mapping is None or mapped.name not in attributes or attributes[mapped.name].choices is None:
+                continue
+            transform = transforms.get(mapped.mapping)
+            paths = find_transform_paths(transform) if transform else [split_path(mapped.mapping)]
+            columns.update(".".join(path) for path in paths)
+    return sorted(columns)
 
 
 def is_extension_loaded(extension_file: Path, schema: DestinationSchema) -> bool:

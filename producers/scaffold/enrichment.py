@@ -80,6 +80,16 @@ class _Layout:
             return column.only_field == field
         return all(other.only_field != field for other in self.table.columns)
 
+    def lists_ports_of(self, column: Column) -> bool:
+        """Return whether a column repeats a value for another port, so that the rows describe ports and not hosts."""
+        hosts = self.keys[column]
+        for other, names in self.keys.items():
+            if other != column and _is_among(other, load_vocabulary().child_names):
+                ports = {(host, names[index]) for index, host in hosts.items() if index in names}
+                if len(ports) > len(set(hosts.values())):
+                    return True
+        return False
+
     def list_children(self, parent: Column) -> list[Column]:
         """Return the columns that can name a row's object within a parent, as ``port`` does within ``host``."""
         columns = list(self.keys)
@@ -209,6 +219,8 @@ class EnrichmentFinder:
         for column in layout.keys if may_repeat else layout.distinct:
             if needs_row_id and len(set(layout.keys[column].values())) < len(layout.keys[column]):
                 continue  # It would replace the column id, and a sync refuses a row id that repeats.
+            if not may_repeat and layout.lists_ports_of(column):
+                continue
             for target in targets:
                 if target.parent is not None or not layout.allows(column, target.attribute.name):
                     continue

@@ -27,7 +27,9 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
 from producers.config.generated import KnownColumns
 from producers.config.model import EntryTable, SyncConfiguration
+from producers.config.secret_names import may_be_secret
 from producers.planner.extract.mapping import compile_mapping
+from producers.planner.outdated import list_columns
 from producers.scaffold import fits
 from producers.scaffold.catalog import Table
 from producers.scaffold.draft import Constant, DraftEntry
@@ -103,6 +105,7 @@ class Scaffold:
     ``pairs`` has the kind of each mapped table, and ``new_kinds`` those that the extension adds. ``rejected`` has the
     schema's own kinds that were considered for the tables that have none of them. ``columns`` is for the lock.
     ``files`` has the entries of files, without derived ones. ``added_fields`` has the kinds and fields of ``--add``.
+    ``secret_columns`` has the columns of each file that are named like secrets.
     """
 
     configuration: str
@@ -116,6 +119,7 @@ class Scaffold:
     columns: dict[str, KnownColumns]
     files: Sequence[DraftEntry]
     added_fields: Set[tuple[str, str]]
+    secret_columns: Mapping[str, Sequence[str]]
 
     @property
     def kinds(self) -> dict[str, dict[str, str]]:
@@ -167,7 +171,8 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
     if not draft.entries:
         shown = reasons if inventory.has_files else _join_reasons(draft)
         details = "".join(f" For {endpoint}, {reason}." for endpoint, reason in shown.items())
-        raise NoFitError(f"Nothing in the source fits the schema.{details}", drafted)
+        subject = "No file clearly" if inventory.has_files else "Nothing in the source"
+        raise NoFitError(f"{subject} fits the schema.{details}", drafted)
     extension = complete_extension(proposed, draft.entries, with_proposal)
     extended = _extend(schema, extension).parsed
 
@@ -212,6 +217,7 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
         columns=columns,
         files=files,
         added_fields=added_fields,
+        secret_columns={entry.row_set: _list_secret_columns(entry, inventory) for entry in files},
     )
 
 
@@ -227,13 +233,20 @@ def _require_added_values(entry: DraftEntry, report: MappingReport, added_fields
             option = shlex.quote(f"{column.name}={name_fields(column.name, 'source')[-1]}")
             raise ConfigurationError(
                 f"No value of the column {column.name!r} fits {name} of {kind}.",
-                next_action=f"leave the column out, or give it a field of its own with --add {option}",
+                next_action=f"leave the column out, or give it a field of its own with `--add {option}`",
             )
 
 
 def _join_reasons(draft: MappingDraft) -> dict[str, str]:
     """Return one clause for each endpoint. Two tables of one kind can fail for the same reason."""
     return {endpoint: "; ".join(dict.fromkeys(reasons)) for endpoint, reasons in draft.reasons.items()}
+
+
+def _list_secret_columns(entry: DraftEntry, inventory: Inventory) -> list[str]:
+    names: set[str] = set()
+    for row in entry.rows:
+        names.update(list_columns(row, is_text=inventory.yields_text))
+    return sorted(filter(may_be_secret, names))
 
 
 def _list_made_up(config: SyncConfiguration) -> dict[str, Any]:

@@ -141,7 +141,7 @@ def test_entry_without_a_value_is_an_error_with_the_reason(trial: Trial) -> None
     output = " ".join(init(trial, "hosts.csv", "Hostname,Seriennr,Type\nsw1,A,x\nsw2,B,x\n", code=1).split())
 
     assert "would write no value" in output
-    assert "Type is not mapped, because it differs from type" in output
+    assert "not mapped: it differs from type" in output
     assert output.endswith("next: apply-ledger init second --add Seriennr")
     assert not (trial.folder / "config.yml").exists()
 

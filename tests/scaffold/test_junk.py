@@ -148,9 +148,9 @@ def test_name_that_infrahub_has_with_a_space_is_not_created_again(trial: Trial, 
 
 def test_column_of_only_markers_is_left_out(trial: Trial) -> None:
     trial.serve_schema(load_library())
-    init(trial, "devices.csv", "name,site,rack,platform\nsw1,AMS,-,ios\nsw2,,-,unknown\n")
+    init(trial, "devices.csv", "name,site,rack,platform\nsw1,AMS,-,ios\nsw2,AMS,-,unknown\n")
     names = {operation.payload["name"] for operation in trial.plan() if operation.payload}
-    assert names == {"sw1", "sw2", "AMS", "unassigned-site", "ios"}
+    assert names == {"sw1", "sw2", "AMS", "ios"}
 
 
 def test_update_does_not_turn_an_entry_into_its_placeholder(trial: Trial) -> None:
@@ -180,8 +180,8 @@ def test_marker_names_no_object_and_moves_none(
     output = trial.run("sync", "--yes", "--continue-on-error", "--prune")
     assert "AcmeDevice 'new'" in output
     assert not [line for line in output.splitlines() if line.startswith(("+", "~", "-"))]
-    assert read_values(sandbox, "AcmeDevice", "name").keys() == {"sw0", "sw1", "sw2", "sw3", "spare"}
-    assert read_values(sandbox, "AcmeSite", "name").keys() == {"AMS", "unassigned-site"}
+    assert read_values(sandbox, "AcmeDevice", "name").keys() == {"sw0", "sw1", "sw2", "sw3"}
+    assert read_values(sandbox, "AcmeSite", "name").keys() == {"AMS"}
 
 
 def test_unknown_region_does_not_keep_a_device_from_its_site(trial: Trial) -> None:

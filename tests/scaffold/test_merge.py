@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import yaml
 
-from producers.scaffold.update import merge_configuration, merge_extension
+from producers.scaffold.update import merge_configuration, merge_extension, retain_known
 
 BASE = """\
 schema_mapping:
@@ -93,6 +93,36 @@ def test_new_kind_joins_the_order_after_those_that_precede_it() -> None:
 def test_without_a_base_a_mapped_endpoint_gets_no_second_kind() -> None:
     current = BASE.replace("name: Rack", "name: Cabinet")
     assert merge_configuration(current, "", BASE + TENANTS).text == current + TENANTS
+
+
+def update(base: str, generated: str) -> str:
+    return merge_configuration(base, base, retain_known(base, generated, (), ["Place"]).text).text
+
+
+def test_fewer_rows_shrink_no_translation_filter_or_reference() -> None:
+    assert update(GROWN, BASE) == GROWN
+    assert update(TRANSFORMED, BASE) == TRANSFORMED
+    wide = BASE.replace("mapping: role}", "mapping: role, reference: Place, qualify: true}")
+    assert update(wide, BASE.replace("mapping: role}", "mapping: role, reference: Site}")) == wide
+
+
+def test_other_rows_add_to_the_translations_and_filters_of_earlier_ones() -> None:
+    assert update(BASE, BASE.replace("{'A': 'a'}", "{'B': 'b'}").replace("[a]", "[b]")) == GROWN
+
+
+def test_expression_that_would_both_lose_and_gain_stays_and_is_reported() -> None:
+    base, generated = (BASE.replace("get(tier)", f"get(tier or {column})") for column in ("rank", "level"))
+    assert update(base, generated) == base
+    (conflict,) = retain_known(base, generated, (), ()).conflicts
+    assert "tier or level" in conflict
+
+
+def test_folded_expression_fits_into_a_transform_on_one_line() -> None:
+    old = """- field: infrahub_tier\n        expression: "{{ {'A': 'a'}.get(tier) }}\""""
+    current = BASE.replace(old, """- {field: infrahub_tier, expression: "{{ {'A': 'a'}.get(tier) }}"}""")
+    generated = BASE.replace(old, "- field: infrahub_tier\n        expression: >-\n          {{ a\n          or b }}")
+    (site, _) = yaml.safe_load(merge_configuration(current, BASE, generated).text)["schema_mapping"]
+    assert site["transforms"][0]["expression"] == "{{ a or b }}"
 
 
 EXTENSION = """\

@@ -46,6 +46,12 @@ def test_files_are_named_after_the_nearest_folder_that_tells(tmp_path: Path, fil
     assert derive_name("csv", CsvSource(settings={"directory": "."}, base_directory=folder)) == name
 
 
+@pytest.mark.parametrize(("file", "name"), [("devices.csv", "devices"), ("export.csv", "campus")])
+def test_single_file_gives_its_own_name_if_that_tells(tmp_path: Path, file: str, name: str) -> None:
+    (tmp_path / "campus").mkdir()
+    assert derive_name("csv", CsvSource(settings={"directory": "campus"}, base_directory=tmp_path), file) == name
+
+
 def init(trial: Trial, directory: str, text: str, *options: str, code: int = 0) -> str:
     (trial.folder / directory).mkdir(parents=True, exist_ok=True)
     (trial.folder / directory / "tags.csv").write_text(text)
@@ -59,7 +65,7 @@ def test_further_sync_gets_its_own_files_and_no_ledger_is_created(trial: Trial) 
     first = {name: trial.read(name) for name in ("config.yml", "schema-extension.yml", "config.init.lock")}
     output = init(trial, "wan", "name,weight\nx,1\n", "--add", "weight")
 
-    assert "schema load wan.schema-extension.yml --wait 60\nnext: apply-ledger sync --config-file wan.yml\n" in output
+    assert "schema load wan.schema-extension.yml --wait 60\nnext: apply-ledger sync wan\n" in output
     (trial.folder / "wan/tags.csv").write_text("name,weight,owner\nx,1,me\n")
     output = trial.run("init", "--update", "--config-file", "wan.yml", "--add", "owner")
     assert "schema load wan.schema-extension.yml --wait 60" in output
@@ -75,7 +81,7 @@ def test_name_of_another_file_in_the_folder_is_refused(trial: Trial) -> None:
 
     assert "config.yml already has a sync named 'tags'" in init(trial, "b/tags", "name\nb\n", code=1)
     assert "cannot be the name" in init(trial, "b/tags", "name\nb\n", "--name", "../b", code=64)
-    assert "--config-file b-tags.yml" in init(trial, "b/tags", "name\nb\n", "--name", "b-tags")
+    assert "Created b-tags.yml" in init(trial, "b/tags", "name\nb\n", "--name", "b-tags")
 
 
 @pytest.mark.slow

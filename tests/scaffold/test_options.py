@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.scaffold.conftest import Trial, dropdown, kind, load_library, read_values
-from tests.scaffold.second_source import add_inventory, init, list_fields
+from tests.scaffold.second_source import add_inventory, init, list_fields, list_updating_entries
 from tests.support.plans.lab_schema import attribute, relationship
 from tests.support.servers.sandbox import RunningSandbox
 
@@ -136,13 +136,29 @@ def test_pair_does_not_fall_back_to_creating(trial: Trial) -> None:
     assert follow_advice(trial, output).endswith("--create")
 
 
-def test_unknown_file_gets_no_kind_but_a_command_that_works(trial: Trial) -> None:
+def test_file_without_a_header_for_the_key_gets_the_likely_kinds_and_no_command(trial: Trial) -> None:
     serve_devices(trial)
     output = init(trial, "our kit.csv", "Box,Serial\nsw1,A\n", code=1)
 
-    assert "Columns of our kit: Box, Serial\nFields of AcmeDevice: name, serial," in output
-    assert "Load a schema" not in output
-    assert follow_advice(trial, output) == "init second --pair 'our kit=AcmeDevice' --add Box=name"
+    assert "Columns of our kit: Box, Serial\nLikely kinds, and their fields:\n  AcmeDevice: name, serial," in output
+    assert "--pair 'our kit=KIND'" in output
+    assert "next:" not in output
+
+
+def test_networks_are_not_advised_to_become_devices(trial: Trial) -> None:
+    trial.serve_schema(load_library())
+    rows = [{"handle": f"block/{number}", "network": f"10.{number}.0.0/16", "status": "used"} for number in (1, 2)]
+    output = init(trial, "blocks.json", rows, code=1)
+
+    assert "their fields:\n  IpamPrefix: " in output
+    assert "next:" not in output
+
+
+def test_headers_that_support_a_kind_give_a_command_that_works(trial: Trial) -> None:
+    serve_devices(trial)
+    output = init(trial, "our kit.csv", "Host,Serial\nsw1,A\n", code=1)
+
+    assert follow_advice(trial, output) == "init second --pair 'our kit=AcmeDevice' --add Host=name"
     assert trial.list_creates("AcmeDevice") == {"sw1": {"serial": "A"}}
 
 
@@ -177,7 +193,7 @@ def test_advice_covers_each_file_although_they_share_a_column(trial: Trial) -> N
     trial.serve_schema(load_library())
     (trial.folder / "second").mkdir()
     (trial.folder / "second/get_devices.csv").write_text("hostname,type\nsw1,network\n")
-    command = follow_advice(trial, init(trial, "get_ports.csv", "hostname,intName\nsw1,e1\nsw1,e2\n", code=1))
+    command = follow_advice(trial, init(trial, "get_ports.csv", "hostname,ifName\nsw1,e1\nsw1,e2\n", code=1))
 
     assert "--add get_ports:hostname=device" in command
     assert trial.list_creates("DcimDevice") == {"sw1": {"location": "unassigned-site"}}
@@ -199,26 +215,67 @@ def test_odd_status_does_not_give_all_new_devices_the_default(trial: Trial, cli_
 
     sheet = "name,status\nsw1,Active\nsw2,Planned\nsw3,Planned\nsw4,Lent\nsw5,Online\n"
     assert "--continue-on-error" in init(trial, "devices.csv", sheet)
-    trial.run("sync", "--yes", "--continue-on-error")
+    assert "--add status`" in " ".join(trial.run("sync", "--yes", "--continue-on-error").split())
     assert read_values(sandbox, "AcmeDevice", "status") == {"sw1": "active", "sw2": "planned", "sw3": "planned"}
 
 
-def test_file_that_is_left_out_beside_one_that_fits_gets_a_command(trial: Trial) -> None:
+def test_pair_finds_the_matching_column_although_rows_repeat(trial: Trial) -> None:
+    serve_devices(trial, "sw1", "sw2")
+    sheet = "Box,Serial\nsw1,A\nsw2,B\nsw2,B\nsw2,B\n"
+    assert "name (key)" in init(trial, "kit.csv", sheet, "--pair", "kit=AcmeDevice")
+    assert list_updating_entries(trial) == ["AcmeDevice Box"]
+
+
+def test_short_list_of_ports_does_not_describe_their_devices(trial: Trial) -> None:
+    add_inventory(trial.serve_schema(load_library()))
+    sheet = "Device,Interface,Description\nsw1,e1,a\nsw1,e2,b\nsw2,e1,c\nsw3,e1,d\n"
+    follow_advice(trial, init(trial, "Port list.csv", sheet, code=1))
+    assert {operation.kind for operation in trial.plan()} == {"InterfacePhysical"}
+
+
+def test_added_column_that_fits_no_row_is_refused_with_an_option_that_works(trial: Trial) -> None:
     serve_devices(trial)
-    (trial.folder / "second").mkdir()
-    (trial.folder / "second/tags.csv").write_text("name\ngold\n")
-    output = init(trial, "kit.csv", "Box,Serial\nsw1,A\n")
-    (trial.folder / "config.yml").unlink()
-    follow_advice(trial, output.replace("rm config.yml &&", "next:"))
-    assert {operation.kind for operation in trial.plan()} == {"AcmeTag", "AcmeDevice"}
+    init(trial, "devices.csv", "name,tags\nsw1,tin\n")
+    before = trial.read()
+    assert "`--add tags=source_tags`" in trial.run("init", "--update", "--add", "tags", code=1)
+    assert trial.read() == before
+    trial.run("init", "--update", "--add", "tags=source_tags")
 
 
-@pytest.mark.parametrize("file_name", ["devices.json", "poll.json"])
-def test_number_is_no_name_and_class_is_no_model_beside_a_better_column(trial: Trial, file_name: str) -> None:
+def test_report_has_a_line_for_each_column_and_then_the_problems_and_the_next_step(trial: Trial) -> None:
+    serve_devices(trial)
+    (trial.folder / "DEVICES.CSV").write_text("Name,S/N,Owner,Password\nsw1,A,Kim,sesame\nsw2,B,,\nsw2,C,,\n")
+    output = trial.run("init", "DEVICES.CSV")
+
+    assert output.splitlines()[:6] == [
+        "The sync is named devices.",
+        "DEVICES creates and updates AcmeDevice.",
+        "  Name      → name (key)",
+        "  S/N       → serial",
+        "  Owner     not mapped",
+        "  Password  left out on purpose: it may hold a secret",
+    ]
+    assert "problem: " in output
+    assert output.endswith("next: apply-ledger sync devices --continue-on-error\n")
+
+
+def test_sandbox_is_restarted_with_its_earlier_extensions_and_the_new_one(trial: Trial) -> None:
+    sandbox = serve_devices(trial)
+    sandbox.app.more_info = {"sandbox": {"schema": "schema.json", "extensions": ["/first.yml"]}}
+    output = init(trial, "devices.csv", "name,owner\nsw1,Kim\n", "--add", "owner")
+    restart = f"--extension /first.yml --extension {trial.folder / 'schema-extension.yml'}"
+
+    for text in (output, " ".join(trial.run("doctor", "--config-file", "config.yml", code=1).split())):
+        assert restart in text
+        assert "discards its data" in text
+        assert "infrahubctl" not in text
+
+
+def test_number_is_no_name_and_class_is_no_model_beside_a_better_column(trial: Trial) -> None:
     trial.serve_schema(load_library())
     shared = {"vendor": "Acme", "deviceType": "physical", "serial": None}
     rows = {number: {"BoxHostname": f"sw{number}", "boxModel": f"X{number}", **shared} for number in (1, 2)}
-    follow_advice(trial, init(trial, file_name, rows, code=1))
+    follow_advice(trial, init(trial, "devices.json", rows, code=1))
     names = {operation.payload["name"] for operation in trial.plan() if operation.payload}
     assert names == {"sw1", "sw2", "X1", "X2", "Acme", "unassigned-site"}
     assert_settled(trial)

@@ -49,8 +49,9 @@ def test_bare_sheet_gets_placeholders_for_the_peers_that_it_does_not_name(trial:
     model = kind("Model", vendor, key=("vendor__name__value", "name__value"))
     links = [relationship("model", "AcmeModel", optional=False), relationship("backup_site", "AcmeSite")]
     trial.serve_kinds(kind("Site"), kind("Vendor"), model, kind("Device", SITE, *links))
-    init(trial, "Device name,site,serial\nsw1,AMS,A1\n", "--no-extension", name="inventory")
+    output = init(trial, "Device name,site,serial\nsw1,AMS,A1\n", "--no-extension", name="inventory")
 
+    assert "AcmeModel.vendor: unassigned-vendor" in output
     assert trial.list_creates("AcmeDevice") == {"sw1": {"site": "AMS", "model": "unassigned-model"}}
 
 
@@ -58,11 +59,31 @@ def test_blank_cells_contradict_no_other_row(trial: Trial) -> None:
     model = kind("DeviceType", relationship("manufacturer", "AcmeManufacturer", optional=False))
     device = kind("Device", SITE, relationship("device_type", "AcmeDeviceType"))
     trial.serve_kinds(kind("Site"), kind("Manufacturer"), model, device)
-    text = "name,site,vendor,model\nsw1,AMS,,X1\nsw2,AMS ,Acme,X1\nsw3, ,,X2\n,FRA,Acme,X3\n"
+    text = "name,site,vendor,model\nsw1,AMS,,X1\nsw2,AMS ,Acme,X1\n,FRA,Acme,X3\n"
 
-    assert "3 of 4 objects" in init(trial, text, "--no-extension")
-    assert list_peers(trial, "AcmeDevice", "site") == {"sw1": "AMS", "sw2": "AMS", "sw3": "unassigned-site"}
-    assert list_peers(trial, "AcmeDeviceType", "manufacturer") == {"X1": "Acme", "X2": "unassigned-manufacturer"}
+    assert "2 of 3 objects" in init(trial, text, "--no-extension")
+    assert list_peers(trial, "AcmeDevice", "site") == {"sw1": "AMS", "sw2": "AMS"}
+    assert list_peers(trial, "AcmeDeviceType", "manufacturer") == {"X1": "Acme"}
+
+
+def test_blank_in_a_mandatory_field_makes_up_nothing_and_replaces_nothing(trial: Trial) -> None:
+    sandbox = trial.serve_kinds(kind("Site"), kind("Device", SITE, attribute("owner")))
+    oslo = sandbox.store.create("AcmeSite", {"name": "Oslo"})
+    sandbox.store.create("AcmeDevice", {"name": "sw2", "site": oslo, "owner": "Kim"})
+    output = init(trial, "name,site,owner\nsw1,AMS,Ada\nsw2, ,\nsw3,,Ada\n", "--create")
+
+    assert "\"site\" of AcmeDevice 'sw3'" in output
+    assert "unassigned" not in trial.read()
+    (trial.folder / "devices.csv").write_text("name,site,owner\nsw2, ,\n")
+    assert not trial.plan()
+
+
+def test_wholly_empty_column_gives_a_placeholder_only_to_new_objects(trial: Trial) -> None:
+    sandbox = trial.serve_kinds(kind("Site"), kind("Device", SITE))
+    sandbox.store.create("AcmeDevice", {"name": "sw2", "site": sandbox.store.create("AcmeSite", {"name": "Oslo"})})
+
+    assert "AcmeDevice.site: unassigned-site" in init(trial, "name,site\nsw1,\nsw2,\n", "--create")
+    assert [operation.action for operation in trial.plan()] == ["create", "create"]
 
 
 def test_racks_of_one_name_keep_their_sites_in_a_hierarchy_of_unique_names(trial: Trial, cli_database: Path) -> None:
@@ -114,14 +135,14 @@ def test_device_moves_to_another_site_without_its_rack(trial: Trial, cli_databas
     assert [operation.kind for operation in trial.plan() if operation.action == "update"] == ["AcmeDevice"]
 
 
-def test_type_stays_the_same_when_a_manufacturer_replaces_its_placeholder(trial: Trial, cli_database: Path) -> None:
+def test_new_type_waits_for_its_manufacturer_and_then_keeps_it(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     model = kind("DeviceType", relationship("manufacturer", "AcmeManufacturer", optional=False))
     trial.serve_kinds(kind("Manufacturer"), model, kind("Device", relationship("device_type", "AcmeDeviceType")))
     init(trial, "name,vendor,model\nsw1,Acme,X1\nsw2,,X2\n")
-    trial.run(*SYNC)
+    assert "AcmeDeviceType 'X2'" in trial.run(*SYNC, "--continue-on-error")
     (trial.folder / "devices.csv").write_text("name,vendor,model\nsw1,Acme,X1\nsw2,Acme,X2\n")
-    assert [(operation.action, operation.kind) for operation in trial.plan()] == [("update", "AcmeDeviceType")]
+    assert list_peers(trial, "AcmeDeviceType", "manufacturer") == {"X2": "Acme"}
 
     trial.run(*SYNC)
     (trial.folder / "devices.csv").write_text("name,vendor,model\nsw1,Acme,X1\nsw2,,X2\n")

@@ -265,3 +265,15 @@ def test_connection_settings_of_init_serve_the_update_and_each_request(trial: Tr
 
     # A description that cannot be fetched is no error, so only the server can tell.
     assert [request.url.path for request in server.requests].count("/api/schema/") == 2
+
+
+def test_update_relaxes_a_link_only_for_a_row_that_lacks_it(trial: Trial) -> None:
+    device = row("dcim.devices", 1, "sw1", tenant=RETAIL)
+    server = trial.serve_source({"tenancy.tenants": [RETAIL], "dcim.devices": [device]})
+    trial.serve_kinds(kind("Tenant"), kind("Device", relationship("tenant", "AcmeTenant", optional=False)))
+    trial.run("init")
+    server.rows.update({"tenancy.tenants": [], "dcim.devices": []})
+    require_no_change(trial)
+
+    server.rows.update({"tenancy.tenants": [RETAIL], "dcim.devices": [device | {"tenant": None}]})
+    assert "Becomes optional" in trial.run(*UPDATE)

@@ -166,3 +166,19 @@ def test_mapping_finds_a_header_with_unnamed_columns(tmp_path: Path) -> None:
 
 def test_single_mapped_column_can_have_delimiters_in_its_cells(tmp_path: Path) -> None:
     assert len(read_file(CsvSource, tmp_path / "a.csv", "name\na;b\nc;d\n", "name")) == 2
+
+
+@pytest.mark.parametrize(
+    ("written", "configured"), [("utf-8", "cp1252"), ("cp1252", "cp1252"), ("utf-16-le", "utf-16-le")]
+)
+def test_valid_utf8_wins_over_a_single_byte_encoding(tmp_path: Path, written: str, configured: str) -> None:
+    (tmp_path / "sites.csv").write_bytes("name\nZürich\n".encode(written))
+    source = CsvSource(settings={"directory": ".", "encoding": configured}, base_directory=tmp_path)
+    assert list(source.rows("sites")) == [{"name": "Zürich"}]
+
+
+def test_suffix_may_be_in_capitals(tmp_path: Path) -> None:
+    (tmp_path / "Sites.CSV").write_text("name\nAMS\n")
+    source = CsvSource(settings={"directory": "."}, base_directory=tmp_path)
+    assert source.list_endpoints() == ["Sites"]
+    assert list(source.rows("Sites")) == [{"name": "AMS"}]

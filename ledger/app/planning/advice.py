@@ -86,10 +86,12 @@ async def advise(error: NoFitError, header: Mapping[str, Any], ends: Ends, choic
         working = await _find_choices(described, likely, entries, header, ends, working or choices) or working
 
     if working is not None:
-        return AdvisedError(error.message, "if the first kind above is right, run this", comparison, working)
+        return AdvisedError(
+            error.message, "check the kind and the columns in this command, and run it", comparison, working
+        )
     advice = (
-        f"name the kind with --pair {shlex.quote(tables[0].endpoint + '=KIND')}, and the field of a column with "
-        "--add COLUMN=FIELD. As KIND, `new` gives the file a kind of its own"
+        f"name the kind with `--pair {shlex.quote(tables[0].endpoint + '=KIND')}`, and the field of a column with "
+        "`--add COLUMN=FIELD`. As KIND, `new` gives the file a kind of its own"
     )
     return AdvisedError(error.message, advice, comparison)
 
@@ -100,7 +102,7 @@ def _compare(table: Table, likely: Sequence[LikelyKind], entries: Sequence[Draft
         for column, doubt in entry.doubts.items():
             yield f"  {column} is not mapped, because {doubt}."
     yield "Likely kinds, and their fields:" if likely else "No kind has a field for any of them."
-    for item in likely[:_MAX_KINDS]:
+    for item in likely[: 1 if likely and likely[0].is_supported else _MAX_KINDS]:
         yield f"  {item.kind.kind}: {', '.join(list_fields(item.kind))}"
 
 
