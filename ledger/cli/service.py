@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -133,12 +132,13 @@ def up(
         stop = create_stop_event()
         dashboard = partial(_run_server, app, listener, local=local)
         async with database.stop_if_started(app), database.keep_running(app, stop):
+            if not app.settings.restricts_destinations and not app.settings.sync:
+                _print_sample_syncs()
             if not app.settings.destination and not app.settings.sync:
                 app.reporter.warning(
                     "No destination is declared, so only the dashboard runs."
                     " Add a [[destination]] and a [[sync]] to apply-ledger.toml."
                 )
-                _print_sample_settings()
                 await dashboard(stop)
                 return
             options = ServiceOptions(metrics_port=metrics_port, metrics_host=metrics_host, dashboard=dashboard)
@@ -152,20 +152,18 @@ def up(
     log_notice("Stopped. Open runs continue at the next start.")
 
 
-def _print_sample_settings() -> None:
-    """Print settings that run the syncs of the current folder."""
+def _print_sample_syncs() -> None:
+    """Print the settings that would run the configurations of the current folder."""
     from ledger.app.planning.naming import list_syncs
 
-    config_files, url = list_syncs(Path()), os.environ.get("INFRAHUB_ADDRESS")
-    if not config_files or not url:
-        return
-    lines = ["[[destination]]", f"url = {json.dumps(url)}"]
-    for config_file in config_files:
+    lines = []
+    for config_file in list_syncs(Path()):
         name = json.dumps(str(config_file), ensure_ascii=False)
         lines += ["", "[[sync]]", f"config_file = {name}", 'schedule = "*/5 * * * *"']
-    stderr.print("To run the syncs of this folder every five minutes, press Ctrl-C, paste this, and start up again:")
-    for line in ("cat >> apply-ledger.toml <<'END'", *lines, "END"):
-        stderr.print(line, no_wrap=True)
+    if lines:
+        stderr.print("No sync is scheduled. To run those of this folder, press Ctrl-C, paste this, and run up again:")
+        for line in ("cat >> apply-ledger.toml <<'END'", *lines, "END"):
+            stderr.print(line, no_wrap=True)
 
 
 def down(

@@ -135,7 +135,7 @@ class _ConfigurationMerge(_Merge):
         # init writes no entry only for peers, so such an entry stands for none of its own.
         current = [entry for entry in root["schema_mapping"] if entry.get("mapping")]
         base = self._base.get("schema_mapping", [])
-        generated = self._generated.root["schema_mapping"]
+        generated = self._generated.root["schema_mapping"] or []
         in_base, base_in_current = _match_entries(generated, base), _match_entries(base, current)
         own = [entry for index, entry in enumerate(current) if index not in base_in_current.values()]
         in_own = _match_entries([{} if index in in_base else entry for index, entry in enumerate(generated)], own)
@@ -259,15 +259,22 @@ def _extend_order(order: CommentedSeq, kinds: Sequence[str], root: _Item) -> Non
 # What the base has learnt from rows that the source does not show today
 
 
-def retain_known(base: str, generated: str, added: Container[tuple[str, str]], generics: Container[str]) -> Merged:
+def retain_known(
+    base: str, generated: str, added: Container[tuple[str, str]], generics: Container[str], empty: Container[str] = ()
+) -> Merged:
     """Return a generated configuration that maps all that ``base`` does. That may be empty.
 
     The ``added`` kinds and fields may change in any way. ``generics`` has the names of the schema's generics.
+    The endpoints that are ``empty`` today are no evidence, so their entries are left to the base.
     """
     if not base:
         return Merged(generated)
     file = YamlFile(generated)
     old_entries, new_entries = YamlFile(base).root["schema_mapping"], file.root["schema_mapping"]
+    unseen = {entry["mapping"] for entry in old_entries if entry["mapping"] in empty}
+    for index in reversed(range(len(new_entries))):
+        if new_entries[index]["mapping"] in unseen:
+            remove_item(new_entries, index)
     conflicts = []
     for index, position in _match_entries(new_entries, old_entries).items():
         old, new = old_entries[position], new_entries[index]

@@ -86,9 +86,8 @@ async def advise(error: NoFitError, header: Mapping[str, Any], ends: Ends, choic
         working = await _find_choices(described, likely, entries, header, ends, working or choices) or working
 
     if working is not None:
-        return AdvisedError(
-            error.message, "check the kind and the columns in this command, and run it", comparison, working
-        )
+        advice = "check the kind and the columns in this command, and run it"
+        return AdvisedError(error.message, advice, comparison, working)
     advice = (
         f"name the kind with `--pair {shlex.quote(tables[0].endpoint + '=KIND')}`, and the field of a column with "
         "`--add COLUMN=FIELD`. As KIND, `new` gives the file a kind of its own"

@@ -102,7 +102,8 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
     async with open_both_ends(source, loaded.config.source.name, infrahub, owners, report_progress) as ends:
         scaffold, omissions = await _scaffold_again(ends, loaded.config, lock, options)
         generics = {name for kind in ends.schema.kinds for name in kind.inherit_from}
-        retained = retain_known(lock.configuration, scaffold.configuration, scaffold.added_fields, generics)
+        empty = {endpoint for endpoint, count in ends.inventory.counts.items() if not count}
+        retained = retain_known(lock.configuration, scaffold.configuration, scaffold.added_fields, generics, empty)
         scaffold = replace(scaffold, configuration=retained.text)
 
         # The files are read only now, because somebody may have edited them while the source was read.
