@@ -109,7 +109,7 @@ def test_invalid_rows_are_reported_and_the_next_command_skips_them(trial: Trial)
 
     assert "1 of 2 objects will arrive (50%)" in output
     assert "retired" in output
-    assert "apply-ledger sync --branch day-one --continue-on-error" in output
+    assert "apply-ledger sync netbox --branch day-one --continue-on-error" in output
 
 
 def test_next_command_goes_to_the_server_that_init_has_read(trial: Trial) -> None:
@@ -118,7 +118,7 @@ def test_next_command_goes_to_the_server_that_init_has_read(trial: Trial) -> Non
     trial.environment["INFRAHUB_ADDRESS"] = "http://other.example"
     output = trial.run("init", "--no-extension", "--url", sandbox.url, "--config-file", "a.yml")
 
-    assert f"env INFRAHUB_ADDRESS={sandbox.url} apply-ledger sync " in output
+    assert f"env INFRAHUB_ADDRESS={sandbox.url} apply-ledger sync netbox\n" in output
 
 
 def test_objects_that_may_be_created_again_under_another_name_are_reported(trial: Trial) -> None:
@@ -190,7 +190,7 @@ def test_csv_is_matched_by_name_and_type(trial: Trial) -> None:
         "sw2": {"serial": "008", "site": "AMS"},
     }
     assert "invoices (1)" in output
-    assert "mtu is not mapped" in output
+    assert "not mapped: its values do not suit mtu" in output
 
 
 def test_json_lines_refer_to_each_other_by_id(trial: Trial) -> None:

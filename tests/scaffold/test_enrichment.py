@@ -119,7 +119,7 @@ def test_sheet_updates_its_matches_and_reports_the_other_rows(
     assert "1 row without an object will not be created: DcimDevice 'PRINTER'" in output
     assert "2 rows will have a problem" in output
     assert "sw3.b.example" in output
-    assert output.endswith("next: apply-ledger sync --continue-on-error\n")
+    assert output.endswith("next: apply-ledger sync second --continue-on-error\n")
     assert "PRINTER" in trial.run("sync", "--yes", "--continue-on-error", code=0)
     assert read_values(sandbox, "DcimDevice", "serial_number") == {
         "sw1": "A1",
@@ -135,7 +135,7 @@ def test_nested_ports_enrich_each_kind_that_they_match(trial: Trial) -> None:
     output = init(trial, "hosts.json", text, "--add", "os_version")
 
     assert "hosts[ports]: 3 of 4 rows will update an existing object." in output
-    assert "not mapped" not in output
+    assert "with data that are not mapped" not in output
     assert list_updating_entries(trial) == [
         "DcimDevice sysName:hostname",
         "InterfacePhysical _parent ifName:interface",

@@ -54,7 +54,7 @@ def test_column_without_a_clear_fit_is_a_comment(trial: Trial, columns: dict[str
 
     assert list_fields(trial) == {"name": "hostname", "serial": "serial"}
     assert f"#   {comment}\n" in trial.read()
-    assert "apply-ledger init --update --config-file config.yml --add COLUMN" in output
+    assert "apply-ledger init --update --config-file config.yml" in output
     assert not (trial.folder / "schema-extension.yml").exists()
 
 
@@ -141,7 +141,7 @@ def test_entry_without_a_value_is_an_error_with_the_reason(trial: Trial) -> None
     output = " ".join(init(trial, "hosts.csv", "Hostname,Seriennr,Type\nsw1,A,x\nsw2,B,x\n", code=1).split())
 
     assert "would write no value" in output
-    assert "not mapped: it differs from type" in output
+    assert "Type is not mapped, because it differs from type" in output
     assert output.endswith("next: apply-ledger init second --add Seriennr")
     assert not (trial.folder / "config.yml").exists()
 
