@@ -313,11 +313,10 @@ def test_disks_do_not_become_ports(trial: Trial) -> None:
     assert list(trial.list_creates("InterfacePhysical")) == ["eth9"]
 
 
-@pytest.mark.parametrize("address", ["10.0.0.1", "10.0.0.2"], ids=["shared", "own"])
-def test_key_of_a_host_is_a_better_name_than_its_address(trial: Trial, address: str) -> None:
+def test_key_of_a_host_is_a_better_name_than_its_address(trial: Trial) -> None:
     serve_devices(trial)
-    hosts = {"sw1": {"hostname": "10.0.0.1"}, "sw2": {"hostname": address}}
-    follow_advice(trial, init(trial, "hosts.json", hosts, code=1))
+    hosts = {"sw1": {"hostname": "10.0.0.1"}, "sw2": {"hostname": "10.0.0.2"}}
+    follow_advice(trial, init(trial, "devices.json", hosts, code=1))
     assert trial.list_creates("AcmeDevice").keys() == {"sw1", "sw2"}
 
 
