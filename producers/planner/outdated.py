@@ -109,7 +109,7 @@ def advise_updating(loaded: LoadedConfiguration, schema: DestinationSchema) -> s
 
 
 def _list_choice_columns(loaded: LoadedConfiguration, schema: DestinationSchema) -> list[str]:
-    columns = set()
+    columns: set[str] = set()
     for entry in loaded.config.schema_mapping:
         attributes = schema.kinds[entry.name].attributes
         transforms = {transform.field: transform for transform in entry.transforms}

@@ -75,8 +75,9 @@ class Sheet:
         origin = self.origin
         options = self._list_options(relationship, [origin.kind])
         own = origin.fields.get(relationship.name)
-        named = self._choose(options) if options else own and own.value
-        has_names = named is not None and any(map(has_data, named.evaluate(origin.rows)))
+        has_names = origin.has_values(relationship.name)
+        if options:
+            has_names = any(map(has_data, self._choose(options).evaluate(origin.rows)))
         # With a made-up part in its key, a row would be another object.
         if not has_names and not relationship.optional and relationship.name not in origin.key_fields:
             options = self._list_placeholders(options[-1].kind if options else relationship.peer, [origin.kind])
