@@ -273,7 +273,7 @@ def test_update_relaxes_a_link_only_for_a_row_that_lacks_it(trial: Trial) -> Non
     trial.serve_kinds(kind("Tenant"), kind("Device", relationship("tenant", "AcmeTenant", optional=False)))
     trial.run("init")
     server.rows.update({"tenancy.tenants": [], "dcim.devices": []})
-    require_no_change(trial)
+    assert "Nothing is new." in trial.run(*UPDATE)
 
     server.rows.update({"tenancy.tenants": [RETAIL], "dcim.devices": [device | {"tenant": None}]})
     assert "Becomes optional" in trial.run(*UPDATE)
