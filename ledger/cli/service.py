@@ -6,6 +6,7 @@ A command imports the worker, the web framework or the Kafka client only when it
 from __future__ import annotations
 
 import asyncio
+import json
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -131,6 +132,8 @@ def up(
         stop = create_stop_event()
         dashboard = partial(_run_server, app, listener, local=local)
         async with database.stop_if_started(app), database.keep_running(app, stop):
+            if not app.settings.restricts_destinations and not app.settings.sync:
+                _print_sample_syncs()
             if not app.settings.destination and not app.settings.sync:
                 app.reporter.warning(
                     "No destination is declared, so only the dashboard runs."
@@ -147,6 +150,20 @@ def up(
     ):
         call_app(context, lambda app: run(app, listener), traced=True)
     log_notice("Stopped. Open runs continue at the next start.")
+
+
+def _print_sample_syncs() -> None:
+    """Print the settings that would run the configurations of the current folder."""
+    from ledger.app.planning.naming import list_syncs
+
+    lines = []
+    for config_file in list_syncs(Path()):
+        name = json.dumps(str(config_file), ensure_ascii=False)
+        lines += ["", "[[sync]]", f"config_file = {name}", 'schedule = "*/5 * * * *"']
+    if lines:
+        stderr.print("No sync is scheduled. To run those of this folder, press Ctrl-C, paste this, and run up again:")
+        for line in ("cat >> apply-ledger.toml <<'END'", *lines, "END"):
+            stderr.print(line, no_wrap=True)
 
 
 def down(

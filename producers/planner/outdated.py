@@ -26,6 +26,7 @@ from dataclasses import dataclass, field
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import yaml
 
@@ -33,6 +34,8 @@ from ledger.core.binding import DEFAULT_BRANCH
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.core.text import escape_text, shorten_text
+from ledger.infrahub.reader import InfrahubReader
+from ledger.infrahub.server import SandboxFiles
 from ledger.plan.values import is_blank
 from producers.config.filters import CompiledFilter, compile_filter
 from producers.config.generated import (
@@ -62,14 +65,18 @@ _NAME_COLUMNS = ("device", "virtual_machine", "name", "address", "prefix", "cid"
 # Advice for errors
 
 
-def advise_loading(loaded: LoadedConfiguration, schema: DestinationSchema, branch: str) -> str | None:
+async def advise_loading(loaded: LoadedConfiguration, reader: InfrahubReader) -> str | None:
     """Return the next step if the schema lacks a part of the extension beside a configuration."""
     try:
         extension_file = find_extension_path(loaded.path)
     except ApplyLedgerError:  # The error that needs this advice matters more.
         return None
-    if is_extension_loaded(extension_file, schema):
+    if is_extension_loaded(extension_file, await reader.schema()):
         return None
+    if sandbox := await reader.read_sandbox_files():
+        restart = shlex.join(build_restart_command(sandbox, reader.binding.url, extension_file))
+        return escape_text(f"stop the sandbox, which discards its data, and start it again with `{restart}`")
+    branch = reader.binding.branch
     command = build_load_command(_shorten(extension_file))
     if branch != DEFAULT_BRANCH:
         command += ["--branch", branch]
@@ -81,14 +88,38 @@ def build_load_command(schema_file: str) -> list[str]:
     return ["infrahubctl", "schema", "load", schema_file, "--wait", "60"]
 
 
-def advise_updating(loaded: LoadedConfiguration) -> str | None:
+def build_restart_command(sandbox: SandboxFiles, url: str, extension_file: Path) -> list[str]:
+    """Return the command that starts the sandbox at ``url`` again, in its checkout, with one more extension."""
+    command = [".venv/bin/python", "-m", "scripts.servers.sandbox", "--schema", sandbox.schema_file]
+    command += ["--port", str(urlsplit(url).port)]
+    for path in dict.fromkeys([*sandbox.extensions, str(extension_file.resolve())]):
+        command += ["--extension", path]
+    return command
+
+
+def advise_updating(loaded: LoadedConfiguration, schema: DestinationSchema) -> str | None:
     """Return the next step for a choice that the schema lacks, if ``init`` can read the source."""
     if loaded.config.source.name not in INIT_SOURCES or loaded.config.uses_adapter:
         return None
     command = _format_update_command(loaded)
     if loaded.config.source.name not in ("netbox", "nautobot"):
-        command += " --add COLUMN"
-    return f"correct the source or the mapping, or add the choice with `{command}`"
+        for column in _list_choice_columns(loaded, schema):
+            command += f" --add {shlex.quote(column)}"
+    return escape_text(f"correct the source or the mapping, or add the choice with `{command}`")
+
+
+def _list_choice_columns(loaded: LoadedConfiguration, schema: DestinationSchema) -> list[str]:
+    columns: set[str] = set()
+    for entry in loaded.config.schema_mapping:
+        attributes = schema.kinds[entry.name].attributes
+        transforms = {transform.field: transform for transform in entry.transforms}
+        for mapped in entry.fields:
+            if mapped.mapping is None or mapped.name not in attributes or attributes[mapped.name].choices is None:
+                continue
+            transform = transforms.get(mapped.mapping)
+            paths = find_transform_paths(transform) if transform else [split_path(mapped.mapping)]
+            columns.update(".".join(path) for path in paths)
+    return sorted(columns)
 
 
 def is_extension_loaded(extension_file: Path, schema: DestinationSchema) -> bool:

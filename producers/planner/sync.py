@@ -104,7 +104,7 @@ async def _plan(
     if options.prune_mode:
         _require_prunable(config)
     schema = await request.reader.schema()
-    loading_advice = advise_loading(loaded, schema, request.reader.binding.branch)
+    loading_advice = await advise_loading(loaded, request.reader)
     mapping = _compile(config, schema, loading_advice)
     lineage = await resolve_lineage(config, request.reader, environ, run.warnings.append)
     fingerprints = compute_fingerprints(loaded, settings, mapping)
@@ -132,7 +132,7 @@ async def _plan(
         if extracted.has_list_filter:
             fingerprints |= LIST_FILTER_FINGERPRINT
 
-        advice = loading_advice or advise_updating(loaded)
+        advice = loading_advice or advise_updating(loaded, schema)
         context = await _build_context(run, config, mapping, extracted, destination, fingerprints, advice)
         if context.sync.track_renames:
             run.warnings += check_missing_ids(context, extracted.records, extracted.without_id)

@@ -54,7 +54,7 @@ def test_column_without_a_clear_fit_is_a_comment(trial: Trial, columns: dict[str
 
     assert list_fields(trial) == {"name": "hostname", "serial": "serial"}
     assert f"#   {comment}\n" in trial.read()
-    assert "apply-ledger init --update --config-file config.yml --add COLUMN" in output
+    assert "apply-ledger init --update --config-file config.yml" in output
     assert not (trial.folder / "schema-extension.yml").exists()
 
 
