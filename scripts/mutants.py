@@ -534,7 +534,7 @@ MUTANTS = (
     ),
     Mutant(
         "a commit is queued during a freeze",
-        "sql/migrations/0031_freeze_refusals.sql",
+        "sql/migrations/0030_freeze_refusals.sql",
         "elsif p_refusal is null then",
         "elsif p_refusal is null then return v_receipt;",
         "tests/writer/test_freezes.py::test_inbox_refuses_new_commits_and_resumes_but_acknowledges_duplicates",
