@@ -152,6 +152,19 @@ def test_repeated_apply_resumes_a_run_but_a_repeated_commit_does_not(cli: Comman
 
 
 @pytest.mark.slow
+def test_repeated_apply_resumes_nothing_during_a_freeze(cli: CommandLine, planned: dict[str, Any]) -> None:
+    lose_next_response(cli)
+    cli.expect(5, "apply", *reviewed(planned))
+    cli.expect(0, "freeze", "--branch", cli.branch, "--reason", "INC-1")
+
+    assert "INC-1" in cli.expect(8, "apply", *reviewed(planned))
+    assert cli.read(0, "runs", "show", planned["run"])["open_commands"] == []
+
+    cli.expect(0, "unfreeze", "--branch", cli.branch, "--reason", "over")
+    assert cli.read(0, "apply", *reviewed(planned))["applied"] == 2
+
+
+@pytest.mark.slow
 def test_apply_resumes_the_failed_run_of_a_pass(cli: CommandLine) -> None:
     cli.source(*make_tags("ab"))
     cli.sandbox.faults.add(FaultRule(branch=cli.branch, answer=FaultAnswer.DROP, write=False))
