@@ -416,7 +416,7 @@ class _ProgressLines:
 
 def _format_estimate(done: int, remaining: int | None, seconds: float) -> str:
     """Format the rate and the remaining time. The first second is too short for an estimate."""
-    if seconds < 1.0 or not done:
+    if seconds < 1.0 or done <= 0:  # The count falls if the planner repeats a phase.
         return ""
     rate = done / seconds
     time_left = "" if remaining is None else f", about {max(remaining, 0) / rate:,.0f} s to go"

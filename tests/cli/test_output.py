@@ -6,6 +6,8 @@ import io
 import json
 import sys
 from datetime import UTC, datetime, timedelta
+from itertools import count
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -185,6 +187,17 @@ def test_progress_without_a_terminal_is_printed_as_lines(
     with TerminalReporter().progress("operations") as report:
         report("applying", 1_200, 5_000)
     assert capsys.readouterr().err == "applying: 1,200 of 5,000 operations\n"
+
+
+def test_repeated_phase_shows_no_negative_rate(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr("ledger.cli.output.LINE_INTERVAL", 0)
+    monkeypatch.setattr("ledger.cli.output.time", SimpleNamespace(monotonic=count(step=10).__next__))
+    with TerminalReporter().progress("objects") as report:
+        report("comparing", 20, 20)
+        report("comparing", 13, 13)
+    assert capsys.readouterr().err.splitlines()[-1] == "comparing: 13 of 13 objects"
 
 
 def test_similar_findings_are_grouped_and_all_listed() -> None:
