@@ -372,6 +372,12 @@ def find_transform_paths(transform: TransformTable) -> set[tuple[str, ...]]:
     return paths - {()}
 
 
+def find_column_paths(transform: TransformTable) -> set[tuple[str, ...]]:
+    """Return the paths of :func:`find_transform_paths` without the language's own names, such as ``_row``."""
+    reserved = {*_ROW_VARIABLES, "omit"}
+    return {path for path in find_transform_paths(transform) if path[0] not in reserved}
+
+
 def trace_transforms(transforms: Iterable[TransformTable]) -> dict[str, frozenset[ColumnPath]]:
     """Return the paths from which each result is computed, in the row as it was read."""
     origins: dict[str, frozenset[ColumnPath]] = {}

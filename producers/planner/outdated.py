@@ -49,7 +49,13 @@ from producers.config.generated import (
 from producers.config.model import EntryTable, LoadedConfiguration, TransformTable
 from producers.config.paths import split_path
 from producers.config.secret_names import find_secret_key, is_secret_column
-from producers.config.transforms import CompiledTransform, apply_transforms, compile_transform, find_transform_paths
+from producers.config.transforms import (
+    CompiledTransform,
+    apply_transforms,
+    compile_transform,
+    find_column_paths,
+    find_transform_paths,
+)
 from producers.planner.extract.cells import convert_for_filter
 from producers.sources.cache import LostColumn
 from producers.sources.context import find_entry_paths
@@ -117,7 +123,7 @@ def _list_choice_columns(loaded: LoadedConfiguration, schema: DestinationSchema)
             if mapped.mapping is None or mapped.name not in attributes or attributes[mapped.name].choices is None:
                 continue
             transform = transforms.get(mapped.mapping)
-            paths = find_transform_paths(transform) if transform else [split_path(mapped.mapping)]
+            paths = find_column_paths(transform) if transform else {split_path(mapped.mapping)}
             columns.update(".".join(path) for path in paths)
     return sorted(columns)
 

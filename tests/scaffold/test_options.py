@@ -324,3 +324,12 @@ def test_link_takes_the_column_of_its_own_name_before_a_synonym(trial: Trial) ->
     trial.serve_kinds(kind("Platform"), kind("Device", relationship("platform", "AcmePlatform")))
     init(trial, "devices.csv", "name,os,platform\nsw1,9.3(4),nxos\n")
     assert trial.list_creates("AcmeDevice") == {"sw1": {"platform": "nxos"}}
+
+
+def test_advice_for_an_unknown_choice_names_only_columns(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    trial.serve_kinds(kind("Device", dropdown("status", "active", "planned") | {"default_value": "active"}))
+    init(trial, "devices.csv", "Name,Status\nsw1,Active\nsw2,Planned\nsw3,Planned\nsw4,Lent\nsw5,N/A\n")
+    assert "omit if _row.get('Status')" in trial.read()
+    output = " ".join(trial.run("plan", "--continue-on-error").split())
+    assert "--config-file config.yml --add Status`" in output
