@@ -159,7 +159,7 @@ async def _read_one_status(app: AppContext, name: str) -> SyncStatus:
     settings = app.settings
     try:
         _require_schedule_or_ledger(settings)
-        return await get_daily_backend(app).get_sync(name)
+        return await _read_recorded_status(app, name)
     except (ConfigurationError, NotFoundError) as error:
         has_ledger = settings.server is not None or ledger_exists(settings)
         if has_ledger and isinstance(error, ConfigurationError):
@@ -170,6 +170,22 @@ async def _read_one_status(app: AppContext, name: str) -> SyncStatus:
         if entry is None and name not in list_configurations(Path()).values():
             raise
     return SyncStatus(name=name, source=name)
+
+
+async def _read_recorded_status(app: AppContext, name: str) -> SyncStatus:
+    """Return the status of a sync. Until a worker declares an entry, its manual passes have the name of its source."""
+    backend = get_daily_backend(app)
+    status = await backend.get_sync(name)
+    entry = app.settings.find_sync(name)
+    if status.url or entry is None:
+        return status
+    source = entry.read_source_name()
+    if sum(other.read_source_name() == source for other in app.settings.sync) > 1:
+        return status  # The pass may be that of another entry.
+    for recorded in await backend.list_syncs():
+        if recorded.name == source and not recorded.schedule and entry.branch in (None, recorded.branch):
+            return recorded.model_copy(update={"name": name})
+    return status
 
 
 def _require_schedule_or_ledger(settings: Settings) -> None:

@@ -128,6 +128,17 @@ def test_name_selects_a_sync_of_the_folder(cli: CommandLine) -> None:
     assert cli.read(0, "status", name)["state"] == "in_sync"
 
 
+def test_status_of_an_entry_shows_a_manual_pass_before_any_worker_has_run(cli: CommandLine) -> None:
+    name = f"{cli.branch}-nightly"
+    cli.source(*make_tags("ab"), name=cli.branch)
+    cli.declare(*ENTRY, f'name = "{name}"', f'branch = "{cli.branch}"')
+    cli.expect(0, "sync", name, "--yes")
+
+    status = cli.read(0, "status", name)
+
+    assert (status["name"], status["state"]) == (name, "in_sync")
+
+
 def test_entry_gives_the_branch_and_continues_past_invalid_rows(cli: CommandLine) -> None:
     staging = f"{cli.branch}-staging"
     cli.sandbox.store.create_branch(staging)
