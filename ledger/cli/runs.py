@@ -368,7 +368,7 @@ def suggest_commands(
     if run.state is RunState.PROPOSED:
         return [f"review and merge {run.proposal.url}"] if run.proposal and run.proposal.is_open else []
     if run.duplicate_of:
-        return [f"apply-ledger runs show {run.successor or run.duplicate_of}"]
+        return [f"apply-ledger show {run.successor or run.duplicate_of}"]
     if run.successor:
         return [suggest_successor(run.successor)]
     if run.approval and (decisions := suggest_decisions(run.approval, run.request_labels, selection)):

@@ -218,7 +218,7 @@ class _Dialogue:
     def _suggest_next_step(self, result: SyncResult, run: Run, target: Target) -> None:
         plan = result.plan
         if run.state is RunState.WAITING and run.run_id not in [part.run_id for part in plan.parts]:
-            stderr.print(f"Run {run.run_id} already has the held changes, so they were not committed again.")
+            stderr.print(f"Run {run.run_id} already has the held changes, so there is no second request.")
             if plan.held_part is not None and run.planned > plan.held_part.operations_count:
                 print_warning(f"It also has other changes. Before approving it, see `apply-ledger show {run.run_id}`.")
         sync_name = plan.run_dir.parent.name

@@ -81,6 +81,27 @@ async def test_delete_waits_in_one_request(site: Installation) -> None:
 
 
 @pytest.mark.slow
+async def test_manual_pass_follows_the_request_that_a_schedule_has_made_meanwhile(
+    site: Installation, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await site.sync()
+    site.write("ab")
+
+    async def commit_late(*arguments: Any, **options: Any) -> Receipt:
+        monkeypatch.setattr("ledger.app.sync.passes.commit_plan", commit_plan)
+        await site.sync()
+        return await commit_plan(*arguments, **options)
+
+    monkeypatch.setattr("ledger.app.sync.passes.commit_plan", commit_late)
+    source = ConfigSource(site.cli.folder / "config.yml")
+    result = await run_sync(site.context, source, PlanOptions(prune=True))
+
+    assert result.held_run is not None
+    assert (result.held_run.state, result.exit_code) == ("waiting", ExitCode.APPROVAL_MISSING)
+    assert result.held_run.run_id == (await site.get_status()).waiting_run != result.plan.run_id
+
+
+@pytest.mark.slow
 async def test_delete_is_applied_if_sync_opts_out(site: Installation) -> None:
     await site.sync(approve_deletes=False)
     site.write("ab")

@@ -549,6 +549,8 @@ class Pass:
         elif await self._may_commit():
             self._preview(review)
             run = await self._commit(held_plan)
+            if run.duplicate_of is not None:  # Another pass has made the same request since this one was planned.
+                run = await self._follow_request(run.successor or run.duplicate_of)
         else:
             return replace(current, is_cut_short=True)
         run = await self._offer_release(run, held_plan, review)
