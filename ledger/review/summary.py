@@ -202,6 +202,8 @@ def print_released(printer: Printer, saved: SavedPlan, kind: str | None) -> None
     released = (item for item in saved.claims or () if item.claim is None and item.node not in removed)
     counts = Counter(item.kind for item in released if kind in (None, item.kind))
     title = f"Left alone ({counts.total():,}): no longer mapped by this source"
+    if saved.manifest.reverts:  # It may well write to these objects, and the source still maps them.
+        title = f"No longer claimed by this source ({counts.total():,})"
     lines = [Text(f"{count:,} {escape_name(name)}") for name, count in sorted(counts.items())]
     printer.add_section(title, "bold", lines)
 

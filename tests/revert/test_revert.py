@@ -21,6 +21,7 @@ from tests.support.harness.documents import create, destroy, update, upsert
 from tests.support.harness.lab import Inventory, is_settled
 from tests.support.harness.pipeline import operations
 from tests.support.plans.planning import CLOCK
+from tests.support.plans.reviewed import render_text
 
 
 def host(**fields: Any) -> Inventory:
@@ -429,3 +430,14 @@ async def test_recreated_manual_object_keeps_the_values_that_an_adopting_source_
     await lab.load("a", host(note=None, mtu=1500), config={"on_drift": "keep"})
 
     assert (lab.find("h").read("note"), lab.find("h").read("mtu")) == ("manual", 1500)
+
+
+@pytest.mark.slow
+async def test_review_does_not_call_a_restored_object_left_alone(lab: RevertLab) -> None:
+    await lab.load("a", host())
+    run = await lab.load("b", {"Host": {"h": {"note": "new"}}})
+
+    text = render_text((await lab.plan_revert(run)).run_dir)
+
+    assert "No longer claimed by this source (1)\n  1 LabHost" in text
+    assert "Left alone" not in text
