@@ -20,7 +20,7 @@ from ledger.app.admin.doctor import CheckResult, check_installation
 from ledger.app.context import Context
 from ledger.app.planning.advice import AdvisedError
 from ledger.app.planning.inputs import Source
-from ledger.app.planning.naming import list_syncs
+from ledger.app.planning.naming import list_syncs, order_syncs
 from ledger.app.planning.scaffold import InitOptions, InitResult, detect_format, write_scaffold
 from ledger.app.planning.selection import SyncQuery, select_sync
 from ledger.app.planning.update import UpdateResult, update_scaffold
@@ -239,20 +239,25 @@ def _print_load_and_sync(
     branch = _list_branch_options(result.binding, options)
     # Both commands prefer INFRAHUB_ADDRESS to the address in the file, and `--url` may have overridden it.
     address = ["env", f"INFRAHUB_ADDRESS={result.binding.url}"] if options.url else []
+    files = [config_file]
     if result.extension_file is not None and result.sandbox is not None:
         print_line("The sandbox loads an extension only when it starts, and a restart discards its data.")
         print_line("Stop it with Ctrl-C, run this in its terminal, and paste its new export line here:")
         restart = build_restart_command(result.sandbox, result.binding.url, result.extension_file)
         print_line(f"  {shlex.join(restart)}", no_wrap=True)
-        if len(list_syncs(config_file.parent)) > 1:
-            print_line("Then run the syncs of this folder again, in the order in which you added them.")
+        print_line("Then fill it again. If a sync asks about held changes that repair Infrahub, answer yes.")
+        ordered = order_syncs(config_file.parent, result.binding.url)
+        files = ordered if config_file in ordered else [*ordered, config_file]
     elif result.extension_file is not None:
         print_next(shlex.join([*address, *build_load_command(str(result.extension_file)), *branch]))
 
-    is_found_by_name = config_file.resolve() in list_syncs(Path.cwd().resolve())
-    sync = [result.name] if is_found_by_name else ["--config-file", str(config_file)]
-    flags = ["--continue-on-error"] if has_invalid_rows else []
-    print_next(shlex.join([*address, "apply-ledger", "sync", *sync, *branch, *flags]))
+    names = list_syncs(Path.cwd().resolve())
+    for file in files:
+        name = names.get(file.resolve())
+        sync = [name] if name else ["--config-file", str(file)]
+        may_have_invalid_rows = has_invalid_rows or file != config_file  # The other sources have not been read.
+        flags = ["--continue-on-error"] if may_have_invalid_rows else []
+        print_next(shlex.join([*address, "apply-ledger", "sync", *sync, *branch, *flags]))
 
 
 def _list_branch_options(binding: DestinationBinding, options: InitOptions) -> list[str]:

@@ -46,7 +46,7 @@ from producers.config.generated import (
     find_extension_path,
     read_lock,
 )
-from producers.config.model import EntryTable, LoadedConfiguration, TransformTable
+from producers.config.model import EntryTable, LoadedConfiguration, SyncConfiguration, TransformTable
 from producers.config.paths import split_path
 from producers.config.secret_names import find_secret_key, is_secret_column
 from producers.config.transforms import (
@@ -103,20 +103,20 @@ def build_restart_command(sandbox: SandboxFiles, url: str, extension_file: Path)
     return command
 
 
-def advise_updating(loaded: LoadedConfiguration, schema: DestinationSchema) -> str | None:
+def advise_updating(config: SyncConfiguration, config_file: Path, schema: DestinationSchema) -> str | None:
     """Return the next step for a choice that the schema lacks, if ``init`` can read the source."""
-    if loaded.config.source.name not in INIT_SOURCES or loaded.config.uses_adapter:
+    if config.source.name not in INIT_SOURCES or config.uses_adapter:
         return None
-    command = _format_update_command(loaded)
-    if loaded.config.source.name not in ("netbox", "nautobot"):
-        for column in _list_choice_columns(loaded, schema):
+    command = _format_update_command(config_file)
+    if config.source.name not in ("netbox", "nautobot"):
+        for column in _list_choice_columns(config, schema):
             command += f" --add {shlex.quote(column)}"
     return escape_text(f"correct the source or the mapping, or add the choice with `{command}`")
 
 
-def _list_choice_columns(loaded: LoadedConfiguration, schema: DestinationSchema) -> list[str]:
+def _list_choice_columns(config: SyncConfiguration, schema: DestinationSchema) -> list[str]:
     columns: set[str] = set()
-    for entry in loaded.config.schema_mapping:
+    for entry in config.schema_mapping:
         attributes = schema.kinds[entry.name].attributes
         transforms = {transform.field: transform for transform in entry.transforms}
         for mapped in entry.fields:
@@ -382,7 +382,7 @@ class ColumnWatch:
                     if not self._is_decided(watched.entry, path):
                         outgrown.setdefault((endpoint, path), example)
 
-        command = _format_update_command(self._loaded)
+        command = _format_update_command(self._loaded.path)
         warnings = []
         if filled:
             columns = _format_columns(filled)
@@ -490,8 +490,8 @@ def _list_readers(entries: Iterable[EntryTable], own: EntryTable, path: str) -> 
     return kinds
 
 
-def _format_update_command(loaded: LoadedConfiguration) -> str:
-    return shlex.join(["apply-ledger", "init", "--update", "--config-file", _shorten(loaded.path)])
+def _format_update_command(config_file: Path) -> str:
+    return shlex.join(["apply-ledger", "init", "--update", "--config-file", _shorten(config_file)])
 
 
 def _shorten(path: Path) -> str:

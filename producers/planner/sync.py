@@ -132,7 +132,7 @@ async def _plan(
         if extracted.has_list_filter:
             fingerprints |= LIST_FILTER_FINGERPRINT
 
-        advice = loading_advice or advise_updating(loaded, schema)
+        advice = loading_advice or advise_updating(loaded.config, loaded.path, schema)
         context = await _build_context(run, config, mapping, extracted, destination, fingerprints, advice)
         if context.sync.track_renames:
             run.warnings += check_missing_ids(context, extracted.records, extracted.without_id)

@@ -39,6 +39,7 @@ class Vocabulary(_Data):
     file_words: list[str]
     device_columns: list[str]
     host_names: list[str]
+    parent_names: list[str]
     child_names: list[str]
     labels: list[str]
     poll_words: list[str]

@@ -82,7 +82,7 @@ def _find_key_columns(table: Table, kind: Kind, schema: Schema) -> dict[str, Col
     columns: dict[str, Column | None] = {}
     for field in sorted(dict.fromkeys(fields), key=lambda field: field not in kind.relationships):
         if field in kind.relationships:
-            headers = vocabulary.host_names if _is_on_host(kind, schema) else []
+            headers = [*vocabulary.host_names, *vocabulary.parent_names] if _is_on_host(kind, schema) else []
         elif _is_on_host(kind, schema):
             headers = vocabulary.child_names
         else:

@@ -15,6 +15,7 @@ import asyncio
 import shlex
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 from typing import Any
 
 import yaml
@@ -29,7 +30,7 @@ from producers.config.generated import KnownColumns
 from producers.config.model import EntryTable, SyncConfiguration
 from producers.config.secret_names import may_be_secret
 from producers.planner.extract.mapping import compile_mapping
-from producers.planner.outdated import list_columns
+from producers.planner.outdated import advise_updating, list_columns
 from producers.scaffold import fits
 from producers.scaffold.catalog import Table
 from producers.scaffold.draft import Constant, DraftEntry
@@ -136,13 +137,16 @@ class Scaffold:
         return columns.difference(*(entry.unmapped for entry in self.files))
 
 
-async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices) -> Scaffold:
+async def build_scaffold(
+    header: Mapping[str, Any], ends: Ends, choices: Choices, config_file: Path | None = None
+) -> Scaffold:
     """Return the configuration for a source and a destination. The same rows, objects and schema give the same text.
 
     Args:
         header: The configuration's keys ``name``, ``source`` and ``destination``.
         ends: The source and the destination.
         choices: What the user has decided.
+        config_file: Where the configuration will be, for the commands that the report advises.
 
     Raises:
         UsageError: A pair names a table or a kind that does not exist, or an added column is unknown.
@@ -186,8 +190,9 @@ async def build_scaffold(header: Mapping[str, Any], ends: Ends, choices: Choices
 
     text = render_configuration(header, draft.entries)
     config = _parse(text)
+    schema_advice = advise_updating(config, config_file, extended) if config_file else None
     report = await asyncio.to_thread(
-        build_report, config, compile_mapping(config, extended), inventory, destination, reasons
+        build_report, config, compile_mapping(config, extended), inventory, destination, reasons, schema_advice
     )
     files = [entry for entry in draft.entries if inventory.has_files and not entry.is_derived]
     for entry in files:

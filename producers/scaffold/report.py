@@ -210,12 +210,17 @@ def build_report(
     inventory: Inventory,
     destination: DestinationSide,
     reasons: Mapping[str, str],
+    schema_advice: str | None,
 ) -> MappingReport:
-    """Plan a sync, and return its report. This blocks. ``reasons`` says why endpoints have no entry, where known."""
+    """Plan a sync, and return its report. This blocks.
+
+    ``reasons`` says why endpoints have no entry, where known. ``schema_advice`` is the next step for an unknown choice.
+    """
     with _open_temporary_snapshots(mapping) as snapshots:
         extracted = load_source(_InventorySource(inventory), mapping, snapshots, _ignore_progress)
     records = extracted.records
-    computed = compute_plan(_build_context(config, mapping, destination, extracted.exclusions), records)
+    sync = SyncContext(ignore_unclaimed=True, exclusions=extracted.exclusions, schema_advice=schema_advice)
+    computed = compute_plan(_build_context(config, mapping, destination, sync), records)
 
     counter = DeliveryCounter(config, mapping, computed, inventory)
     objects = Share()
@@ -265,7 +270,7 @@ def _explain_unselected(
 
 
 def _build_context(
-    config: SyncConfiguration, mapping: CompiledMapping, destination: DestinationSide, exclusions: Exclusions
+    config: SyncConfiguration, mapping: CompiledMapping, destination: DestinationSide, sync: SyncContext
 ) -> PlanningContext:
     return PlanningContext(
         source=config.name,
@@ -276,7 +281,7 @@ def _build_context(
         providers=Providers(source=config.source.name, destination=config.destination.name),
         progress=_ignore_progress,
         is_sync=True,
-        sync=SyncContext(ignore_unclaimed=True, exclusions=exclusions),
+        sync=sync,
     )
 
 

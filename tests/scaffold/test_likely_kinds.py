@@ -26,6 +26,8 @@ def load_schema() -> Schema:
         ("kit", "Host,Serial", "DcimDevice"),
         ("guest", "VM name,Cluster,Status", "VirtualizationVirtualMachine"),
         ("patching", "Device,Interface,Description,MTU", "InterfacePhysical"),
+        ("ports", "Switch,Port,Description,VLAN,Speed,Enabled", "InterfacePhysical"),
+        ("outlet", "Switch,Room", None),
         ("ip plan", "Subnet,VLAN,Site", "IpamPrefix"),
         ("kit", "Box,Serial", None),
         ("ups", "Name,Site,Serial", None),

@@ -214,7 +214,9 @@ def test_odd_status_does_not_give_all_new_devices_the_default(trial: Trial, cli_
     (trial.folder / "config.yml").unlink()
 
     sheet = "name,status\nsw1,Active\nsw2,Planned\nsw3,Planned\nsw4,Lent\nsw5,Online\n"
-    assert "--continue-on-error" in init(trial, "devices.csv", sheet)
+    output = " ".join(init(trial, "devices.csv", sheet).split())
+    assert "--continue-on-error" in output
+    assert "`apply-ledger init --update --config-file config.yml --add status`" in output
     assert "--add status`" in " ".join(trial.run("sync", "--yes", "--continue-on-error").split())
     assert read_values(sandbox, "AcmeDevice", "status") == {"sw1": "active", "sw2": "planned", "sw3": "planned"}
 
@@ -269,6 +271,27 @@ def test_sandbox_is_restarted_with_its_earlier_extensions_and_the_new_one(trial:
         assert restart in text
         assert "discards its data" in text
         assert "infrahubctl" not in text
+
+
+def test_restarted_sandbox_gets_its_devices_before_the_sheet_that_updates_them(trial: Trial) -> None:
+    sandbox = serve_devices(trial, "sw1")
+    sandbox.app.more_info = {"sandbox": {"schema": "schema.json", "extensions": []}}
+    (trial.folder / "devices.csv").write_text("name\nsw1\n")
+    (trial.folder / "assets.csv").write_text("name,serial,owner\nsw1,A,Kim\n")
+    trial.run("init", "devices.csv", "--create")
+    trial.run("init", "assets.csv")
+
+    output = trial.run("init", "--update", "--config-file", "assets.yml", "--add", "owner")
+
+    assert "repair Infrahub" in output
+    assert output.endswith("next: apply-ledger sync devices --continue-on-error\nnext: apply-ledger sync assets\n")
+
+
+def test_paired_file_is_not_asked_for_its_kind(trial: Trial) -> None:
+    serve_devices(trial)
+    output = " ".join(init(trial, "kit.csv", "a,b\nx,y\nx,y\n", "--pair", "kit=AcmeDevice", code=1).split())
+    assert "--add COLUMN=FIELD" in output
+    assert "--pair" not in output
 
 
 def test_number_is_no_name_and_class_is_no_model_beside_a_better_column(trial: Trial) -> None:

@@ -238,7 +238,7 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
             if in_depth:
                 reader = InfrahubReader(gateway, schema=schema)
                 watch = ColumnWatch(resolved.content)
-                report = await report_on_mapping(resolved.content.config, mapping, opened, reader, watch)
+                report = await report_on_mapping(resolved.content, mapping, opened, reader, watch)
                 for result in _judge_report(report, watch.list_warnings(schema)):
                     yield result
 

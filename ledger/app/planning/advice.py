@@ -88,8 +88,12 @@ async def advise(error: NoFitError, header: Mapping[str, Any], ends: Ends, choic
     if working is not None:
         advice = "check the kind and the columns in this command, and run it"
         return AdvisedError(error.message, advice, comparison, working)
+    unpaired = [table for table in tables if not _get_pair(choices, table)]
+    if not unpaired:
+        advice = "name the field of a column with `--add COLUMN=FIELD`, above all for the columns that identify a row"
+        return AdvisedError(error.message, advice, comparison)
     advice = (
-        f"name the kind with `--pair {shlex.quote(tables[0].endpoint + '=KIND')}`, and the field of a column with "
+        f"name the kind with `--pair {shlex.quote(unpaired[0].endpoint + '=KIND')}`, and the field of a column with "
         "`--add COLUMN=FIELD`. As KIND, `new` gives the file a kind of its own"
     )
     return AdvisedError(error.message, advice, comparison)

@@ -30,10 +30,10 @@ from ledger.infrahub.server import SandboxFiles, check_schema_file, read_sandbox
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.files import translate_write_errors
 from producers.config.generated import EXTENSION_FILE, InitLock, get_lock_path
-from producers.config.model import SyncConfiguration
+from producers.config.model import LoadedConfiguration
 from producers.config.settings import find_secret_settings
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.outdated import ColumnWatch
+from producers.planner.outdated import ColumnWatch, advise_updating
 from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pipeline import Choices, Ends, NoFitError, Scaffold, build_scaffold
@@ -151,7 +151,7 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
         header = {"name": name, **_describe_ends(options, source, binding, config_file)}
         require_known_fields(options.added, ends.schema)
         try:
-            scaffold = await build_scaffold(header, ends, choices)
+            scaffold = await build_scaffold(header, ends, choices, config_file)
         except NoFitError as error:
             raise await advise(error, header, ends, choices) from None
         await require_no_rivals(scaffold, header, ends, choices)
@@ -311,9 +311,10 @@ def _describe_ends(
 
 
 async def report_on_mapping(
-    config: SyncConfiguration, mapping: CompiledMapping, source: Source, reader: InfrahubReader, watch: ColumnWatch
+    loaded: LoadedConfiguration, mapping: CompiledMapping, source: Source, reader: InfrahubReader, watch: ColumnWatch
 ) -> MappingReport:
     """Read both ends in full, and return what a sync would bring and leave out. Nothing is saved."""
+    config = loaded.config
     inventory = await asyncio.to_thread(Inventory, source, load_catalog(config.source.name))
 
     def observe_rows() -> None:
@@ -323,4 +324,5 @@ async def report_on_mapping(
 
     await asyncio.to_thread(observe_rows)
     destination = await read_objects(reader, mapping)
-    return await asyncio.to_thread(build_report, config, mapping, inventory, destination, {})
+    schema_advice = advise_updating(config, loaded.path, await reader.schema())
+    return await asyncio.to_thread(build_report, config, mapping, inventory, destination, {}, schema_advice)

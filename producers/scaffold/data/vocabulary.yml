@@ -121,6 +121,9 @@ device_columns: [rack, serial, device type, manufacturer]
 # The columns of a file that name a host, like "name" itself.
 host_names: [hostname, host, sysname, fqdn, dns name, dns, device name, node name, computer name, ci name, vm, vm name]
 
+# The columns that name the host of a port, besides those. On their own, they need not be the row's name.
+parent_names: [switch, switch name, router, router name, firewall, firewall name]
+
 # The columns of a file that name an object within its parent.
 child_names: [name, port, port name, interface, interface name, if name, if descr]
 
