@@ -16,7 +16,6 @@ from ledger.app.reports.conflicts import NodeView
 from ledger.app.runs.decisions import validate_decision_reason
 from ledger.app.sync.schedules import trigger_sync
 from ledger.audit.claims import FieldClaim, describe_claims, read_claimed_nodes
-from ledger.core.binding import DEFAULT_BRANCH
 from ledger.core.errors import ApplyLedgerError, ConflictError, UsageError
 from ledger.core.models import Position, View
 from ledger.database.log import BindingRow
@@ -173,8 +172,7 @@ async def _start_pass(context: Context, row: BindingRow, source: str) -> NextPas
     if not names:
         last_pass = await ledger.read_last_pass(target)
         arguments = ["--document", "PATH", "--name", source] if last_pass.summary.is_document else [source]
-        if row.branch != DEFAULT_BRANCH:
-            arguments += ["--branch", row.branch]
+        arguments += ["--branch", row.branch]  # An entry of this source may have another branch as its default.
         message = f"{source} has no schedule. To finish, run `apply-ledger sync {shlex.join(arguments)}`."
         return NextPass(source=source, is_triggered=False, message=message)
     obstacle = await _try_to_trigger(context, names[0], source)
