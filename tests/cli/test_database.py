@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import tomllib
 import uuid
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -108,6 +109,27 @@ async def test_up_starts_its_database_again_or_exits_with_an_error(
     assert process.returncode == 1
     assert "free space" in " ".join(log.read_text().split())
     assert "Traceback" not in log.read_text()
+
+
+@pytest.mark.slow
+async def test_up_prints_the_settings_that_schedule_the_syncs_of_its_folder(
+    cli: CommandLine, private_cli_database: Path
+) -> None:
+    cli.data_dir = private_cli_database
+    cli.source()
+    log = cli.folder / "up.log"
+    with log.open("w") as stderr:
+        process = cli.start("up", "--port", "0", stderr=stderr)
+    try:
+        await until(lambda: "Ctrl-C to stop" in log.read_text())
+    finally:
+        process.terminate()
+        process.communicate()
+
+    pasted = log.read_text().partition("<<'END'")[2].partition("END")[0]
+    [entry] = tomllib.loads(pasted)["sync"]
+    assert (cli.folder / entry["config_file"]).is_file()
+    assert entry["schedule"]
 
 
 @pytest.mark.rules("G12")
