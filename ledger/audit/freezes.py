@@ -10,6 +10,7 @@ from ledger.core.principal import Principal
 from ledger.events.catalog import DestinationFrozen, DestinationUnfrozen, EventKind, PauseChanged
 from ledger.events.loaded import parse_body
 from ledger.store.changes import Selection
+from ledger.store.history import RecordedMerge
 from ledger.store.ledger import Ledger
 
 _START_KINDS = (EventKind.DESTINATION_FROZEN, EventKind.SYNC_PAUSED)
@@ -39,8 +40,37 @@ class Halt:
     end: Boundary | None = None
 
 
+class FrozenMerge(NamedTuple):
+    """A merge that was made in Infrahub during a freeze, and the start of that freeze."""
+
+    merge: RecordedMerge
+    freeze: Boundary
+
+
 async def list_halts(ledger: Ledger, selection: Selection) -> list[Halt]:
     """Return the freezes and pauses that overlap the selected period, in the order of their starts."""
+    halts = await _read_halts(ledger, selection)
+    return [halt for halt in halts if halt.end is None or halt.end.position > selection.after]
+
+
+async def list_frozen_merges(ledger: Ledger, selection: Selection) -> list[FrozenMerge]:
+    """Return the merges that the selected period has recorded, and that were made during a freeze."""
+    freezes = [halt for halt in await _read_halts(ledger, selection) if halt.sync is None and halt.starts]
+    found = []
+    for merge in await ledger.list_merges(selection.binding.id):
+        if not selection.after < merge.position <= selection.until:
+            continue
+        # Compare times and not positions, because a merge can be recorded long after the freeze was lifted.
+        for freeze in freezes:
+            has_begun = freeze.starts[0].at <= merge.merged_at
+            has_ended = freeze.end is not None and freeze.end.at <= merge.merged_at
+            if has_begun and not has_ended:
+                found.append(FrozenMerge(merge, freeze.starts[0]))
+    return found
+
+
+async def _read_halts(ledger: Ledger, selection: Selection) -> list[Halt]:
+    """Read from the start of the log to the end of the selected period."""
     halts = []
     standing: dict[str | None, Halt] = {}  # By source, because a sync stays paused when it is renamed.
     kinds = _START_KINDS + _END_KINDS
@@ -60,4 +90,4 @@ async def list_halts(ledger: Ledger, selection: Selection) -> list[Halt]:
             standing[source].starts.append(boundary)
         else:
             standing.pop(source).end = boundary
-    return [halt for halt in halts if halt.end is None or halt.end.position > selection.after]
+    return halts

@@ -1,4 +1,4 @@
-"""The audit report: one printable HTML file with the selected changes, the rules, the exceptions and the refusals.
+"""The audit report: one printable HTML file with the result, the exceptions, the rules and the selected changes.
 
 The changes are read once. They wait in a temporary file while the summary, which comes before them, is collected. So
 the two always agree, and the memory does not grow with the number of changes.
@@ -22,7 +22,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, label_equal_values, load_runs
 from ledger.audit.checkpoint import parse_checkpoint_event
 from ledger.audit.evidence import EvidenceEnd, find_ledger_end, get_export_end
-from ledger.audit.freezes import Halt, list_halts
+from ledger.audit.freezes import FrozenMerge, Halt, list_frozen_merges, list_halts
 from ledger.audit.merged_runs import MergedRunCheck, WeakerRun, list_admissions
 from ledger.audit.refusals import Refusal, RefusedWrite, list_refusals, list_refused_writes
 from ledger.audit.verify import VerifyReport
@@ -40,6 +40,7 @@ from ledger.events.catalog import (
 )
 from ledger.events.loaded import parse_body
 from ledger.lifecycle.approval_rules import get_exempt_kinds
+from ledger.lifecycle.controls import list_weaker_settings
 from ledger.lifecycle.run import Run
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import describe_source_edits
@@ -54,10 +55,19 @@ MAX_EXAMPLES = 10
 
 _RUNS_PER_QUERY = 500
 _CHUNK_LENGTH = 256 * 1024
+_FIRST_RUN_KINDS = (
+    EventKind.RUN_STARTED,
+    EventKind.DELIVERY_STARTED,
+    EventKind.APPROVAL_REQUESTED,
+    EventKind.PLAN_REFUSED,
+    EventKind.BRANCH_CLOSED,
+)
+"""The first of these ends the set-up. Holds and refusals count, so lifting a rule for that plan is listed."""
+
 _SETTING_TITLES = {
-    "require_approval": "A second person must approve",
+    "require_approval": "Needs an approver who is not the committer",
     "approve_deletes": "Sources whose deletes always need approval",
-    "max_deletes": "Most deletes in a plan that no second person has approved",
+    "max_deletes": "Most deletes in one plan without an approval",
     "deliver": "How writes must reach the branch",
     "require_authentication": "Names must be proven",
     "require_scope": "Only sources with a scope may write",
@@ -135,12 +145,13 @@ class UncheckedRun(NamedTuple):
 
 
 class SettingChange(NamedTuple):
-    """One setting that a ``policy.changed`` event has changed."""
+    """One setting that a ``policy.changed`` event has changed. If it ``is_weaker``, it may admit more plans."""
 
     event: StoredEvent
     setting: str
     old: str
     new: str
+    is_weaker: bool
 
 
 @dataclass
@@ -149,6 +160,8 @@ class Summary:
 
     Attributes:
         counts: The number of writes of each action, and of their ``fields``, by day and source.
+        approved: The number of writes of each action that an approver has approved.
+        approved_by_author: The objects of each run whose author in the source has the name of the run's approver.
         exempt_deletes: The number of objects that the policy allowed to delete without an approver.
         unverified_names: The number of runs, by each unverified name and the role in which it was used.
         first_rules, last_rules: The text of each setting at the start and at the end of the period.
@@ -156,6 +169,8 @@ class Summary:
 
     runs: set[LoggedRun] = field(default_factory=set)
     counts: dict[tuple[date, str], Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
+    approved: Counter[str] = field(default_factory=Counter)
+    approved_by_author: dict[LoggedRun, ObjectSample] = field(default_factory=lambda: defaultdict(ObjectSample))
     unapproved_deletes: dict[LoggedRun, ObjectSample] = field(default_factory=lambda: defaultdict(ObjectSample))
     exempt_deletes: int = 0
     misnamed: dict[LoggedRun, ObjectSample] = field(default_factory=lambda: defaultdict(ObjectSample))
@@ -169,6 +184,7 @@ class Summary:
     refused_writes: list[RefusedWrite] = field(default_factory=list)
     refusals: list[Refusal] = field(default_factory=list)
     halts: list[Halt] = field(default_factory=list)
+    frozen_merges: list[FrozenMerge] = field(default_factory=list)
     first_rules: dict[str, str] = field(default_factory=dict)
     last_rules: dict[str, str] = field(default_factory=dict)
     policy_changes: list[SettingChange] = field(default_factory=list)
@@ -180,6 +196,24 @@ class Summary:
         """The sum of ``counts``."""
         return sum(self.counts.values(), Counter())
 
+    def count_exceptions(self) -> dict[str, int]:
+        """Return the number of each kind of exception, by the id of its section."""
+        return {
+            "losses": len(self.losses),
+            "deletes": sum(sample.count for sample in self.unapproved_deletes.values()),
+            "authors": len(self.approved_by_author),
+            "frozen": len(self.frozen_merges),
+            "weaker": len(self.weaker_runs),
+            "policy": sum(change.is_weaker for change in self.policy_changes),
+            "guards": len(self.released_guards),
+            "forced": len(self.forced_conflicts),
+            "resolved": len(self.resolved_conflicts),
+            "unchecked": len(self.unchecked_runs),
+            "misnamed": sum(sample.count for sample in self.misnamed.values()),
+            "unverified": len({principal.name for principal, _ in self.unverified_names}),
+            "unknown": len(self.unknown_writes),
+        }
+
     def add_write(self, write: Write) -> None:
         """Count a write, and note it if it is an exception."""
         first = write[0]
@@ -190,7 +224,12 @@ class Summary:
                 self.unchecked_values[first.logged_run] += 1
         if not first.confirmed:
             self.unknown_writes.append(first)
-        if first.action == "delete" and first.approver is None:
+        if first.approver is not None:
+            self.approved[first.action] += 1
+            authors = [Principal(name=edit.user) for edit in first.source_edits]
+            if any(first.approver.is_same_person(author) for author in authors):
+                self.approved_by_author[first.logged_run].add(first)
+        elif first.action == "delete":
             self.unapproved_deletes[first.logged_run].add(first)
         if first.found_name is not None:
             self.misnamed[first.logged_run].add(first)
@@ -234,16 +273,17 @@ async def stream_report(
         summary.resolved_conflicts = await _list_resolved_conflicts(ledger, selection)
         await _add_policy(ledger, selection, summary)
         summary.halts = await list_halts(ledger, selection)
+        summary.frozen_merges = await list_frozen_merges(ledger, selection)
         summary.refused_writes = await list_refused_writes(ledger, selection)
         summary.refusals = await list_refusals(ledger, selection)
         summary.losses = await _list_losses(ledger, selection)
         checkpoint = await _find_signed_head(ledger, where, selection, verification)
 
-        yield str(parts.start(where, selection, summary, evidence, checkpoint, verification, now=datetime.now(UTC)))
+        yield str(parts.start(where, selection, summary, evidence, verification))
         rows.seek(0)
         while chunk := rows.read(_CHUNK_LENGTH):
             yield chunk
-        yield str(parts.end(summary))
+        yield str(parts.end(selection, summary, checkpoint, verification, now=datetime.now(UTC)))
 
 
 async def _iter_writes(ledger: Ledger, selection: Selection) -> AsyncIterator[list[Write]]:
@@ -348,20 +388,27 @@ async def _list_resolved_conflicts(ledger: Ledger, selection: Selection) -> list
 
 
 async def _add_policy(ledger: Ledger, selection: Selection, summary: Summary) -> None:
-    rules = _describe_policy(PolicyChanged(precedence=Precedence()))  # The defaults hold until one is recorded.
-    summary.first_rules = rules
-    kinds = [EventKind.POLICY_CHANGED]
-    for event in await ledger.list_events_of_kinds(selection.binding.id, 0, selection.until, kinds, limit=None):
-        policy = parse_body(event)
-        if not isinstance(policy, PolicyChanged):
+    """Add the rules of the period. What was recorded before the first run is the starting rule, and no change."""
+    binding_id = selection.binding.id
+    first_runs = await ledger.list_events_of_kinds(binding_id, 0, selection.until, _FIRST_RUN_KINDS, limit=1)
+    end_of_setup = first_runs[0].position if first_runs else selection.until
+    start = min(max(selection.after, end_of_setup), selection.until)
+    _, policy = await ledger.get_last_policy(binding_id, until=start)
+    summary.first_rules = _describe_policy(policy)
+
+    events = await ledger.list_events_of_kinds(binding_id, start, selection.until, [EventKind.POLICY_CHANGED], None)
+    node_kinds = await ledger.list_node_kinds([binding_id]) if events else []
+    for event in events:
+        new_policy = parse_body(event)
+        if not isinstance(new_policy, PolicyChanged):
             continue
-        before, rules = rules, _describe_policy(policy)
-        if event.position <= selection.after:
-            summary.first_rules = rules
-        else:
-            changed = [name for name in rules if before[name] != rules[name]]
-            summary.policy_changes += [SettingChange(event, name, before[name], rules[name]) for name in changed]
-    summary.last_rules = rules
+        weaker = list_weaker_settings(new_policy, policy, node_kinds=node_kinds)
+        old_rules = _describe_policy(policy)
+        for name, rule in _describe_policy(new_policy).items():
+            if rule != old_rules[name]:
+                summary.policy_changes.append(SettingChange(event, name, old_rules[name], rule, name in weaker))
+        policy = new_policy
+    summary.last_rules = _describe_policy(policy)
 
 
 def _describe_policy(policy: PolicyChanged) -> dict[str, str]:

@@ -9,6 +9,7 @@ import json
 import re
 from datetime import timedelta
 from pathlib import Path
+from typing import Any
 
 import pytest
 from pydantic import SecretStr
@@ -52,11 +53,12 @@ async def read(ledger: Ledger, where: ChangeFilter = ALL) -> list[FieldChange]:
 
 
 async def read_report(ledger: Ledger, where: ChangeFilter = ALL) -> dict[str, str]:
-    """Return the text of each section of exceptions by its id, and that of the whole report under "all"."""
+    """Return the text of each section by its id, the red notice under "failure", and the whole report under "all"."""
     [selection] = await select(ledger, where)
     document = "".join([chunk async for chunk in stream_report(ledger, where, selection)])
     assert not re.search(r"<script|<img|<link|\u202e", document)
     parts = [("all", document), *re.findall(r'<section id="(\w+)">(.*?)</section>', document, re.DOTALL)]
+    parts += re.findall(r'<div class="(failure)">(.*?)</div>', document, re.DOTALL)
     return {name: " ".join(html.unescape(re.sub(r"<[^>]*>", " ", part)).split()) for name, part in parts}
 
 
@@ -175,9 +177,69 @@ async def test_report_marks_a_value_that_was_written_again(projected: Ledger) ->
 async def test_report_counts_whole_writes_and_lists_those_in_doubt(projected: Ledger) -> None:
     report = await read_report(projected)
     assert "Total 3 3 0 0 14" in report["all"]
-    assert report.keys() == {"all", "rules", "unchecked", "unverified", "unknown", "refused_writes"}
+    assert report.keys() == {"all", "result", "rules", "unchecked", "unverified", "unknown", "refused_writes"}
     assert report["unknown"].count("update red") == 2
     assert "ada" not in (await read_report(projected, ChangeFilter(source="library")))["unverified"]
+
+
+async def test_report_starts_with_its_result_and_the_filters_in_use(projected: Ledger) -> None:
+    report = await read_report(projected, ChangeFilter(source="library"))
+    assert f"Audit report {report['result']}" in report["all"]
+    assert report["result"].startswith("Not verified.")
+    assert "Source library" in report["result"]
+    assert not re.search("Kind|Person|hash", report["result"])
+    assert "failure" not in report
+
+
+async def record_policy(recording: Recorder, key: int, **settings: Any) -> None:
+    policy = PolicyChanged(precedence=Precedence(), **settings)
+    await recording.writer.append(recording.lease, [recording.build_event("policy.changed", policy, key=key)])
+
+
+async def test_policy_before_the_first_run_is_the_starting_rule(recording: Recorder) -> None:
+    await record_policy(recording, 1, max_deletes=500)
+    await record_policy(recording, 2, max_deletes=600)
+    await Tags(recording).run("a", tag("red"))
+    report = await read_report(recording.ledger)
+    assert "They did not change in the period" in report["rules"]
+    assert "max_deletes 600 " in report["rules"]
+    assert "policy" not in report
+
+
+async def test_only_a_weaker_policy_is_an_exception_even_if_the_first_run_still_waits(recording: Recorder) -> None:
+    await record_policy(recording, 1, require_approval="always")
+    plan = make_covered_plan("run-held", "a", [tag("red")])
+    await recording.commit(plan)
+    await recording.requested(plan, "approval_rule")
+    await record_policy(recording, 2, max_deletes=5)
+
+    report = await read_report(recording.ledger)
+    assert "Weakened rules : 1" in report["result"]
+    assert report["policy"].endswith("require_approval always never")
+    assert report["other_policy"].endswith("max_deletes 100 5")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("approver", "is_listed"), [("Ada", True), ("grace", False)])
+async def test_approval_under_the_name_of_the_sources_author_is_an_exception(
+    recording: Recorder, private_dsns: dict[str, str], approver: str, is_listed: bool
+) -> None:
+    ledger, token = recording.ledger, generate_token()
+    async with await Ledger.open(private_dsns["admin"], allow_unsafe_fsync=True) as admin:
+        await admin.create_token(token.token_id, name=approver, role="approver", digest=token.digest, seconds=None)
+    plan = make_covered_plan("run-1", "netbox", [delete_tags("red")], message="Tidying up")  # By ada.
+    await commit(recording, plan, actor="cron", reason="")
+    await recording.requested(plan, "approval_rule")
+    secret = SecretStr(token.text)
+    await ledger.decide_plan(1, plan.run_id, EventKind.PLAN_APPROVED, plan.checksum, reason="fine", by=secret)
+    await recording.started(plan)
+    await recording.outcome(plan, 0, "applied")
+    await recording.ended(plan, "run.applied")
+
+    report = await read_report(ledger)
+    assert ("Approvals by an author of the change : 1" in report["result"]) == is_listed
+    assert ("Approved by Ada (token) red BuiltinTag" in report.get("authors", "")) == is_listed
+    assert "second person" not in report["all"]
 
 
 async def test_report_says_how_far_the_checkpoint_covers_it(
@@ -198,7 +260,7 @@ async def test_report_says_how_far_the_checkpoint_covers_it(
 async def test_report_says_that_the_tables_are_behind(recording: Recorder, private_dsns: dict[str, str]) -> None:
     await Tags(recording).run("a", tag("red"))
     async with await Ledger.open(private_dsns["reader"], allow_unsafe_fsync=True) as reader:
-        assert "This report is incomplete" in (await read_report(reader))["all"]
+        assert "This report is incomplete" in (await read_report(reader))["failure"]
 
 
 @pytest.mark.slow
@@ -252,7 +314,10 @@ async def test_released_delete_is_an_exception_and_an_approved_one_is_not(
     assert (str(approved.approver), approved.releaser) == ("grace (token)", None)
     assert (released.approver, str(released.releaser)) == (None, "grace (unverified)")
     report = await read_report(ledger)
-    assert "Deletes without a second person 2 Accepted despite a guard 1" in report["all"]
+    assert (
+        "Changes 4 in 2 runs, 2 approved Deletes 4 of the changes: 2 approved, 2 without approval" in report["result"]
+    )
+    assert "Deletes without approval : 2 Accepted despite a guard : 1" in report["result"]
     assert "blue BuiltinTag blue-child BuiltinTag" in report["deletes"]
     assert "Accepted by grace (unverified) it is risky fine" in report["guards"]
     assert "grace acceptor" in report["unverified"]
@@ -261,9 +326,10 @@ async def test_released_delete_is_an_exception_and_an_approved_one_is_not(
 async def test_report_from_the_database_ends_at_the_present(projected: Ledger) -> None:
     last = (await read(projected))[-1].time
     future = last + timedelta(days=30)
-    for end, is_cut in [(last, False), (future, True), (None, True)]:
-        report = (await read_report(projected, ChangeFilter(end=end)))["all"]
-        assert ("Audit report Nothing is known after" in report) == is_cut
+    for end, is_cut in [(last, False), (future, True), (None, False)]:
+        report = await read_report(projected, ChangeFilter(end=end))
+        assert ("does not cover the rest of the requested period" in report.get("failure", "")) == is_cut
+        assert ("Nothing is known after" in report["result"]) == (end != last)
     with pytest.raises(NotFoundError, match="starts after the evidence ends"):
         await read_report(projected, ChangeFilter(start=future))
 

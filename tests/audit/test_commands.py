@@ -47,7 +47,10 @@ def test_history_of_a_period_is_the_same_from_a_verified_export(cli: CommandLine
     assert (listed.stdout, "Nothing is known after" in listed.stderr) == (table, True)
     report = cli.run(*from_export, "--output", "html", **offline).stdout
     assert ("passed verification" in report, "It covers the whole period" in report) == (True, False)
-    assert "when the exported log was signed" in report.partition("<h2>")[0]
+    result = report.partition("<h2>")[0]
+    assert "<b>Verified.</b>" in result
+    assert "when the exported log was signed" in result
+    assert 'class="failure"' in result  # The requested period is not over.
 
     events = cli.folder / "evidence" / "events.ndjson"
     events.write_text(events.read_text().replace("summer", "winter"))

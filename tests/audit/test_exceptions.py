@@ -15,6 +15,7 @@ from consumers.writer.writer import publish_policy
 from ledger.audit.changes import ChangeFilter
 from ledger.audit.report import stream_report
 from ledger.audit.verify import verify_binding
+from ledger.core.principal import Principal
 from ledger.events.catalog import ApprovalRules, Body, DeliveryFailed
 from ledger.events.commit import Policy
 from ledger.store.runs import RunFilter
@@ -78,6 +79,31 @@ async def test_run_merged_from_a_branch_without_the_approval_rule_is_an_exceptio
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("merged", ["before", "during", "after"])
+async def test_merge_during_a_freeze_is_an_exception_whenever_it_is_recorded(
+    lab: DeliveryLab, staging: Lab, merged: str
+) -> None:
+    await declare(lab)
+    await staging.sync("a", hosts(h="one"))
+    async with lab.pipeline.open_ledger() as ledger:
+        binding_id, ada = lab.pipeline.binding_id, Principal(name="ada")
+        if merged == "before":
+            merge(staging)
+        await ledger.freeze(binding_id, ada, "INC-1")
+        if merged == "during":
+            merge(staging)
+        frozen_at = (await select(lab, ledger)).binding.head_position
+        await ledger.unfreeze(binding_id, ada, "over", position=frozen_at)
+        if merged == "after":
+            merge(staging)
+    await lab.admit_anything()
+
+    report = await read_sections(lab, ChangeFilter(start=frozen_at + 2))  # The freeze ended before this period.
+    listed = re.search(f"{staging.pipeline.branch} .* INC-1", report.get("frozen", ""))
+    assert bool(listed) == (merged == "during")
+
+
+@pytest.mark.slow
 async def test_rule_lifted_before_the_merge_is_noticed_still_counts(lab: DeliveryLab, staging: Lab) -> None:
     lab.pipeline.deliver = "proposed_change"
     await declare(lab)
@@ -117,7 +143,7 @@ async def test_only_deletes_of_a_kind_that_was_exempt_at_the_time_are_no_excepti
         await delete(lab.pipeline.add("LabHost", name="smuggled"))
 
     report = await read_sections(lab)
-    assert report["exempt"].startswith("Exempt deletes: 1 ")
+    assert "3 of the changes: 0 approved, 1 exempt from approval, 2 without approval" in report["result"]
     assert report["deletes"].count("LabTag") == report["deletes"].count("LabHost") == 1
     assert "deletes, except of LabTag" in report["rules"]
     async with lab.pipeline.open_ledger() as ledger:

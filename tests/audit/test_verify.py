@@ -403,7 +403,7 @@ def test_each_run_is_judged_by_the_policy_of_its_time(log: Log, policy: Approval
         "own choice",
     ],
 )
-def test_start_needs_an_earlier_approval_by_a_second_person(
+def test_start_needs_an_earlier_approval_by_somebody_other_than_the_committer(
     log: Log, kind: str, actor: str, checksum: str, is_late: bool, problem: str | None
 ) -> None:
     request = ApprovalRequested(
