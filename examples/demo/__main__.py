@@ -77,7 +77,7 @@ async def sync_netbox(app: Application, sandbox: Sandbox) -> None:
     print_plan(plan)
     await print_changes(app, plan, "update", "DcimDeviceType")
 
-    print_step("4. Safe changes are applied, and deletes wait for a second person")
+    print_step("4. Safe changes are applied, and deletes wait for an approver")
     print_line(f"apply-ledger.toml: {APPROVAL}")
     await apply(app, plan, "ada", "CHG-1002 Sync NetBox")
     require(len(plan.parts) == 2, "the deletes were not held in a second plan.")

@@ -108,7 +108,7 @@ class HistoryEntry(Maskable):
     reason: str
     error: str | None
     message: str | None
-    approval: Signoff | None = Field(description="The decision of a second person under an approval rule.")
+    approval: Signoff | None = Field(description="The decision of an approver under an approval rule.")
     release: Signoff | None = Field(description="The decision on a plan that only a guard held.")
     resumption: Signoff | None = Field(description="The last resume command before this attempt.")
     cause: Cause | None = Field(description="The object of the operation, if that is another one.")

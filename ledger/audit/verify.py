@@ -143,7 +143,7 @@ class Check(StrEnum):
     """Outcomes follow the plan's operations in order, and an applied run has completed all of them. Each
     observation is about one unknown outcome."""
     APPROVALS = "approvals"
-    """A held plan started only after it was approved, and by a second person if an approval rule applied. No
+    """A held plan started only after it was approved, and not by its committer if an approval rule applied. No
     plan bypassed a required Proposed Change."""
     FREEZES = "freezes"
     """No run started during a freeze, and nothing was sent but the operation that was in flight when it began."""
@@ -734,7 +734,7 @@ def _check_approvals(
         matched = match_approval_rules(changes, None, policy.get_approval_policy(commit.source), policy.max_deletes)
         rule_reasons = [hold.reason for hold in [*matched, *holds] if hold.cause == "approval_rule"]
         if approval is None:
-            # Any hold needs a decision, but only a rule needs a second person.
+            # Any hold needs a decision, but only a rule needs an approver.
             reasons = rule_reasons or [hold.reason for hold in holds]
             problem = f"none was requested, although {' and '.join(reasons)}" if reasons else None
         else:

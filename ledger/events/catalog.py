@@ -473,7 +473,8 @@ class ApprovalRequested(Body):
 
     Attributes:
         holds: Why it waits.
-        needs_approver: An approval rule applies, so a second person must decide. Otherwise whoever may commit can.
+        needs_approver: An approval rule applies, so an approver who is not the committer must decide. Otherwise
+            whoever may commit can.
         warnings: Clauses about what the writer could not confirm.
         policy: The policy with which an approval queues the run.
         created_at, reverts, narrows: As in the manifest.

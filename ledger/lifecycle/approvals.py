@@ -118,7 +118,7 @@ class Approval(BaseModel):
 
     @property
     def approver(self) -> Principal | None:
-        """The second person who approved the plan under an approval rule."""
+        """The person who approved the plan under an approval rule."""
         return self.grant.principal if self.grant and self.request.needs_approver else None
 
     @property

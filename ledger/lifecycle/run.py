@@ -463,7 +463,7 @@ class Run(View):
     @computed_field  # type: ignore[prop-decorator]
     @property
     def approver(self) -> Principal | None:
-        """The second person who approved it under an approval rule."""
+        """The person who approved it under an approval rule."""
         return self.approval.approver if self.approval else None
 
     @computed_field  # type: ignore[prop-decorator]

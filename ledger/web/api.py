@@ -714,7 +714,7 @@ async def approve_plan(
     body: ApprovalRequest,
     notices: Notices,
 ) -> Approval:
-    """Queue a waiting plan, or lift a rejection. Under an approval rule, only another person's approver token can."""
+    """Queue a waiting plan, or lift a rejection. Under an approval rule, the approver must not be the committer."""
     return await decisions.approve_plan(
         service.act_as(caller, reporter=notices),
         run_id,

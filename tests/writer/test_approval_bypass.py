@@ -1,4 +1,4 @@
-"""Attempts to get a plan applied without a second person, against the real database, API and writer."""
+"""Attempts to get a plan applied without an approver, against the real database, API and writer."""
 
 from __future__ import annotations
 
@@ -248,7 +248,7 @@ async def test_server_does_not_lend_its_own_token(site: Site) -> None:
     await site.assert_unwritten()
 
 
-async def test_api_needs_a_second_person(site: Site) -> None:
+async def test_api_needs_an_approver_other_than_the_committer(site: Site) -> None:
     plan = await Lab(site.pipeline).plan("netbox", {"Host": {"a": {}}})
     body = {"expected_checksum": plan.manifest.plan_checksum, "reason": "CHG-1"}
     path = f"{BASE}/bindings/1/runs/{plan.run_id}"
@@ -301,7 +301,7 @@ async def test_bound_approver_decides_only_for_its_sources(site: Site) -> None:
 
 
 @pytest.mark.parametrize("subject", ["issuer#1", None], ids=["signed in", "by name"])
-async def test_renaming_oneself_makes_no_second_person(site: Site, subject: str | None) -> None:
+async def test_renaming_oneself_does_not_allow_approving_ones_own_commit(site: Site, subject: str | None) -> None:
     await site.sign_in("ada", "issuer#1")
     commit = await site.request(actor="ada", subject=subject)
     with pytest.raises(errors.DecisionForbiddenError, match="own commit"):
