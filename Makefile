@@ -34,7 +34,7 @@ $(TOOLS): requirements-dev.lock $(PRODUCT)
 	$(PIP_INSTALL) --require-hashes --requirement requirements-dev.lock
 	@touch $@
 
-demo: $(PRODUCT) ## plan, approve and audit two real inventories
+demo: $(PRODUCT) ## add a switch, approve the delete of another, and audit the day
 	@$(RUN) -m examples.demo --state $(STATE)
 
 demo-kafka: $(PRODUCT) ## commit through Kafka, and kill a worker during a run (needs Java and Maven)

@@ -1,8 +1,12 @@
-"""Plan, approve, apply and audit two real inventories with the Python API, and check every step."""
+"""A day in a network team: import NetBox, add a switch, retire another, and hand the auditor a report.
+
+It uses the Python API on two real inventories, and checks every step.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 import shutil
 import time
@@ -11,6 +15,7 @@ from pathlib import Path
 from pydantic import SecretStr
 
 from examples.demo.environment import (
+    DATA,
     Sandbox,
     console,
     create_parser,
@@ -22,143 +27,141 @@ from examples.demo.environment import (
 )
 from ledger import Application, ApplyLedgerError, ConfigSource, Plan, PlanOptions
 from ledger.app.context import Context
-from ledger.app.tokens import Role, create_token
+from ledger.app.tokens import Role, create_token, verify_token
 
 NETBOX = Path(__file__).with_name("netbox.config.yml")
 LIBRARY = Path(__file__).with_name("library.config.yml")
 APPROVAL = "require_approval = { deletes = true }"
 PRECEDENCE = 'precedence.kinds.DcimDeviceType = ["devicetype-library"]'
 
+NEW_SWITCH = "dmi01-akron-sw02"
+MOVED_ROUTER = "dmi01-albany-rtr01"
+RETIRED_SWITCH = "dmi01-buffalo-sw01"
+TICKET = "CHG-1002 Office moves"
+
+
+async def sign_in(context: Context, name: str) -> Application:
+    """Return an application that acts with a new operator's token, so that the ledger records a proven name.
+
+    A team would run ``apply-ledger token create``, and let ``apply-ledger serve`` check the token.
+    """
+    token = await create_token(context, name, Role.OPERATOR)
+    caller = await verify_token(await context.get_ledger(), token.text)
+    if caller is None:
+        raise SystemExit(f"The demo failed: the token of {name} is not valid.")
+    signed_in = context.acting_as(name)
+    signed_in.principal = caller.principal
+    return Application(signed_in)
+
+
+def edit_netbox(export: Path) -> None:
+    """Make the day's changes in the copy of NetBox's export."""
+    file = export / "dcim.devices.jsonl"
+    rows = [json.loads(line) for line in file.read_bytes().splitlines()]
+    devices = {row["name"]: row for row in rows}
+    new_id = max(row["id"] for row in rows) + 1
+    new_values = {"id": new_id, "key": ["dm-akron", NEW_SWITCH], "name": NEW_SWITCH, "position": 8}
+    rows.append(devices["dmi01-akron-sw01"] | new_values | {"serial": "FOC2741X0AB"})
+    devices[MOVED_ROUTER]["position"] = 6
+    rows.remove(devices[RETIRED_SWITCH])
+    file.write_text("".join(f"{json.dumps(row)}\n" for row in rows), encoding="utf-8")
+
 
 def print_plan(plan: Plan) -> None:
-    counts = "{create:,} to create, {update:,} to update, {remove:,} not in the source, {none:,} unchanged"
-    print_line(f"Plan {plan.plan_checksum[:12]}: {counts.format_map(plan.counts)}")
+    """Print the totals of a plan, together with those of its held part."""
+    counts = {
+        "to create": sum(part.counts["create"] for part in plan.parts),
+        "to update": sum(part.counts["update"] for part in plan.parts),
+        "to delete": sum(part.deletes_count for part in plan.parts),
+        "unchanged": plan.counts["none"],
+    }
+    print_line("Plan: " + ", ".join(f"{count:,} {label}" for label, count in counts.items() if count))
 
 
-async def print_changes(app: Application, plan: Plan, action: str, kind: str) -> None:
-    """Print the first two creates or updates of a kind."""
-    review = await app.review(plan.run)
-    require(not review.plan.problems, "the saved plan does not match its checksum.")
-    changes = [item.line for item in review.plan.resources(kind) if item.line and item.action == action]
-    require(changes, f"the plan has no {action} of {kind}.")
-    for change in changes[:2]:
-        label = f"{kind} {change.identity['name']}"
-        if action == "create":
-            print_line(f"  + {label}", "green")
-        else:
-            field, values = min(change.differences.items(), key=lambda item: len(str(item)))
-            print_line(f"  ~ {label}: {field} {values.observed!r} -> {values.desired!r}", "yellow")
-    print_line("  ...")
+async def print_devices(app: Application, plan: Plan) -> None:
+    """Print what a plan and its held part do to devices."""
+    for part in plan.parts:
+        review = await app.review(part.run)
+        require(not review.plan.problems, "the saved plan does not match its checksum.")
+        for device in review.plan.resources("DcimDevice"):
+            name = device.identity["name"]
+            if device.action == "create":
+                print_line(f"  + {name}", "green")
+            elif device.action == "remove":
+                print_line(f"  - {name}", "red")
+            elif device.action == "update":
+                for field, values in device.differences.items():
+                    print_line(f"  ~ {name}: {field} {values.observed} -> {values.desired}", "yellow")
 
 
-async def apply(app: Application, plan: Plan, actor: str, reason: str) -> None:
-    run = await app.acting_as(actor).apply(plan.run, expected_checksum=plan.plan_checksum, reason=reason)
+async def apply(app: Application, plan: Plan, reason: str) -> None:
+    run = await app.apply(plan.run, expected_checksum=plan.plan_checksum, reason=reason)
     require(run.state == "applied", f"run {run.run_id} is {run.state}: {run.failure or run.findings}")
-    planned = (plan.counts["create"] + plan.counts["update"], plan.counts["remove"])
-    require((run.applied, run.skipped) == planned, f"the outcomes of run {run.run_id} differ from its plan.")
-    deletes = f", {run.skipped} left alone" if run.skipped else ""
-    print_line(f"Applied by {actor}: {run.applied:,} writes{deletes}", "green")
+    planned = plan.counts["create"] + plan.counts["update"]
+    require(run.applied == planned, f"the outcomes of run {run.run_id} differ from its plan.")
+    print_line(f"Applied by {run.committer}: {run.applied:,} writes", "green")
 
 
-async def sync_netbox(app: Application, sandbox: Sandbox) -> None:
-    print_step("1. Plan and review the import of NetBox's demo inventory")
-    plan = await app.plan(ConfigSource(NETBOX, settings={"directory": "../data/netbox-demo-data/day0"}))
+async def import_netbox(ada: Application, netbox: ConfigSource, sandbox: Sandbox) -> None:
+    print_step("1. Ada imports NetBox's demo inventory into an empty Infrahub")
+    plan = await ada.plan(netbox)
     print_plan(plan)
-    await print_changes(app, plan, "create", "DcimDevice")
     require(sandbox.count_writes() == 0, "planning wrote to Infrahub.")
-
-    print_step("2. Apply exactly that plan")
-    await apply(app, plan, "ada", "CHG-1001 Import NetBox")
+    await apply(ada, plan, "CHG-1001 Import NetBox")
     require(sandbox.count_writes() == plan.counts["create"], "Infrahub did not receive one write per object.")
 
-    print_step("3. NetBox has changed: plan its next export, and prune what it dropped")
-    # Nine of the fourteen AS numbers are gone. A guard would hold a prune of more than half of a kind.
-    plan = await app.plan(NETBOX, PlanOptions(prune=True, allow_rowcount_drop=True, full_extract=True))
+
+async def sync_changes(ada: Application, netbox: ConfigSource, sandbox: Sandbox, approver_token: SecretStr) -> None:
+    print_step("2. In NetBox, Akron gets a new switch, a router moves up its rack, and Buffalo's switch is retired")
+    plan = await ada.plan(netbox, PlanOptions(prune=True))
     print_plan(plan)
-    await print_changes(app, plan, "update", "DcimDeviceType")
+    await print_devices(ada, plan)
+    require(len(plan.parts) == 2, "the delete was not held in a second plan.")
 
-    print_step("4. Safe changes are applied, and deletes wait for an approver")
+    print_step("3. Only the reviewed plan can be applied: first with one changed byte, then as it was")
+    await apply_modified_plan(ada, plan, sandbox)
+    await apply(ada, plan, TICKET)
+
+    print_step("4. The delete waits for an approver")
     print_line(f"apply-ledger.toml: {APPROVAL}")
-    await apply(app, plan, "ada", "CHG-1002 Sync NetBox")
-    require(len(plan.parts) == 2, "the deletes were not held in a second plan.")
-    await apply_with_approval(app, plan.parts[1], sandbox)
+    await apply_with_approval(ada, plan.parts[1], sandbox, approver_token)
 
 
-async def apply_with_approval(app: Application, plan: Plan, sandbox: Sandbox) -> None:
-    writes_before, asns_before = sandbox.count_writes(), sandbox.count_objects("IpamASN")
-    run = await app.acting_as("ada").apply(
-        plan.run, expected_checksum=plan.plan_checksum, reason="CHG-1002 Sync NetBox"
-    )
+async def apply_with_approval(ada: Application, plan: Plan, sandbox: Sandbox, approver_token: SecretStr) -> None:
+    writes_before, devices_before = sandbox.count_writes(), sandbox.count_objects("DcimDevice")
+    run = await ada.apply(plan.run, expected_checksum=plan.plan_checksum, reason=TICKET)
     require(run.state == "waiting", f"run {run.run_id} is {run.state} instead of waiting for approval.")
     require(sandbox.count_writes() == writes_before, "the waiting plan wrote to Infrahub.")
-    print_line(f"Held for approval, because {plan.holds[0].reason}", "yellow")
+    print_line(f"Held, because {plan.holds[0].reason}", "yellow")
 
-    async with Context.open(app.settings) as context:  # An administrator would run `apply-ledger token create`.
-        token = await create_token(context, "grace", Role.APPROVER)
-    await app.approve(plan.run, reason="These AS numbers are retired", token=SecretStr(token.text))
-    run = await app.wait(plan.run)
+    await ada.approve(plan.run, reason="The switch is out of the rack", token=approver_token)
+    run = await ada.wait(plan.run)
     require(run.state == "applied", f"run {run.run_id} is {run.state}: {run.failure or run.findings}")
-    deleted = asns_before - sandbox.count_objects("IpamASN")
-    require(deleted == plan.counts["remove"], f"the deletes of run {run.run_id} differ from its plan.")
-    print_line(f"Approved by grace: {deleted} deletes", "green")
+    require(sandbox.count_objects("DcimDevice") == devices_before - 1, "the switch was not deleted.")
 
-    [history] = await app.history("IpamASN", "65013")
+    [history] = await ada.history("DcimDevice", RETIRED_SWITCH)
     last = history.entries[0]
-    approver = last.approval and last.approval.actor
+    approver = last.approval and last.approval.principal
     require(last.action == "delete" and approver, "history does not show the approved delete.")
-    print_line(f"History of IpamASN 65013: deleted by {last.actor}, approved by {approver}")
+    print_line(f"{RETIRED_SWITCH}: deleted by {last.committer}, approved by {approver}", "green")
 
 
-async def apply_with_expiring_token(app: Application, sandbox: Sandbox) -> None:
-    print_step("5. Add a second source, the community's device-type library. Its token expires midway")
-    plan = await app.plan(LIBRARY)
-    print_plan(plan)
-    with sandbox.reject_writes(nth=11):
-        run = await app.acting_as("grace").apply(
-            plan.run, expected_checksum=plan.plan_checksum, reason="CHG-1003 Add device types"
-        )
-    require((run.applied, run.failed) == (10, 1), f"run {run.run_id} did not stop at the refused write.")
-    print_line(
-        f"Stopped at a write that Infrahub refused: {run.applied} applied, {run.not_attempted:,} not attempted", "red"
-    )
-
-
-async def add_library(app: Application) -> None:
-    print_step("6. With a valid token, plan and apply the rest")
-    plan = await app.plan(LIBRARY)
-    print_plan(plan)
-    await apply(app, plan, "grace", "CHG-1003 Add device types")
-    conflicts = await app.conflicts()
-    slug = next(item for item in conflicts if (item.identity["name"], item.field) == ("MX480", "slug"))
-    print_line(f"{len(conflicts)} conflicts are problems, because NetBox owns those fields:")
-    print_line(f"  * {slug.kind} MX480: slug is {slug.owner_value!r}, the library has {slug.value!r}", "yellow")
-
-
-def add_setting(settings_file: Path, line: str) -> None:
-    with settings_file.open("a", encoding="utf-8") as settings:
-        print(line, file=settings)
-
-
-async def resolve_conflicts(app: Application, sandbox: Sandbox) -> None:
-    print_step("7. Give the library precedence for device types, and plan it again")
+async def add_library(alan: Application) -> None:
+    print_step("5. Alan adds a second source, the community's device-type library, which wins where both have a value")
     print_line(f"apply-ledger.toml: {PRECEDENCE}")
-    plan = await app.plan(LIBRARY)
+    plan = await alan.plan(LIBRARY)
     print_plan(plan)
-
-    print_step("8. Apply that plan with one changed byte, and then as reviewed")
-    await apply_modified_plan(app, plan, sandbox)
-    await apply(app, plan, "grace", "CHG-1004 Prefer the library")
-    require(not await app.conflicts(), "precedence left conflicts open.")
-    print_line("No open conflicts remain.")
+    await apply(alan, plan, "CHG-1003 Add device types")
+    require(not await alan.conflicts(), "precedence left conflicts open.")
 
 
 async def blame(app: Application) -> None:
-    print_step("9. Blame: who set the slug of the Juniper MX480, and why?")
+    print_step("6. Who set the slug of the Juniper MX480, and why?")
     [blamed] = await app.blame("DcimDeviceType", "Juniper / MX480")
     [history] = await app.history("DcimDeviceType", "Juniper / MX480")
     last, first = blamed.get_field("slug").last_change, history.entries[-1]
     entries = [entry for entry in (last, first) if entry]
-    require([entry.actor for entry in entries] == ["grace", "ada"], "blame names the wrong actors.")
+    require([entry.actor for entry in entries] == ["alan", "ada"], "blame names the wrong actors.")
     for label, entry in zip(("now", "first"), entries, strict=True):
         origin = f"event {entry.position:<5} {entry.actor:<6} {entry.reason}"
         print_line(f"{label:<7} {entry.changes['slug'].new:<14} {origin}")
@@ -167,7 +170,7 @@ async def blame(app: Application) -> None:
 async def apply_modified_plan(app: Application, plan: Plan, sandbox: Sandbox) -> None:
     operations = plan.run_dir / "plan/operations.jsonl"
     reviewed = operations.read_bytes()
-    operations.write_bytes(reviewed.replace(b"mx480", b"mx490", 1))
+    operations.write_bytes(reviewed.replace(b"sw02", b"sw03", 1))
     writes_before = sandbox.count_writes()
     try:
         await app.apply(plan.run, expected_checksum=plan.plan_checksum)
@@ -181,7 +184,7 @@ async def apply_modified_plan(app: Application, plan: Plan, sandbox: Sandbox) ->
 
 
 async def verify(app: Application) -> None:
-    print_step("10. Verify the ledger")
+    print_step("7. Verify the ledger")
     verification = await app.verify()
     require(verification.is_intact, "the ledger failed verification.")
     print_line(
@@ -191,7 +194,7 @@ async def verify(app: Application) -> None:
 
 
 def write_report(state: Path) -> None:
-    print_step("11. Sign an export, and write the auditor's report from it alone")
+    print_step("8. Sign an export, and write the auditor's report from it alone")
     export, path = state.resolve() / "export", state / "report.html"
     for leftover in (export, state / "keys"):
         shutil.rmtree(leftover, ignore_errors=True)
@@ -204,17 +207,24 @@ def write_report(state: Path) -> None:
     print_line(f"Every change, with its reason and its approver: {path}")
 
 
-async def run_demo(sandbox: Sandbox, settings_file: Path) -> None:
-    add_setting(settings_file, APPROVAL)
-    async with Application.open() as app:
-        await sync_netbox(app, sandbox)
-        await apply_with_expiring_token(app, sandbox)
-        await add_library(app)
-    add_setting(settings_file, PRECEDENCE)
-    async with Application.open() as app:
-        await resolve_conflicts(app, sandbox)
-        await blame(app)
-        await verify(app)
+def prepare(state: Path) -> Path:
+    """Add the team's rules to the settings, and return a copy of NetBox's export that can be edited."""
+    with (state / "apply-ledger.toml").open("a", encoding="utf-8") as settings:
+        print(APPROVAL, PRECEDENCE, sep="\n", file=settings)
+    return shutil.copytree(DATA / "netbox-demo-data/day1", state.resolve() / "netbox", dirs_exist_ok=True)
+
+
+async def run_demo(sandbox: Sandbox, export: Path) -> None:
+    netbox = ConfigSource(NETBOX, settings={"directory": str(export)})
+    async with Context.open() as context:
+        ada, alan = await sign_in(context, "ada"), await sign_in(context, "alan")
+        grace = await create_token(context, "grace", Role.APPROVER)
+        await import_netbox(ada, netbox, sandbox)
+        edit_netbox(export)
+        await sync_changes(ada, netbox, sandbox, SecretStr(grace.text))
+        await add_library(alan)
+        await blame(ada)
+        await verify(ada)
 
 
 def main() -> None:
@@ -223,7 +233,7 @@ def main() -> None:
     console.print("Starting a sandbox Infrahub and an embedded PostgreSQL.")
     with start_installation(state) as sandbox:
         logging.basicConfig(filename=state / "demo.log", filemode="w")
-        asyncio.run(run_demo(sandbox, state / "apply-ledger.toml"))
+        asyncio.run(run_demo(sandbox, prepare(state)))
         write_report(state)
     print_step(f"Done in {time.monotonic() - started_at:.0f} s. Run `make dashboard` to decide in the browser.")
 

@@ -85,7 +85,9 @@ class Producer:
     def plan(self) -> Document:
         planned = self._run("plan", "--config-file", str(self._config_file))
         counts = planned["counts"]
-        print_line(f"{self._source}: {counts['create']:,} to create, {counts['update']:,} to update")
+        has_writes = counts["create"] or counts["update"]
+        totals = f"{counts['create']:,} to create, {counts['update']:,} to update" if has_writes else "in sync"
+        print_line(f"{self._source}: {totals}")
         return planned
 
     def commit(self, planned: Document) -> None:
@@ -109,7 +111,7 @@ class Producer:
 
 
 def apply_overlapping_plans(netbox: Producer, library: Producer) -> None:
-    print_step("2. Two teams plan to create the same objects, and both commit")
+    print_step("2. Two teams plan to create the same objects. The second commit must not duplicate them")
     first, second = netbox.plan(), library.plan()
     applied = netbox.apply(first, "applied")
     print_line(f"The first is applied for {applied['commit']['actor']}: {applied['applied']:,} writes", "green")
