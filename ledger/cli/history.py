@@ -50,7 +50,7 @@ from ledger.core.text import escape_json, escape_text, format_count
 from ledger.events.catalog import EFFECT_LABELS
 from ledger.lifecycle.run import label_outcome
 from ledger.plan.coverage import describe_source_edits
-from ledger.plan.describe import format_object, format_value, quote_object
+from ledger.plan.describe import format_object, format_pair, format_value, quote_object
 from ledger.store.changes import LoggedRun
 from ledger.store.history import Node
 
@@ -599,7 +599,7 @@ def _format_change(name: str, change: ValueChange | FieldChange) -> str:
         return f"{name}: {new}"
     if label := label_equal_values(change):
         return f"{name}: {new} ({label})"
-    old = format_value(change.old)
+    old, new = format_pair(change.old, change.new)
     if not change.is_old_checked:
         old += " (unchecked)"
     if change.edit_author:

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeGuard
 
+from ledger.core.diffs import list_excerpts
 from ledger.core.schema import DestinationSchema
 from ledger.core.secret_names import (
     is_community,
@@ -33,6 +34,7 @@ MAX_PARTS = 1_000
 """The maximum number of fields or peers on one line."""
 
 _MAX_EXACT_LENGTH = 1_000
+_MAX_EXCERPTS_LENGTH = 3_000
 _MAX_REPR_LENGTH = 80
 _SHORT_ID_LENGTH = 8
 _DEFAULT_NAMESPACE = {"identity": {"name": "default"}, "peer_kind": "IpamNamespace"}
@@ -194,6 +196,22 @@ def format_value(value: Any, *, limit: int | None = MAX_VALUE_LENGTH) -> str:
     return _format_peers(value, SecretFields()) if _has_peers(value) else _format_json(value, limit)
 
 
+def is_truncated(value: Any) -> bool:
+    """Return whether :func:`format_value` shows only the start of a value."""
+    return not _has_peers(value) and len(json.dumps(value, ensure_ascii=False)) > MAX_VALUE_LENGTH
+
+
+def format_pair(old: Any, new: Any) -> tuple[str, str]:
+    """Format two values on one line each. If either is long, show the places where they differ. Nothing is masked."""
+    is_long = is_truncated(old) or is_truncated(new)
+    if is_long and old is not None and new is not None:
+        excerpts = list_excerpts(format_value(old, limit=None), format_value(new, limit=None))
+        if excerpts:
+            before, after = (shorten_text(" ".join(side), _MAX_EXCERPTS_LENGTH) for side in zip(*excerpts, strict=True))
+            return before, after
+    return format_value(old), format_value(new)
+
+
 def format_field(kind: str, field: str, value: Any, *, secrets: SecretFields | None = None) -> str:
     """Format the value of a field, masking secrets at any depth."""
     secrets = secrets or SecretFields()
@@ -206,9 +224,11 @@ def format_values(kind: str, field: str, values: Sequence[Any], *, secrets: Secr
     """Format values of a field that the reader must tell apart, such as the old and the new one.
 
     A name leaves out field names and the kinds of peers, so different values can read the same. Those are shown as
-    JSON instead.
+    JSON instead. Of two long values, the places where they differ are shown.
     """
     texts = [format_field(kind, field, value, secrets=secrets) for value in values]
+    if len(values) == 2 and SENSITIVE not in texts and any(map(is_truncated, values)):
+        return list(format_pair(*(mask_value(field, value, kind=kind, secrets=secrets) for value in values)))
     if len(set(texts)) == len(texts):
         return texts
     masked = [mask_value(field, value, kind=kind, secrets=secrets) for value in values]

@@ -5,18 +5,18 @@ A review has no schema, so the name of a field decides whether its value is mask
 
 from __future__ import annotations
 
-import difflib
 import re
-from bisect import bisect
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from ledger.core.diffs import list_excerpts, list_hunks
 from ledger.core.text import escape_text, format_count, shorten_text
 from ledger.plan.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.coverage import FieldConflict
 from ledger.plan.describe import (
+    MAX_VALUE_LENGTH,
     SENSITIVE,
     escape_name,
     format_field,
@@ -25,6 +25,7 @@ from ledger.plan.describe import (
     format_values,
     has_peers,
     is_reference,
+    is_truncated,
     mask_value,
 )
 from ledger.plan.model import NODE_ID, PlannedOperation, get_step_values
@@ -32,20 +33,11 @@ from ledger.plan.saved import Resource
 
 SAME_NAME_NOTE = "another object with the same name"
 
-MAX_INLINE_LENGTH = 160
-"""Longer text, and any multi-line text, is displayed as a diff."""
-
-_CONTEXT_LENGTH = 40
-"""The number of equal characters that are shown before the first difference in a long line."""
-
 MAX_EXCERPT_LINES = 40
 """The maximum number of diff lines per field. JSON output has the full values."""
 
 MAX_LINE_LENGTH = 1_000
-"""The maximum length of a diff line."""
-
-MAX_COMPARED_LINES = 2_000
-"""Longer texts are not diffed, because diffing can take quadratic time."""
+"""A longer line of a diff is reduced to its changes, and continues on further lines if that is not enough."""
 
 
 NOT_RECORDED = object()
@@ -149,15 +141,17 @@ def format_change(resource: Resource, change: FieldChange) -> ChangeText:
         observed = [_convert_keyless_peer(item) for item in observed]
     if _is_peer_list(observed) and _is_peer_list(desired) and (observed or desired):
         return _format_peer_diff(resource.kind, name, observed, desired)
-    if _is_long_text(observed) or _is_long_text(desired):
-        return _format_text_diff(observed, desired)
     if observed is NOT_RECORDED:
-        before, after = "(observed value not recorded)", format_field(resource.kind, name, desired)
+        new_value = _format_new_value(resource.kind, name, desired)
+        before, after, excerpt = "(observed value not recorded)", new_value.line, new_value.excerpt
+    elif diff := format_diff(observed, desired):
+        return ChangeText(_summarise_diff(observed, desired), diff)
     else:
         before, after = format_values(resource.kind, name, [observed, desired])
+        excerpt = ()
     if desired is None and _is_cleared(resource, name):
         return ChangeText(f"{before} → null (cleared)")
-    return ChangeText(f"{before} → {after}")
+    return ChangeText(f"{before} → {after}", excerpt)
 
 
 def describe_protection(owners: Sequence[str]) -> str:
@@ -182,80 +176,86 @@ def split_numbers(name: str) -> list[str | int]:
     return [int(part) if index % 2 else part for index, part in enumerate(parts)]
 
 
+def format_diff(old: Any, new: Any) -> tuple[str, ...]:
+    """Return the escaped lines that show each change of a long value. Values that fit on one line have none.
+
+    A text of several lines is compared line by line, and any other value as JSON. The caller masks secrets first.
+    """
+    if not _is_long(old) and not _is_long(new):
+        return ()
+    if old is None:
+        lines = _sign_lines("+", _split_lines(new))
+    elif new is None:
+        lines = _sign_lines("-", _split_lines(old))
+    elif isinstance(old, str) and isinstance(new, str) and "\n" in old + new:
+        lines = _diff_lines(old, new, context=1)
+        if len(lines) > MAX_EXCERPT_LINES:  # Equal lines must not take the place of changes.
+            lines = _diff_lines(old, new, context=0)
+    else:
+        lines = _diff_words(format_value(old, limit=None), format_value(new, limit=None))
+    return _limit_lines(lines)
+
+
 def _format_new_value(kind: str, field: str, value: Any) -> ChangeText:
-    if not _is_long_text(value):
+    if not _is_long(value):
         return ChangeText(format_field(kind, field, value))
-    return ChangeText(f"text of {_describe_size(value)}", _format_start(value, sign=" "))
+    return ChangeText(_describe_value(value), _limit_lines(_sign_lines(" ", _split_lines(value))))
 
 
-def _format_start(text: str, *, sign: str) -> tuple[str, ...]:
-    lines = text.split("\n")
-    visible = tuple(f"{sign} {shorten_text(line, MAX_LINE_LENGTH)}" for line in lines[:MAX_EXCERPT_LINES])
-    return (*visible, *_format_omitted(len(lines) - len(visible)))
+def _summarise_diff(observed: Any, desired: Any) -> str:
+    if not isinstance(observed, str) or not isinstance(desired, str):
+        return f"{_describe_value(observed)} → {_describe_value(desired)}"
+    old_count, new_count = len(_split_lines(observed)), len(_split_lines(desired))
+    if old_count != new_count:
+        return f"differs ({old_count:,} → {new_count:,} lines)"
+    if new_count == 1:
+        return f"differs (1 line, {len(observed):,} → {len(desired):,} characters)"
+    return f"differs ({format_count(new_count, 'line')})"
 
 
-def _format_text_diff(observed: Any, desired: Any) -> ChangeText:
-    if not isinstance(desired, str):
-        summary = f"text of {_describe_size(observed)} → {format_value(desired)}"
-        return ChangeText(summary, _format_start(observed, sign="-"))
-    if not isinstance(observed, str):
-        before = "" if observed is NOT_RECORDED else f"{format_value(observed)} → "
-        return ChangeText(f"{before}text of {_describe_size(desired)}", _format_start(desired, sign="+"))
-    # Carriage returns are data, so they are escaped rather than treated as line endings.
-    old, new = observed.split("\n"), desired.split("\n")
-    size = f"{len(old)} → {len(new)} lines" if len(old) != len(new) else format_count(len(new), "line")
-    if len(old) == len(new) == 1:
-        summary = f"differs ({size}, {len(observed):,} → {len(desired):,} characters)"
-        return ChangeText(summary, _format_single_line_diff(observed, desired))
-    if max(len(old), len(new)) > MAX_COMPARED_LINES:
-        summary = f"differs ({size}; too many to compare here, --output json shows all)"
-        return ChangeText(summary, _format_start(desired, sign=" "))
-    delta = list(difflib.unified_diff(old, new, lineterm="", n=1))[2:]  # The first two lines would name files.
-    excerpt = _format_diff_lines(delta)
-    return ChangeText(f"differs ({size})", (*excerpt, *_format_omitted(len(delta) - len(excerpt))))
-
-
-def _format_single_line_diff(observed: str, desired: str) -> tuple[str, str]:
-    start = _find_excerpt_start(observed, [desired])
-    omission = "…" if start else ""
-    return (
-        f"- {omission}{format_value(observed[start:], limit=MAX_INLINE_LENGTH)}",
-        f"+ {omission}{format_value(desired[start:], limit=MAX_INLINE_LENGTH)}",
-    )
-
-
-def _format_diff_lines(delta: Sequence[str]) -> list[str]:
-    """Return the first lines of a unified diff. A changed line that is too long is cut around its first change."""
-    counterparts = {
-        "-": sorted(line[1:] for line in delta if line[0] == "+"),
-        "+": sorted(line[1:] for line in delta if line[0] == "-"),
-    }
+def _diff_lines(old_text: str, new_text: str, *, context: int) -> list[str]:
+    old, new = _split_lines(old_text), _split_lines(new_text)
     lines = []
-    for line in delta[:MAX_EXCERPT_LINES]:
-        sign, text = line[0], line[1:]
-        if sign == "@":
-            lines.append(line)
-            continue
-        is_cut = len(escape_text(text)) > MAX_LINE_LENGTH
-        start = _find_excerpt_start(text, counterparts[sign]) if is_cut and sign in counterparts else 0
-        omission = "…" if start else ""
-        lines.append(f"{sign} {omission}{shorten_text(text[start:], MAX_LINE_LENGTH)}")
+    for hunk in list_hunks(old, new):
+        removed, added = old[hunk.old_start : hunk.old_end], new[hunk.new_start : hunk.new_end]
+        before = old[max(hunk.old_start - context, 0) : hunk.old_start]
+        after = old[hunk.old_end : hunk.old_end + context]
+        lines.append(f"@@ line {hunk.new_start + 1:,} @@")
+        lines += _sign_lines(" ", [shorten_text(line, MAX_VALUE_LENGTH) for line in before])
+        has_long_line = any(len(line) > MAX_LINE_LENGTH for line in [*removed, *added])
+        if removed and added and has_long_line:
+            lines += _diff_words("\n".join(removed), "\n".join(added))
+        else:
+            lines += _sign_lines("-", removed) + _sign_lines("+", added)
+        lines += _sign_lines(" ", [shorten_text(line, MAX_VALUE_LENGTH) for line in after])
     return lines
 
 
-def _find_excerpt_start(line: str, sorted_others: Sequence[str]) -> int:
-    """Return an index shortly before the first place where a line differs from the most similar of some others."""
-    index = bisect(sorted_others, line)
-    neighbours = sorted_others[max(index - 1, 0) : index + 1]  # One of these has the longest start in common with it.
-    common = max((_count_common_start(line, other) for other in neighbours), default=0)
-    return common - _CONTEXT_LENGTH if common > MAX_INLINE_LENGTH // 2 else 0
+def _diff_words(old: str, new: str) -> list[str]:
+    lines = []
+    for removed, added in list_excerpts(old, new):
+        lines += _sign_lines("-", _split_lines(removed)) + _sign_lines("+", _split_lines(added))
+    return lines
 
 
-def _count_common_start(left: str, right: str) -> int:
-    count = 0
-    while count < min(len(left), len(right)) and left[count] == right[count]:
-        count += 1
-    return count
+def _split_lines(value: Any) -> list[str]:
+    # Carriage returns are data, so they are escaped rather than treated as line endings.
+    return value.split("\n") if isinstance(value, str) else [format_value(value, limit=None)]
+
+
+def _sign_lines(sign: str, lines: Iterable[str]) -> list[str]:
+    signed = []
+    for line in map(escape_text, lines):
+        for start in range(0, len(line) or 1, MAX_LINE_LENGTH):
+            signed.append(f"{sign} {line[start : start + MAX_LINE_LENGTH]}")
+    return signed
+
+
+def _limit_lines(lines: Sequence[str]) -> tuple[str, ...]:
+    hidden = len(lines) - MAX_EXCERPT_LINES
+    if hidden <= 0:
+        return tuple(lines)
+    return (*lines[:MAX_EXCERPT_LINES], f"  … {format_count(hidden, 'more line')}; --output json shows all")
 
 
 def _format_peer_diff(kind: str, field: str, observed: list[Any], desired: list[Any]) -> ChangeText:
@@ -265,10 +265,8 @@ def _format_peer_diff(kind: str, field: str, observed: list[Any], desired: list[
     names = dict(zip(peers, format_values(kind, field, list(peers.values())), strict=True))
     removed = sorted(f"- {names[key]}" for key in before.keys() - after.keys())
     added = sorted(f"+ {names[key]}" for key in after.keys() - before.keys())
-    excerpt = removed + added
-    visible = excerpt[:MAX_EXCERPT_LINES]
     line = f"{format_count(len(before), 'peer')} → {format_count(len(after), 'peer')}"
-    return ChangeText(line, (*visible, *_format_omitted(len(excerpt) - len(visible))))
+    return ChangeText(line, _limit_lines(removed + added))
 
 
 def _convert_keyless_peer(value: Any) -> Any:
@@ -282,17 +280,17 @@ def _is_peer_list(value: Any) -> bool:
     return isinstance(value, list) and all(is_reference(item) for item in value)
 
 
-def _is_long_text(value: Any) -> bool:
-    return isinstance(value, str) and (len(value) > MAX_INLINE_LENGTH or "\n" in value or "\r" in value)
+def _is_long(value: Any) -> bool:
+    has_line_break = isinstance(value, str) and ("\n" in value or "\r" in value)
+    return has_line_break or is_truncated(value)
 
 
-def _describe_size(text: str) -> str:
-    lines = text.count("\n") + 1
-    return f"{format_count(lines, 'line')} ({len(text):,} characters)"
-
-
-def _format_omitted(hidden: int) -> tuple[str, ...]:
-    return (f"  … {format_count(hidden, 'more line')}; --output json shows all",) if hidden > 0 else ()
+def _describe_value(value: Any) -> str:
+    if not _is_long(value):
+        return format_value(value)
+    if not isinstance(value, str):
+        return f"JSON of {len(format_value(value, limit=None)):,} characters"
+    return f"text of {format_count(len(_split_lines(value)), 'line')} ({len(value):,} characters)"
 
 
 # Groups of equal changes, which let a reviewer read a large plan in a few lines

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from ledger.plan.coverage import Difference, MappingEntry
+from ledger.plan.describe import format_pair, format_values
 from ledger.plan.saved import read_saved_plan
 from ledger.review.document import build_review_document
 from tests.support.plans.reviewed import render_text
@@ -46,13 +48,37 @@ def test_change_at_the_end_of_a_long_line_among_others_is_visible(tmp_path: Path
     assert f"+ …{'x' * 39} deny" in text
 
 
-def test_very_long_text_is_not_diffed(tmp_path: Path) -> None:
-    old, new = ("\n".join(f"{number} {word}" for number in range(2_001)) for word in ("old", "new"))
-    planned = update("B", {"name": "b"}, {"text": new})
+def _build_config(server: str, *, lines: int) -> str:
+    return "\n".join([f"ntp {server}", *(f"interface {number}\n!" for number in range(lines)), f"syslog {server}"])
+
+
+LONG_VALUES: dict[str, Callable[[str], Any]] = {
+    "json": lambda server: {"a": server, "acl": [{"permit": number} for number in range(300)], "syslog": server},
+    "list": lambda server: [server, *[0] * 600, server],
+    "just too long": lambda server: f"{server} {'word ' * 21}{server}",
+    "one word": lambda server: f"{server} {'x' * 5_000} {server}",
+    "many lines": lambda server: _build_config(server, lines=3_000),
+    "long line among others": lambda server: f"first\n{server} {'word ' * 600}{server}\nlast",
+}
+
+
+@pytest.mark.rules("H21")
+@pytest.mark.parametrize("shape", LONG_VALUES)
+def test_every_change_in_a_long_value_is_visible(tmp_path: Path, shape: str) -> None:
+    old, new = LONG_VALUES[shape]("10.0.0.14"), LONG_VALUES[shape]("10.0.0.166")
     differences = {"text": Difference(observed=old, desired=new)}
-    plan = save_plan(tmp_path / "a", [planned], [line("update", "B", {"name": "b"}, differences=differences)])
-    text = " ".join(render_text(plan, detail=True).split())
-    assert "text: differs (2,001 lines; too many to compare here, --output json shows all)" in text
+    changed = [line("update", "B", {"name": "b"}, differences=differences)]
+    plan = save_plan(tmp_path / "a", [update("B", {"name": "b"}, {"text": new})], changed)
+    review = render_text(plan, detail=True, width=400).partition("tier 0")[2]
+    for text in (review, " ".join(format_pair(old, new))):
+        assert (text.count("10.0.0.14"), text.count("10.0.0.166")) == (2, 2)
+        assert len(text) < 1_500
+
+
+@pytest.mark.rules("G12")
+def test_change_in_a_long_secret_stays_masked() -> None:
+    values = [LONG_VALUES["json"](server) for server in ("10.0.0.14", "10.0.0.166")]
+    assert format_values("B", "private_key", values) == ["(sensitive)"] * 2
 
 
 class TestHostileText:

@@ -31,6 +31,7 @@ from ledger.plan.describe import format_name, is_reference
 from ledger.plan.holds import label_cause
 from ledger.plan.masking import mask_result
 from ledger.plan.model import get_node_id
+from ledger.review.changes import format_diff
 from ledger.web.problems import ProblemDetails
 
 MAX_URL_LENGTH = 2048
@@ -301,6 +302,7 @@ def _create_environment() -> Environment:
         "label_claim": label_claim,
         "list_sources": list_sources,
         "label_equal_values": label_equal_values,
+        "format_diff": format_diff,
         "describe_source_edits": describe_source_edits,
         "ago": format_age,
     }
