@@ -160,6 +160,8 @@ class PlanHeader(StrictModel):
         config_version: The digest of the configuration or document that the plan was made from.
         source_snapshot: One record per source snapshot.
         delete_operations_computed: False if the destination was not read completely.
+        unlisted_objects: The number of objects that only the destination has, and that have no recorded delete because
+            a pass or ``ignore_unclaimed`` only counts them. Plans up to version 0.7.0 do not record it.
         source: The name of the sync. Plans from other tools have none.
         ledger_id: The ledger that was consulted, if any. Plans of version 0.3.0 do not record it.
         source_revision: The source's revision before planning. None if the ledger was not consulted.
@@ -189,6 +191,7 @@ class PlanHeader(StrictModel):
     config_version: ConfigVersion
     source_snapshot: list[SourceSnapshotRecord]
     delete_operations_computed: bool
+    unlisted_objects: int = Field(default=0, ge=0)
     destination_binding: Annotated[DestinationBinding, AfterValidator(_require_no_credentials)] | None = None
     source: str | None = None
     ledger_id: KeyText | None = None

@@ -43,6 +43,7 @@ def build_review_document(
         "counts": summary.counts,
         "coverage_recorded": summary.coverage_recorded,
         "delete_operations_computed": summary.delete_operations_computed,
+        **({"unlisted_objects": saved.manifest.unlisted_objects} if saved.manifest.unlisted_objects else {}),
         "deletes": "executed" if summary.deletes else "recorded, not executed",
         **({"removed_objects": summary.removed} if summary.deletes else {}),
         "problems": [finding.model_dump() for finding in saved.problems],

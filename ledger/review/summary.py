@@ -277,6 +277,9 @@ def _describe_scope(saved: SavedPlan, resources: Sequence[Resource]) -> str | No
             "Deletes were not computed (for example, because of SKIP_UNMATCHED_DST in diffsync_flags), "
             "so objects that exist only at the destination are not listed."
         )
+    if saved.manifest.unlisted_objects:
+        objects = format_count(saved.manifest.unlisted_objects, "object")
+        return f"Left alone: {objects} only in Infrahub, which this plan counts but does not list."
     has_deletes = summary.counts["remove"] > 0 or any(item.is_skipped_delete for item in resources)
     if has_deletes or saved.manifest.reverts:
         return None

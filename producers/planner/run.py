@@ -194,6 +194,7 @@ class PlanningRun:
             server=self.request.ledger.server,
             destination_binding=self.request.reader.binding,
             delete_operations_computed=context.records_deletes,
+            unlisted_objects=decided.omissions.unclaimed + decided.omissions.orphans,
             partial_updates=True,
             is_split=len(decided.parts) > 1,
             only=[escape_text(term) for term in self.request.options.only] or None,

@@ -11,12 +11,15 @@ from ledger.app.planning.review import review_plan
 from ledger.app.planning.review_pages import ReviewFilter, Reviews
 from ledger.app.runs.uploads import remove_expired_uploads
 from ledger.app.sync.passes import SyncResult
+from ledger.app.tokens import Role
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.coverage import AFTER_RELEASE, CoverageLine, is_stored
 from ledger.review.summary import describe_totals
 from producers.planner.request import PlanOptions
 from tests.support.harness.installation import Installation
 from tests.support.plans.validation import coverage_line
+from tests.support.web.api import served
+from tests.support.web.visitors import visitor
 
 FORCED = {"field": "description", "value": "a", "owner": "other", "owner_value": "b", "status": "forced"}
 
@@ -34,6 +37,22 @@ async def test_pass_records_an_orphan_once_and_plan_every_time(site: Installatio
     assert (first.plan.operations_count, first.plan.omissions.orphans) == (3, 0)
     assert (second.plan.operations_count, second.plan.omissions.orphans) == (1, 2)
     assert (await site.app.plan(site.cli.folder / "config.yml")).counts["remove"] == 2
+
+
+@pytest.mark.slow
+async def test_review_of_a_pass_counts_what_only_infrahub_has(site: Installation, private_dsns: dict[str, str]) -> None:
+    await site.sync()
+    await sync(site, "first")  # This drops two objects.
+    site.cli.sandbox.store.create("BuiltinTag", {"name": "by hand"}, branch=site.cli.branch)
+    run = (await sync(site, "second")).run
+    assert run is not None
+    shutil.rmtree(site.context.settings.cache_dir)
+
+    async with served(private_dsns) as server, visitor(server, Role.READER) as user:
+        page = await user.get(f"/bindings/{run.binding_id}/runs/{run.run_id}/review")
+    for text in (page.text, site.cli.expect(ExitCode.DONE, "show", run.run_id)):
+        assert "3 objects only in Infrahub" in text
+        assert "this plan has none" not in text
 
 
 @pytest.mark.slow

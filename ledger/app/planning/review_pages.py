@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from itertools import islice
@@ -68,6 +69,7 @@ class PlanReview(View):
     groups: list[ChangeGroup] = Field(description="The equal changes of all updates, the largest group first.")
     branch_agnostic: int = Field(description="The writes of a plan for a branch that take effect on all branches.")
     unlisted: int = Field(default=0, description="Further objects that are not applied, and are only counted.")
+    unlisted_objects: int = Field(default=0, description="The objects that only Infrahub has, and that are not listed.")
     matches: int = Field(description="The number of changes that pass the filters.")
     changes: list[ObjectChange]
 
@@ -102,6 +104,7 @@ class Reviews:
             reverts=run.reverts,
             run=run,
             unlisted=unlisted,
+            unlisted_objects=json.loads(stored.manifest).get("unlisted_objects", 0) if stored else 0,
             **await asyncio.to_thread(_select_page, changes, filters),
         )
         if run.approval is not None:
@@ -131,6 +134,7 @@ class Reviews:
             plan_checksum=checksum,
             reverts=manifest.reverts,
             holds=manifest.holds or (),
+            unlisted_objects=manifest.unlisted_objects,
             warnings=[*warnings, *read_plan_origin(run_dir).warnings],
             **await asyncio.to_thread(_select_page, changes, filters),
         )
