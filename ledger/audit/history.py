@@ -1,7 +1,7 @@
 """The past of one object: every attempt to write it, and the origin of each of its values.
 
 The command line, the Python API, the HTTP API and the dashboard all use these models. They come from the ledger alone,
-so a change that was made directly at the destination does not appear.
+so a change that was made directly at the destination appears only if a person has chosen to keep it.
 """
 
 from __future__ import annotations
@@ -29,10 +29,13 @@ from ledger.audit.state import ObjectState, find_outcomes_by_name, get_state, re
 from ledger.core.models import Position, View
 from ledger.core.principal import Principal, read_principal
 from ledger.events.catalog import Effect
+from ledger.lifecycle.held_changes import HeldChange
 from ledger.ownership.rules import ObjectOwnership
+from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.claims import rename_keys
-from ledger.plan.coverage import EditAuthor, SourceEdit
+from ledger.plan.coverage import DELETION, EditAuthor, SourceEdit
 from ledger.plan.describe import SENSITIVE, mask_value
+from ledger.plan.ids import TargetId
 from ledger.plan.masking import Maskable, mask_result
 from ledger.plan.model import NODE_ID
 from ledger.plan.records import asserted_fields, observed_values
@@ -68,7 +71,7 @@ class ValueChange(View):
 
 
 class Signoff(View):
-    """The approval, the acceptance or the resumption of a run."""
+    """A decision about a run: its approval, acceptance or resumption, or the choice to keep an edit."""
 
     principal: Principal
     actor: str = Field(description="The name of `principal`.")
@@ -149,6 +152,15 @@ class History(View):
     )
 
 
+class KeptEdit(View):
+    """A change that was made directly in Infrahub, and that a person has chosen to keep."""
+
+    value: Any = Field(description="What the plan found in Infrahub. Null for a deleted object.")
+    edit_author: EditAuthor | None = Field(description="Who made the edit, according to the plan.")
+    run_id: str = Field(description="The run that would have undone the edit.")
+    decision: Signoff
+
+
 class FieldBlame(Maskable):
     """The value of a field and its origin."""
 
@@ -164,6 +176,7 @@ class FieldBlame(Maskable):
     claims: list[FieldClaim] = Field(default=[], description="What each source last said, starting with the owner.")
     last_change: HistoryEntry | None = Field(description="Null if no write of the field is confirmed.")
     in_doubt: list[HistoryEntry] = Field(description="The later attempts with an unknown outcome, newest first.")
+    kept_edit: KeptEdit | None = Field(default=None, description="The edit that has replaced `value` in Infrahub.")
     former_name: str | None = Field(None, description="The name under which it was last written, if renamed since.")
     is_removed: bool = Field(False, description="Whether a later run found that the schema no longer has the field.")
     inherited_from: int | None = Field(
@@ -173,7 +186,10 @@ class FieldBlame(Maskable):
     def mask(self) -> Self:
         """Return a copy with secrets masked."""
         entries = mask_result({"last_change": self.last_change, "in_doubt": self.in_doubt})
-        return self.model_copy(update={"value": mask_value(self.field, self.value), **entries})
+        kept = self.kept_edit
+        if kept is not None:
+            kept = kept.model_copy(update={"value": mask_value(self.field, kept.value)})
+        return self.model_copy(update={"value": mask_value(self.field, self.value), "kept_edit": kept, **entries})
 
 
 class Blame(View):
@@ -186,6 +202,7 @@ class Blame(View):
     unconfirmed: list[UnconfirmedValue] = Field(default=[], description="The values that no source states any more.")
     deletion: HistoryEntry | None = Field(description="The delete that removed the object or, if `unknown`, may have.")
     recorded_delete: HistoryEntry | None = Field(description="The last delete that was recorded but not executed.")
+    kept_deletion: KeptEdit | None = Field(default=None, description="Set if it was deleted by hand, and stays so.")
 
     def get_field(self, name: str) -> FieldBlame:
         """Return the blame of one field, or raise ``KeyError``."""
@@ -290,7 +307,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     nodes = await _read_claimed_nodes_at(ledger, node, owned, at)
     unconfirmed = await describe_unconfirmed(ledger, node.binding_id, {node.key: owned}, nodes, at)
     names = await read_node_names(ledger, node.binding_id, [node.key], at)
-    return Blame(
+    blame = Blame(
         node=names.rename_node(node),
         fields=await _add_claims(ledger, node, owned, fields, nodes, at),
         unconfirmed=unconfirmed[node.key],
@@ -298,6 +315,39 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
         enriched_by=_list_enriching_sources(owned),
         deletion=entries.get(state.deletion.order) if state.deletion else None,
         recorded_delete=entries.get(Order(state.recorded_delete)) if state.recorded_delete else None,
+    )
+    return _add_kept_edits(blame, await ledger.list_kept_edits(node.binding_id, at))
+
+
+def _add_kept_edits(blame: Blame, repairs: Sequence[HeldChange]) -> Blame:
+    """Add the edits that a person has kept, unless a run has overwritten them since they were seen."""
+    node = blame.node
+    create_id = TargetId(canonical_operation_id("create", node.kind, node.identity))
+    written_at = {item.field: item.last_change.position for item in blame.fields if item.last_change}
+    edits, deletion = {}, None
+    for repair in repairs:
+        seen_at = repair.approval.requested_position
+        if repair.target == node.node_id:
+            for name in repair.kept_fields:
+                if written_at.get(name, 0) < seen_at:
+                    edits[name] = _describe_kept_edit(repair, name)
+        elif repair.target == create_id and not node.is_deleted and max(written_at.values(), default=0) < seen_at:
+            deletion = _describe_kept_edit(repair, DELETION)
+    fields = [item.model_copy(update={"kept_edit": edits.get(item.field)}) for item in blame.fields]
+    return blame.model_copy(update={"fields": fields, "kept_deletion": deletion})
+
+
+def _describe_kept_edit(repair: HeldChange, field: str) -> KeptEdit | None:
+    rejection, line = repair.approval.rejection, repair.change.line
+    if rejection is None or line is None:
+        return None
+    return KeptEdit(
+        value=repair.change.observed.get(field),
+        edit_author=line.edit_authors.get(field),
+        run_id=repair.approval.run_id,
+        decision=Signoff(
+            principal=rejection.principal, actor=rejection.actor, reason=rejection.reason, at=rejection.at
+        ),
     )
 
 

@@ -19,7 +19,7 @@ from ledger.app.reports.history import HistoryReader
 from ledger.audit.bounds import parse_bound
 from ledger.audit.changes import ChangeFilter, FieldChange, label_equal_values, stream_csv
 from ledger.audit.claims import UNCONFIRMED_ADVICE, UnconfirmedValue, label_claim
-from ledger.audit.history import Blame, FieldBlame, History, HistoryEntry, ValueChange
+from ledger.audit.history import Blame, FieldBlame, History, HistoryEntry, KeptEdit, ValueChange
 from ledger.audit.lookup import AmbiguousNameError
 from ledger.audit.reasons import parse_reason
 from ledger.cli.exports import ExportOptions, check_export_options
@@ -416,6 +416,12 @@ def _print_blame(item: Blame) -> None:
         mapped = f"Mapped by {', '.join(item.claimed_by)}." if item.claimed_by else "No source maps it."
         print_line(f"{mapped} Only enriched by {', '.join(item.enriched_by)}.")
     _print_fields(item.fields)
+    for field in item.fields:
+        if field.kept_edit:
+            _, value = format_pair(field.value, field.kept_edit.value)
+            _print_kept_edit(f"{field.field} was changed to {value} in Infrahub", field.kept_edit)
+    if item.kept_deletion:
+        _print_kept_edit("This object was deleted in Infrahub", item.kept_deletion)
     inherited = [field.field for field in item.fields if field.inherited_from is not None]
     if inherited:
         print_line(f"Inherited from the default branch: {', '.join(inherited)}")
@@ -434,6 +440,13 @@ def _print_blame(item: Blame) -> None:
     _print_merges(entries)
     _print_claims([field for field in item.fields if len(field.claims) > 1])
     _print_unconfirmed(item.unconfirmed)
+
+
+def _print_kept_edit(statement: str, edit: KeptEdit) -> None:
+    author = f" by {edit.edit_author}, according to the plan" if edit.edit_author else ""
+    decision = edit.decision
+    print_line(f"{statement}{author}.", "yellow")
+    print_line(f"  Kept by {decision.principal} at {format_time(decision.at)}, in run {edit.run_id}: {decision.reason}")
 
 
 def _print_unconfirmed(values: Sequence[UnconfirmedValue]) -> None:
@@ -559,6 +572,8 @@ def _describe_field(field: FieldBlame) -> dict[str, Any]:
     if field.last_change:
         edits = _format_source_edits(field.last_change, field.former_name or field.field)
         row |= _describe_entry(field.last_change) | {"value": format_value(field.value) + edits}
+    if field.kept_edit:
+        row["value"] = f"{row['value']} (edited since)"
     if field.is_removed:
         row["field"] = f"{field.field} (removed)"
     elif field.former_name:

@@ -105,6 +105,13 @@ class ApprovalQueries(SourceQueries, PlanQueries):
                 rejections.append(approval)
         return rejections
 
+    async def list_kept_edits(self, binding_id: int, at: int | None = None) -> list[HeldChange]:
+        """Return the rejected repairs of manual edits, oldest first. Their rejection holds now, or at a position."""
+        run_ids = await self._session.fetch_value("rejected_runs", binding_id, None)
+        approvals = await self._read_approvals(binding_id, run_ids, until=at)
+        rejections = [item for item in approvals if item.state == "rejected" and "manual_edit" in item.causes]
+        return [held for held in await self.list_changes(binding_id, rejections) if held.keeps_edit]
+
     async def list_rival_lifts(self, binding_id: int, source: str) -> list[Approval]:
         """Return the plans of all sources but one whose rejection was lifted after their source last planned.
 
@@ -255,8 +262,10 @@ class ApprovalQueries(SourceQueries, PlanQueries):
         run_ids = await self._session.fetch_value("rejected_runs", binding_id, sources)
         return [item for item in await self._read_approvals(binding_id, run_ids) if item.state == "rejected"]
 
-    async def _read_approvals(self, binding_id: int, run_ids: list[str]) -> list[Approval]:
+    async def _read_approvals(self, binding_id: int, run_ids: list[str], until: int | None = None) -> list[Approval]:
         rows = await self._session.fetch_all("approval_events", binding_id, run_ids) if run_ids else []
+        if until is not None:
+            rows = [row for row in rows if row["position"] <= until]
         runs = groupby(rows, key=lambda row: row["run_id"])
         approvals = (fold_approval(map(parse_event, events)) for _, events in runs)
         return [approval for approval in approvals if approval]

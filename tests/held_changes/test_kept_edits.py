@@ -9,9 +9,12 @@ import pytest
 from ledger.app.reports.audit import verify
 from ledger.app.reports.drift import check_drift
 from ledger.app.sync.status import get_sync
+from ledger.app.tokens import Role
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import ApprovalRequested
 from tests.support.harness.network import CABLE, Network, cli, get_request, net
+from tests.support.web.api import BASE, served
+from tests.support.web.visitors import visitor
 
 __all__ = ["cli", "net"]
 pytestmark = pytest.mark.slow
@@ -50,6 +53,41 @@ async def test_kept_edit_needs_no_attention(net: Network) -> None:
     assert [item.kept_in for item in await check_drift(net.context)] == [run.run_id]
     assert "There is no drift." in net.cli.expect(ExitCode.DONE, "drift")
     assert all(report.is_intact for report in (await verify(net.context)).reports)
+
+
+async def test_blame_shows_a_kept_edit_for_as_long_as_it_is_kept(net: Network, private_dsns: dict[str, str]) -> None:
+    net.rows["sw1"]["note"] = "theirs"
+    await net.sync()
+    edit(net, "sw1", note="typed-by-hand")
+    request = await net.sync()
+    await net.reject(request)
+    decision = (await net.app.get_run(get_request(request))).approval
+    assert decision is not None
+    assert decision.rejection is not None
+
+    net.cli.expect(ExitCode.DONE, "export", "evidence")
+    path = f"/bindings/1/objects/{net.find('sw1')}"
+    texts = [
+        net.cli.expect(ExitCode.DONE, "blame", "LabDevice", "sw1", *options)
+        for options in ((), ("--export", "evidence", "--accept-unsigned"))
+    ]
+    async with served(private_dsns) as site, visitor(site, Role.AUDITOR) as user, site.client(Role.AUDITOR) as client:
+        texts += [(await user.get(path)).text, (await client.get(f"{BASE}{path}/blame")).text]
+    for text in texts:
+        assert "typed-by-hand" in text
+        assert "A mistake." in text
+
+    await net.app.approve(get_request(request), reason="Ask again.", confirm_lift=lambda _: True)
+    kept_at = decision.rejection.position
+    for at, is_kept in ((kept_at - 1, False), (kept_at, True), (None, False)):
+        [blame] = await net.app.blame("LabDevice", "sw1", at=at)
+        assert (blame.get_field("note").kept_edit is not None) == is_kept
+
+
+async def test_blame_shows_a_kept_deletion(net: Network) -> None:
+    net.cli.sandbox.store.delete(net.find("spare"), branch="main")
+    await net.reject(await net.sync())
+    assert "This object was deleted in Infrahub" in net.cli.expect(ExitCode.DONE, "blame", "LabTag", "spare")
 
 
 @pytest.mark.parametrize("policy", ["hold", "keep"])

@@ -650,13 +650,12 @@ async def _read_kept_edits(
     ledger: Ledger, binding_id: int, objects: Iterable[_KnownObject]
 ) -> dict[str, list[HeldChange]]:
     """Return the rejected repairs of manual edits, by the id of the node that was edited or deleted."""
-    rejections = [item for item in await ledger.list_rejections(binding_id) if "manual_edit" in item.causes]
     kept: dict[str, list[HeldChange]] = defaultdict(list)
     creates: dict[str, HeldChange] = {}
-    for held in await ledger.list_changes(binding_id, rejections):
-        if held.keeps_edit and held.change.action == "create":
+    for held in await ledger.list_kept_edits(binding_id):
+        if held.change.action == "create":
             creates[held.target] = held
-        elif held.keeps_edit:
+        else:
             kept[held.target].append(held)
     deleted_kinds = {held.change.kind for held in creates.values()}
     for item in objects:
