@@ -17,6 +17,7 @@ from consumers.writer.admission.checks import AdmittedPlan
 from consumers.writer.control import TRANSIENT_READ_ERRORS, RunControl, ShutdownRequested, StopRequested
 from consumers.writer.lease import LeaseExpiringError, LeaseGuard, LeaseLostError, read_clock
 from consumers.writer.log import AttemptKey, Outcome, RunLog
+from consumers.writer.peer_ids import PeerRecorder
 from consumers.writer.settings import Failpoint, WriterProgress
 from ledger.core import telemetry
 from ledger.core.errors import ApplyLedgerError, Finding, Remedy
@@ -84,7 +85,7 @@ class ApplyLoop:
         self._history = log.history
         self._keeper = log.keeper
         self._settings = log.keeper.settings
-        self._peers = plan.destination.new_peer_resolver()
+        self._peers = PeerRecorder(plan.destination.new_peer_resolver())
         self._started_at = read_clock()
         self._may_have_sent = False  # Whether the attempt in flight may have sent a write. An exception records this.
         self._is_sure_refusal = False  # Whether the response to that attempt shows that its request has ended.
@@ -140,6 +141,8 @@ class ApplyLoop:
             await self._begin(attempt, operation)  # One transaction: the last outcome and the new marker.
             outcome = await self._send(operation)
             outcome = outcome.model_copy(update=dict(self._plan.freshness.get_checked_write(operation)))
+            if not isinstance(outcome, OperationFailed):
+                outcome = outcome.model_copy(update={"peer_ids": self._peers.get_peer_ids(operation)})
             self._log.add_outcome(attempt, outcome, is_sure_refusal=self._is_sure_refusal)
             if _has_met_merge(outcome):
                 await self._log.flush()
@@ -256,6 +259,7 @@ class ApplyLoop:
         return outcome
 
     async def _call_destination(self, operation: PlannedOperation) -> Outcome:
+        self._peers.start_attempt()
         sent_at = read_clock()
         attributes = {"apply_ledger.operation_id": operation.operation_id, "apply_ledger.kind": operation.kind}
         try:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 
 from consumers.writer.history import RunHistory
 from consumers.writer.lease import LeaseKeeper, run_to_completion
+from consumers.writer.peer_ids import fit_peer_ids
 from consumers.writer.settings import Failpoint
 from ledger.core.principal import Principal
 from ledger.database.log import InFlight
@@ -88,7 +89,7 @@ class RunLog:
         lease = self.keeper.lease
         body, detail = detach_texts(body)
         event = new_outcome(
-            body,
+            fit_peer_ids(body),
             url=lease.url,
             branch=lease.branch,
             run_id=self.history.run_id,

@@ -131,7 +131,10 @@ def list_peer_kinds(value: Any, peer_ids: Sequence[str | None] | None) -> dict[s
 
 
 async def identify_peers(ledger: Ledger, binding_id: int, writes: Sequence[FieldWrite], at: int) -> list[FieldWrite]:
-    """Return writes with the ids of the peers that the ledger has met only afterwards. The claims ``at`` break ties."""
+    """Return writes with the ids of the peers that the ledger has met only afterwards. The claims ``at`` break ties.
+
+    This only completes the guesses of :mod:`ledger.projections.guessed_peers`. A write with recorded ids lacks none.
+    """
     completed = list(writes)
     incomplete = {index: write for index, write in enumerate(writes) if None in (write.peer_ids or ())}
     if not incomplete:

@@ -26,7 +26,7 @@ from ledger.audit.keys import PublicKey
 from ledger.audit.records import is_canonical
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError, SafeText, TamperingError
-from ledger.core.text import format_count, shorten_text
+from ledger.core.text import format_count, sanitize_message, shorten_text
 from ledger.database.errors import UnreadableValueError
 from ledger.database.log import UNREGISTERED_ID
 from ledger.events.catalog import (
@@ -42,6 +42,7 @@ from ledger.events.catalog import (
     DestinationFrozen,
     DestinationUnfrozen,
     EventKind,
+    LinkedWrite,
     LossAccepted,
     PlanCommitted,
     PolicyChanged,
@@ -62,7 +63,7 @@ from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.holds import Hold
 from ledger.plan.ids import OperationId
 from ledger.plan.manifest import artifact_digest, decode_manifest, parse_manifest
-from ledger.plan.model import PlannedOperation
+from ledger.plan.model import PlannedOperation, get_node_id
 from ledger.plan.verify import check_stored_plan
 from ledger.store.ledger import Ledger
 
@@ -588,6 +589,7 @@ class _LogVerifier:
         if files is not None and plan is not None:
             _check_outcomes(run, plan.operations, report)
             _check_observations(run, plan.operations, report)
+            await asyncio.to_thread(_check_peer_ids, run, plan.operations, report)
             holds = parse_manifest(decode_manifest(files.manifest)).holds or ()
             if not await self._was_admitted_elsewhere(run.commit):
                 await asyncio.to_thread(_check_approvals, run, run.commit, plan, holds, report)
@@ -720,6 +722,30 @@ def _check_observations(run: _RunEvents, operations: Sequence[PlannedOperation],
             elif body.node_id and planned_ids.get(OperationId(str(event.operation_id))) not in (None, body.node_id):
                 message = f"It observes another node than the plan of run {run.id} writes."
                 report.add_problem(Check.OUTCOMES, event.position, message)
+
+
+def _check_peer_ids(run: _RunEvents, operations: Sequence[PlannedOperation], report: VerifyReport) -> None:
+    """Report each outcome or observation whose node ids cannot be those of its operation's peers."""
+    by_id: dict[str | None, PlannedOperation] = {operation.operation_id: operation for operation in operations}
+    for event in run.events:
+        operation = by_id.get(event.operation_id)
+        if operation is None or b'"peer_ids"' not in event.body:  # The others need no parsing.
+            continue
+        body = parse_valid_body(event)
+        if isinstance(body, LinkedWrite) and not _are_planned_peers(operation, body.peer_ids):
+            message = f"It links to other peers than the plan of run {run.id} has."
+            report.add_problem(Check.OUTCOMES, event.position, message)
+
+
+def _are_planned_peers(operation: PlannedOperation, peer_ids: Mapping[str, list[str]]) -> bool:
+    if operation.select_peer_ids(peer_ids) != peer_ids:
+        return False
+    for reference in operation.relationships or ():
+        for identity, recorded_id in zip(reference.peers, peer_ids.get(reference.field, ()), strict=False):
+            planned_id = get_node_id(identity)  # Only a peer without a key has one.
+            if planned_id is not None and sanitize_message(planned_id) != recorded_id:
+                return False
+    return True
 
 
 def _check_approvals(

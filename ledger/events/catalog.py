@@ -138,7 +138,18 @@ class CheckedWrite(Body):
         return not self.is_unchecked and field not in self.unchecked_fields.get(node_id, ())
 
 
-class OperationApplied(CheckedWrite):
+class LinkedWrite(Body):
+    """The nodes that a write links to. Plans have only their names (ADR 0107).
+
+    Attributes:
+        peer_ids: The node id of each peer in the plan's order, by field. A relationship is left out if it is empty, not
+            sent, named like a secret, or longer than an event can hold. Events up to version 0.7.0 have none.
+    """
+
+    peer_ids: dict[str, list[str]] = Field(default_factory=dict, exclude_if=lambda value: not value)
+
+
+class OperationApplied(CheckedWrite, LinkedWrite):
     """The destination confirmed the write. ``sent_ms`` is relative to the run's latest start or resumption.
 
     ``removed`` is the number of objects that a delete removed, its cascade included. ``omitted_fields`` are the
@@ -182,7 +193,7 @@ def strip_doubt(message: str) -> str:
     return message.replace(f" {MAY_HAVE_WRITTEN}", "")
 
 
-class OperationUnknown(CheckedWrite, Detailed):
+class OperationUnknown(CheckedWrite, LinkedWrite, Detailed):
     """The operation may have written.
 
     ``sent`` is False if the request is known not to have been sent. ``rejected`` is True if the destination answered
@@ -206,7 +217,7 @@ Effect = Literal["seen", "not_seen", "unclear"]
 EFFECT_LABELS: Mapping[Effect, str] = {"seen": "effect seen", "not_seen": "no effect seen", "unclear": "effect unclear"}
 
 
-class WriteObserved(Body):
+class WriteObserved(LinkedWrite):
     """The writer has checked an attempt whose outcome is unknown. This is an observation, and no proof (G5, G6).
 
     Attributes:
@@ -215,6 +226,7 @@ class WriteObserved(Body):
         node_id: The node, if the effect is seen.
         adopted: The object of a create is there, but neither its id nor its creator and time show that the run made it.
         omitted_fields: As in :class:`OperationApplied`.
+        peer_ids: The peers that the node has, if the effect is seen.
     """
 
     outcome_position: int
@@ -228,6 +240,8 @@ class WriteObserved(Body):
     def _require_node_if_seen(self) -> Self:
         if (self.effect == "seen") != bool(self.node_id):
             raise ValueError("a seen effect has a node id, and no other has")
+        if self.peer_ids and self.effect != "seen":
+            raise ValueError("only a seen effect has peers")
         return self
 
     def describe(self) -> str:

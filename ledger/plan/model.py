@@ -349,6 +349,15 @@ class PlannedOperation(StrictModel):
         """Return the canonical line with its newline."""
         return canonical_json_bytes(self.record()) + b"\n"
 
+    def select_peer_ids(self, recorded: Mapping[str, list[str]]) -> dict[str, list[str]]:
+        """Return those of an outcome's lists of node ids that have one id for each peer of a relationship, by field."""
+        selected = {}
+        for reference in self.relationships or ():
+            node_ids = recorded.get(reference.field)
+            if node_ids and all(node_ids) and len(node_ids) == len(reference.peers):
+                selected[reference.field] = node_ids
+        return selected
+
 
 class PartialUpdate(PlannedOperation):
     """An update of a plan with ``partial_updates``, as the writer passes it to the destination. It is never stored.

@@ -124,7 +124,7 @@ def record_writes(owned: ObjectOwnership, writes: NodeWrites, run: RunProgress, 
             old_peers = writes.old_peers.get(row.field, ())
             added, removed = _compare_peers(row, old_peers)
             if run.is_revert and None in row.peer_ids:
-                # The row lacks the id of a peer that no run has written, such as a tag. The restored claim has it.
+                # A guess misses a peer that no run has written, such as a tag. The restored claim has its id.
                 added |= set(planned.peers.get(name, ())).difference(old_peers)
             listed = _collect_listed_peers(owned, name, run, planned)
             baseline.change_peers(name, added=added & listed, removed=removed - listed)
@@ -133,7 +133,7 @@ def record_writes(owned: ObjectOwnership, writes: NodeWrites, run: RunProgress, 
         elif value is None:
             baseline.links[name] = None
         elif name in in_force.links and not run.is_revert:
-            baseline.links[name] = in_force.links[name]  # The planner knew this id. The row only infers it by name.
+            baseline.links[name] = in_force.links[name]  # The planner knew this id. The row may have a guess.
         elif row.peer_ids[0] is not None or name in in_force.unstated:  # An unstated link implies no baseline.
             baseline.links[name] = row.peer_ids[0] or in_force.links.get(name)
         else:

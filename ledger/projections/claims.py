@@ -31,7 +31,8 @@ from ledger.plan.kinds import KindRenames
 from ledger.plan.model import PlannedOperation
 from ledger.projections.baselines import read_node_writes, record_writes
 from ledger.projections.branches import Base, BaseBehindError, MergeReplay, read_base
-from ledger.projections.names import Name, NodeIndex, list_peer_names
+from ledger.projections.guessed_peers import list_unrecorded_peers
+from ledger.projections.names import Name, NodeIndex
 from ledger.projections.ownership_table import (
     OwnershipBatch,
     StoredOwnership,
@@ -313,16 +314,20 @@ class _RunEnd:
         for operation in operations:
             if operation.operation_id in self._run.just_applied and operation.action != "delete":
                 writes.append((self._run.just_applied[operation.operation_id], operation))
-                peers += chain.from_iterable(list_peer_names(operation).values())
+                unrecorded = list_unrecorded_peers(operation, self._get_peer_ids(operation))
+                peers += chain.from_iterable(unrecorded.values())
 
         batch = await self._load({node_id for node_id, _ in writes}, peers)
         await asyncio.to_thread(self._apply_writes, batch, writes)
         await batch.save()
 
+    def _get_peer_ids(self, operation: PlannedOperation) -> dict[str, list[str]]:
+        return operation.select_peer_ids(self._run.peer_ids.get(operation.operation_id, {}))
+
     def _apply_writes(self, batch: OwnershipBatch, writes: Iterable[tuple[str, PlannedOperation]]) -> None:
         for node_id, operation in writes:
             owned = self._get_or_add_object(batch, node_id, operation.kind)
-            written = _build_implicit_claim(operation, batch.index)
+            written = _build_implicit_claim(operation, self._get_peer_ids(operation), batch.index)
             owned.claim_write(self._run.source, written, operation.field_values.keys(), self._precedence)
 
     # Baselines
@@ -390,14 +395,14 @@ def _replace_former_names(change: ClaimChange, history: FieldHistory) -> ClaimCh
     return change.model_copy(update={"claim": claim, "forced": forced, "replaced": replaced})
 
 
-def _build_implicit_claim(operation: PlannedOperation, index: NodeIndex) -> Claim:
-    """Return what an operation asserts. Nulls assert nothing, and peers that the ledger does not know are left out."""
+def _build_implicit_claim(operation: PlannedOperation, peer_ids: Mapping[str, list[str]], index: NodeIndex) -> Claim:
+    """Return what an operation asserts. Nulls assert nothing, and peers whose ids are not known are left out."""
     values = {name: value for name, value in (operation.payload or {}).items() if value is not None}
     links, peers = {}, {}
-    peer_names = list_peer_names(operation)
+    unrecorded = list_unrecorded_peers(operation, peer_ids)
     for reference in operation.relationships or ():
-        found = {index.find_last_holder(name) for name in peer_names[reference.field]}
-        node_ids = sorted(node_id for node_id in found if node_id)
+        found = peer_ids.get(reference.field) or map(index.find_last_holder, unrecorded[reference.field])
+        node_ids = sorted({node_id for node_id in found if node_id})
         if node_ids and reference.cardinality == "one":
             links[reference.field] = node_ids[0]
         elif node_ids:

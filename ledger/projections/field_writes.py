@@ -21,22 +21,37 @@ from ledger.lifecycle.retries import MIN_REPEATS
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.records import observed_values
 from ledger.projections.found_names import PeerUpdate, is_explained_by_renames, read_peer_updates
+from ledger.projections.guessed_peers import (
+    Guess,
+    correct_peers,
+    iter_nested_names,
+    list_unrecorded_peers,
+    look_up_peer,
+    prepare_guesses,
+)
 from ledger.projections.names import Name, NodeIndex
 from ledger.projections.outcomes import FieldWriteRow, OldValue, Outcome, encode_source_edits
 from ledger.projections.page import Transaction
-from ledger.projections.peers import Peer, correct_peers, iter_nested_names, look_up_peer
 
 _LastWrites = Mapping[tuple[str, str], FieldWriteRow]
 """The last confirmed write, by node id and field."""
 
 
 class _NodeWrite(NamedTuple):
-    """An outcome that wrote, or may have written, to a node. ``peers`` has an entry for each relationship."""
+    """An outcome that wrote, or may have written, to a node. ``guesses`` has the relationships without ids."""
 
     outcome: Outcome
     node_id: str
     was_indexed: bool
-    peers: dict[str, list[Peer]]
+    guesses: dict[str, list[Guess]]
+
+    def get_peer_ids(self, field: str) -> list[str | None] | None:
+        """Return the node id of each peer in a field, or None if the field is not a relationship."""
+        if field in self.outcome.peer_ids:
+            return list(self.outcome.peer_ids[field])
+        if field in self.guesses:
+            return [guess.node_id for guess in self.guesses[field]]
+        return None
 
     @property
     def action(self) -> str:
@@ -99,14 +114,9 @@ async def _record_nodes(tx: Transaction, outcomes: Sequence[Outcome]) -> list[_N
     """Record the node and the name of each outcome. Return those that may have written, with their node ids."""
     node_ids = [outcome.node_id for outcome in outcomes if outcome.node_id]
     index = await NodeIndex.load(tx, node_ids, _list_names_to_look_up(outcomes))
-    first = outcomes[0]
-    if first.branch_position:
-        await index.prefer_holders_at_fork(first.position)
-        run_start = first.position
-    else:
-        run_start = await tx.session.fetch_value("fold_run_start", tx.binding_id, first.run_id) or 0
+    run_start = await prepare_guesses(tx, index, outcomes[0])
     writes = await asyncio.to_thread(_update_index, index, outcomes, run_start)
-    await correct_peers(tx, chain.from_iterable(peers for write in writes for peers in write.peers.values()))
+    await correct_peers(tx, chain.from_iterable(peers for write in writes for peers in write.guesses.values()))
     await index.save()
     return writes
 
@@ -116,7 +126,7 @@ def _list_names_to_look_up(outcomes: Iterable[Outcome]) -> list[Name]:
     for outcome in outcomes:
         if outcome.node_id is None:
             names.append(outcome.name)
-        for peer_name in chain.from_iterable(outcome.peer_names.values()):
+        for peer_name in chain.from_iterable(list_unrecorded_peers(outcome.operation, outcome.peer_ids).values()):
             names.extend(iter_nested_names(peer_name))
     return names
 
@@ -132,10 +142,10 @@ def _update_index(index: NodeIndex, outcomes: Iterable[Outcome], run_start: int)
             continue
         was_indexed = node_id in index
         if outcome.may_have_written:
-            peers = {}
-            for field, peer_names in outcome.peer_names.items():
-                peers[field] = [look_up_peer(index, peer_name, run_start) for peer_name in peer_names]
-            writes.append(_NodeWrite(outcome, node_id, was_indexed, peers))
+            guesses = {}
+            for field, peer_names in list_unrecorded_peers(outcome.operation, outcome.peer_ids).items():
+                guesses[field] = [look_up_peer(index, peer_name, run_start) for peer_name in peer_names]
+            writes.append(_NodeWrite(outcome, node_id, was_indexed, guesses))
 
         if outcome.is_applied:
             index.set_display_name(node_id, name, outcome.position)
@@ -210,13 +220,13 @@ def _build_node_rows(write: _NodeWrite, run: _Run, last_writes: _LastWrites) -> 
         has_differed = field in observation.differing
         if is_partial_update and field in operation.identity and not has_differed:
             continue  # It only names the object.
-        if value is None and field not in write.peers and _is_unsent_null(outcome, field, last):
+        peer_ids = write.get_peer_ids(field)
+        if value is None and peer_ids is None and _is_unsent_null(outcome, field, last):
             continue
 
         new = canonical_json_text(value)
         old = _find_old_value(outcome, field, new, observation, last)
         repeats = _count_repeats(outcome, new, last, run) if outcome.is_applied and has_differed else 1
-        peer_ids = [peer.node_id for peer in write.peers[field]] if field in write.peers else None
         row = outcome.build_row(write.node_id, field, old=old, new=new, peer_ids=peer_ids, repeats=repeats)
         rows.append(row._replace(action=write.action, source_edits=observation.source_edits))
     if is_explained_by_renames(outcome, observation.differing, run.peer_updates):

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, Self
 from ledger.plan.canonical import Identity, canonical_json_bytes, canonical_json_text
 from ledger.plan.describe import format_name
 from ledger.plan.kinds import KindRenames
-from ledger.plan.model import NODE_ID, PlannedOperation, get_node_id, is_placeholder
+from ledger.plan.model import NODE_ID, get_node_id, is_placeholder
 from ledger.projections.page import Transaction
 
 
@@ -29,14 +29,6 @@ class Name(NamedTuple):
     def build(cls, kind: str, identity: Identity) -> Self:
         """Return the name for an identity from a stored plan, which is already canonical."""
         return cls(kind, identity, hashlib.sha256(canonical_json_bytes([kind, identity])).digest())
-
-
-def list_peer_names(operation: PlannedOperation) -> dict[str, list[Name]]:
-    """Return the names of the peers in each relationship that an operation writes."""
-    names = {}
-    for reference in operation.relationships or ():
-        names[reference.field] = [Name.build(kind, identity) for kind, identity in reference.typed_peers]
-    return names
 
 
 class _NodeRow(NamedTuple):
@@ -87,15 +79,6 @@ class NodeIndex:
             index._nodes[row["node_id"]] = _NodeRow(*row)
         return index
 
-    async def prefer_holders_at_fork(self, merge_position: int) -> None:
-        """Let the loaded names mean what they meant on a merged branch, if they have passed to other nodes since."""
-        tx = self._tx
-        rows = await tx.session.fetch_all("fold_holders_at_fork", tx.binding_id, list(self._holders), merge_position)
-        for key, *columns in rows:
-            node = _NodeRow(*columns)
-            self._holders[key] = node.node_id
-            self._nodes[node.node_id] = node
-
     async def save(self) -> None:
         """Write the changes."""
         await self._upsert("fold_save_nodes", list(self._changed_nodes.values()))
@@ -113,6 +96,16 @@ class NodeIndex:
         A reference to a keyless object has the node id as its identity.
         """
         return self._holders.get(name.key) or get_node_id(name.identity)
+
+    def list_held_keys(self) -> list[bytes]:
+        """Return the object keys of the loaded names that lead to a node."""
+        return list(self._holders)
+
+    def override_holder(self, key: bytes, columns: Sequence[Any]) -> None:
+        """Let a name lead to a row of ``node`` for this batch only."""
+        node = _NodeRow(*columns)
+        self._holders[key] = node.node_id
+        self._nodes[node.node_id] = node
 
     def get_last_use(self, name: Name) -> int:
         """Return the last position at which an existing node was seen under a name, or 0."""

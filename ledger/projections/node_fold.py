@@ -41,11 +41,12 @@ from ledger.projections.claims import (
 )
 from ledger.projections.deletes import fold_delete
 from ledger.projections.field_writes import fold_writes
+from ledger.projections.guessed_peers import name_renamed_peers
 from ledger.projections.names import Name, NodeIndex
 from ledger.projections.outcomes import Outcome, parse_outcomes
 from ledger.projections.ownership_table import read_field_history
 from ledger.projections.page import PAGE_SIZE, Cursor, Page, Transaction, build_mismatch_error, follow_chain, read_page
-from ledger.projections.plan_lines import iter_claim_changes, iter_observed_updates, iter_operations
+from ledger.projections.plan_lines import iter_claim_changes, iter_observed_updates
 from ledger.projections.progress import is_operation_id
 
 _FOLDED_KINDS = OUTCOME_KINDS | OWNERSHIP_KINDS | {EventKind.RUN_STARTED}
@@ -108,6 +109,7 @@ async def _fold_observation(tx: Transaction, observed: WriteObserved, position: 
                 is_adopted=observed.adopted,
                 node_id=observed.node_id,
                 omitted_fields=observed.omitted_fields,
+                peer_ids=unknown.peer_ids | unknown.operation.select_peer_ids(observed.peer_ids),
             )
             await _fold_outcomes(tx, [applied])
             await fold_run_end(tx, unknown.run_id, position, merge)  # If the run is in progress, its end does this.
@@ -164,32 +166,7 @@ async def _name_existing_nodes(tx: Transaction, checksum: str, position: int) ->
                         linked_peers[change.node, field] = peer_id
         await _add_names(tx, names, position)
     if linked_peers:
-        await _name_renamed_peers(tx, checksum, linked_peers, position)
-
-
-async def _name_renamed_peers(
-    tx: Transaction, checksum: str, linked_peers: Mapping[tuple[str, str], str], position: int
-) -> None:
-    """Record the names that people have given to known nodes. A link is written by name, but claimed by node id.
-
-    ``linked_peers`` has the claimed peer of each single link, by the target of its operation and its field.
-    """
-    async for operations in iter_operations(tx, checksum):
-        names = {}
-        for operation in operations:
-            for reference in operation.relationships or ():
-                peer_id = linked_peers.get((operation.target, reference.field))
-                # An update names its object by the present parent, which a person may have changed.
-                is_only_named = operation.action == "update" and reference.field in operation.identity
-                if peer_id is None or peer_id in names or is_only_named or len(reference.peers) != 1:
-                    continue
-                [(kind, identity)] = reference.typed_peers
-                names[peer_id] = Name.build(kind, identity)
-        index = await NodeIndex.load(tx, names, names.values())
-        for peer_id, name in names.items():
-            if peer_id in index and index.find_last_holder(name) is None:
-                index.add_lookup_name(peer_id, name, position)
-        await index.save()
+        await name_renamed_peers(tx, checksum, linked_peers, position)
 
 
 async def _add_names(tx: Transaction, names: Mapping[str, Name], position: int) -> None:

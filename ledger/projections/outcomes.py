@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from ledger.events.catalog import CheckedWrite, EventKind, OperationApplied
+from ledger.events.catalog import CheckedWrite, EventKind, LinkedWrite, OperationApplied
 from ledger.events.loaded import LoadedEvent
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.describe import format_name
 from ledger.plan.model import PlannedOperation
 from ledger.projections.branches import MergeReplay
-from ledger.projections.names import Name, list_peer_names
+from ledger.projections.names import Name
 from ledger.projections.plan_lines import parse_operation
 
 
@@ -81,7 +81,8 @@ class Outcome:
         position: The position of its event or, if that is in the log of a merged branch, of the merge.
         branch_position: The position of its event in the log of a merged branch, or 0.
         checksum: The checksum of its plan.
-        name, peer_names: The name of its object, and those of the peers in each relationship that it writes.
+        name: The name of its object.
+        peer_ids: The node ids of the peers in each relationship for which the writer has recorded them.
         coverage: The operation's coverage line. A step has none, and neither has a plan from another tool.
         is_applied: Whether the destination confirmed the write, or a check has seen it.
         may_have_written: Whether it is applied or unknown, as opposed to failed or skipped.
@@ -102,7 +103,7 @@ class Outcome:
     checksum: str
     operation: PlannedOperation
     name: Name
-    peer_names: dict[str, list[Name]]
+    peer_ids: dict[str, list[str]]
     coverage: dict[str, Any] | None
     is_applied: bool
     may_have_written: bool
@@ -166,6 +167,7 @@ def parse_outcomes(binding_id: int, events: Iterable[LoadedEvent], merge: MergeR
         except ValueError:
             continue
         applied = loaded.body if isinstance(loaded.body, OperationApplied) else None
+        recorded_ids = loaded.body.peer_ids if isinstance(loaded.body, LinkedWrite) else {}
         outcomes.append(
             Outcome(
                 binding_id=binding_id,
@@ -178,7 +180,7 @@ def parse_outcomes(binding_id: int, events: Iterable[LoadedEvent], merge: MergeR
                 checksum=lines.plan_checksum,
                 operation=operation,
                 name=Name.build(operation.kind, operation.identity),
-                peer_names=list_peer_names(operation),
+                peer_ids=operation.select_peer_ids(recorded_ids),
                 coverage=lines.coverage,
                 is_applied=applied is not None,
                 may_have_written=event.kind in (EventKind.OPERATION_APPLIED, EventKind.OPERATION_UNKNOWN),

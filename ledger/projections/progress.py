@@ -26,7 +26,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, NamedTuple
 
@@ -80,6 +80,7 @@ class RunProgress:
         has_claims: False for a plan from another tool.
         targets: The progress of each object that has an operation, by target.
         just_applied: The node id that each operation of this attempt wrote, by operation id.
+        peer_ids: The ``peer_ids`` in the outcomes of those operations, by operation id. Empty if the plan has claims.
         adopted_node_ids: The nodes that a check has found for a create, but that somebody else may have made.
     """
 
@@ -89,6 +90,7 @@ class RunProgress:
     is_first_attempt: bool
     targets: Mapping[str, TargetProgress]
     just_applied: Mapping[str, str]
+    peer_ids: Mapping[str, Mapping[str, list[str]]] = field(default_factory=dict)
     adopted_node_ids: frozenset[str] = frozenset()
     is_revert: bool = False
 
@@ -146,27 +148,33 @@ async def read_progress(tx: Transaction, log_binding_id: int, run_id: str, posit
     if body is None:
         return None
 
+    manifest = json.loads(body)
+    has_claims = manifest.get("claims") is not None
+
     previous_end = max((end for end in ends if end < position), default=0)
     applied = {}
     just_applied = {}
+    peer_ids = {}
     adopted_node_ids = set()
     for success in await tx.session.fetch_all("fold_read_successes", log_binding_id, run_id, position):
         operation_id, node_id = success["operation_id"], success["node_id"]
         applied[operation_id] = node_id
         if success["position"] > previous_end:
             just_applied[operation_id] = node_id
+            if success["peer_ids"] and not has_claims:
+                peer_ids[operation_id] = json.loads(success["peer_ids"])
         if success["is_adopted"]:
             adopted_node_ids.add(node_id)
 
-    manifest = json.loads(body)
     return RunProgress(
         source=artifact.source,
         checksum=artifact.checksum,
-        has_claims=manifest.get("claims") is not None,
+        has_claims=has_claims,
         is_revert=manifest.get("reverts") is not None,
         is_first_attempt=position == ends[0],
         targets=await _read_targets(tx, artifact.checksum, applied, just_applied),
         just_applied=just_applied,
+        peer_ids=peer_ids,
         adopted_node_ids=frozenset(adopted_node_ids),
     )
 

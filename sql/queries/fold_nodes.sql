@@ -188,7 +188,7 @@ order by r.position desc limit 1;
 -- name: fold_read_successes
 -- The operations of run $2 that were applied or seen up to position $3. This reads the log, which may be a branch's.
 select operation_id, body::json ->> 'node_id' as node_id, position,
-       body::json ->> 'adopted' = 'true' as is_adopted
+       body::json ->> 'adopted' = 'true' as is_adopted, body::json ->> 'peer_ids' as peer_ids
 from ledger.event
 where binding_id = $1 and run_id = $2 and position <= $3
   and (kind = 'operation.applied' or kind = 'write.observed' and body::json ->> 'effect' = 'seen')

@@ -9,21 +9,24 @@ from typing import Any
 
 import pytest
 
+from consumers.writer.recovery.checks import check_leftover_writes
 from ledger.app.context import LogReporter
 from ledger.app.reports.history import resolve_history
 from ledger.audit.changes import ChangeFilter
 from ledger.audit.history import FieldBlame, get_blame, get_history
 from ledger.audit.state import list_state_changes, list_states
+from ledger.audit.verify import verify_binding
 from ledger.database.log import BindingRow
 from ledger.plan.describe import format_name
 from ledger.plan.records import list_references
 from ledger.projections.names import Name
 from ledger.store.ledger import Ledger
 from producers.planner.result import Plan
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.revert.lab import RevertLab
 from tests.support.harness.delivery import PROPOSE, DeliveryLab
 from tests.support.harness.lab import BY_NAME, NAME, Inventory
-from tests.support.harness.pipeline import Pipeline
+from tests.support.harness.pipeline import Pipeline, operations
 from tests.support.ledgers.feed_copy import build_copy, read_operations
 from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
@@ -58,6 +61,7 @@ MAPPING = [
 ]
 # The writer records no kind that lacks an id. The log then says as little about relationships as that of 0.6.0.
 also_in_earlier_log = pytest.mark.parametrize("network", ["recorded", "unrecorded"], indirect=True)
+also_without_peer_ids = pytest.mark.parametrize("network", ["recorded", "without peer ids"], indirect=True)
 
 
 @dataclass
@@ -144,9 +148,13 @@ def list_names(value: Any) -> list[str]:
 
 
 @pytest.fixture
-async def network(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Network]:
-    is_recorded = getattr(request, "param", "recorded") == "recorded"
-    nodes = [node | {"id": node["name"]} for node in NODES] if is_recorded else NODES
+async def network(
+    request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[Network]:
+    log = getattr(request, "param", "recorded")
+    if log != "recorded":  # No version up to 0.7.0 has recorded the ids of peers.
+        monkeypatch.setattr("consumers.writer.peer_ids.PeerRecorder.get_peer_ids", lambda *_: {})
+    nodes = NODES if log == "unrecorded" else [node | {"id": node["name"]} for node in NODES]
     with RunningSandbox({"main": "links", "nodes": nodes, "generics": []}, token="token") as sandbox:
         pipeline = Pipeline(tmp_path, sandbox, "main")
         async with replace(pipeline, log=[]).open_ledger() as ledger:
@@ -283,6 +291,7 @@ async def test_switch_that_is_renamed_by_hand_has_the_name_that_its_source_finds
     await network.require_same_links()
 
 
+@also_without_peer_ids
 async def test_feed_has_the_id_of_a_peer_that_was_renamed_by_hand(network: Network) -> None:
     await network.sync_rows("sw1")
     network.edit("sw1", name="sw9")
@@ -309,6 +318,7 @@ async def test_switch_does_not_get_the_name_of_the_one_to_which_its_port_was_mov
     assert holders[key] == [network.find("by hand").id]
 
 
+@also_without_peer_ids
 async def test_peer_that_the_ledger_meets_later_is_followed(network: Network) -> None:
     network.pipeline.add("LabHost", name="sw1")
     await network.load("ports", {"Port": {"eth0": {"host": "sw1"}}})
@@ -339,6 +349,7 @@ async def load_three_sources(network: Network) -> Plan:
 
 
 @pytest.mark.parametrize("names", ["z b c", "b a c"])
+@also_without_peer_ids
 async def test_cable_finds_a_port_whose_source_has_not_seen_the_rename(network: Network, names: str) -> None:
     kept, left, reached = names.split()
     load = await load_three_sources(network)
@@ -378,6 +389,7 @@ async def test_masked_link_does_not_name_the_peer_from_which_it_was_written(netw
         assert trace not in str(secret.mask())
 
 
+@also_without_peer_ids
 async def test_run_that_swaps_names_moves_a_cable_between_the_ports_of_another_source(network: Network) -> None:
     await load_hosts(network, "a b c")
     await network.load("ports", {"Port": {host: {"name": "eth0", "host": host} for host in "abc"}})
@@ -385,6 +397,7 @@ async def test_run_that_swaps_names_moves_a_cable_between_the_ports_of_another_s
     await network.require_same_links()
 
 
+@also_without_peer_ids
 async def test_unknown_port_is_not_taken_for_that_of_a_replaced_switch(network: Network) -> None:
     await load_three_sources(network)
     await load_hosts(network, "a b c-old c")
@@ -407,6 +420,7 @@ async def test_merged_replacement_moves_the_cable(network: Network) -> None:
     assert await network.list_link_changes(network.find_port("sw1")) == [(proposal.run_id, "added")]
 
 
+@also_without_peer_ids
 async def test_merged_link_leads_to_the_node_that_had_the_name_on_the_branch(network: Network) -> None:
     await network.sync_rows("sw1 sw2")
     await network.propose({"Port": {"eth9": {"host": "sw1"}}}, source="discovery")
@@ -414,3 +428,75 @@ async def test_merged_link_leads_to_the_node_that_had_the_name_on_the_branch(net
     network.merge()
     await network.admit_anything()
     await network.require_same_links()
+
+
+async def replace_switch_by_hand(network: Network) -> str:
+    """Give the name of a synced switch to a new one, which no source knows. Return the id of the new one."""
+    await network.load("hosts", {"Host": {"sw1": {}}})
+    network.edit("sw1", name="sw1-old")
+    return network.pipeline.add("LabHost", name="sw1")
+
+
+async def read_host_ids(network: Network, port: str) -> list[str | None]:
+    """Return the ids in the replayed link of a port to its switch. The log must verify and rebuild."""
+    row = await network.read_binding()
+    assert (await verify_binding(network.ledger, row.binding)).problems == []
+    assert (await network.ledger.rebuild(row.id)).changed_tables == []
+    states = await list_states(network.ledger, row.id, row.head_position)
+    [state] = [state for state in states if state.node.key == network.find(port).id]
+    return state.peer_ids["host"]
+
+
+@pytest.mark.main_scenario
+async def test_link_leads_to_the_switch_that_has_replaced_another_by_hand(network: Network) -> None:
+    new_id = await replace_switch_by_hand(network)
+    run = await network.load("ports", {"Port": {"eth9": {"host": "sw1"}}})
+    assert await read_host_ids(network, "eth9") == [new_id]
+
+    await network.load("hosts", {"Host": {"sw1-old": {}, "sw1": {}}})
+    await network.require_same_links()
+    assert run.run_id in await network.list_runs(new_id)
+    assert run.run_id not in await network.list_runs(network.find("sw1-old").id)
+
+
+@pytest.mark.parametrize("has_died", [False, True])
+async def test_check_records_the_peers_that_it_has_seen(
+    network: Network, monkeypatch: pytest.MonkeyPatch, has_died: bool
+) -> None:
+    new_id = await replace_switch_by_hand(network)
+    pipeline = network.pipeline
+    plan = await network.plan("ports", {"Port": {"eth9": {"host": "sw1"}}})
+    pipeline.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, write=True, kind="LabPort"))
+    if has_died:  # The next writer records that outcome, and does not know what was sent.
+        monkeypatch.setattr("consumers.writer.peer_ids.PeerRecorder.get_peer_ids", lambda *_: {})
+    assert (await pipeline.apply(plan)).ending == "run.interrupted"
+    async with pipeline.open_ledger(), pipeline.writer().claim() as session:
+        await check_leftover_writes(session)
+
+    assert pipeline.body("operation.unknown").get("peer_ids") == (None if has_died else {"host": [new_id]})
+    assert pipeline.body("write.observed")["peer_ids"] == {"host": [new_id]}
+    assert await read_host_ids(network, "eth9") == [new_id]
+
+
+async def test_plan_of_another_tool_claims_the_peer_that_was_written(network: Network) -> None:
+    new_id = await replace_switch_by_hand(network)
+    planned = operations(await network.plan("ports", {"Port": {"eth9": {"host": "sw1"}}}))
+    assert (await network.pipeline.apply(network.pipeline.hand_made(*planned))).ending == "run.applied"
+
+    assert (await network.get_state("eth9")).get_value("host") == new_id
+    assert [field for name, field in await network.list_drift() if "eth9" in name] == []
+
+
+@pytest.mark.rules("G8")
+@pytest.mark.parametrize("peer_ids", [{"host": ["one", "too many"]}, {"cable": ["not written"]}])
+async def test_verify_reports_peers_that_the_plan_does_not_have(
+    network: Network, monkeypatch: pytest.MonkeyPatch, peer_ids: dict[str, list[str]]
+) -> None:
+    host_id = network.pipeline.add("LabHost", name="sw1")
+    await network.load("hosts", {"Host": {"sw1": {}}})
+    monkeypatch.setattr("consumers.writer.peer_ids.PeerRecorder.get_peer_ids", lambda *_: peer_ids)
+    await network.load("ports", {"Port": {"eth9": {"host": "sw1"}}})
+
+    [problem] = (await verify_binding(network.ledger, network.pipeline.binding)).problems
+    assert "other peers than the plan" in problem.message
+    assert (await network.blame(network.find("eth9").id, "host")).peer_ids == [host_id]

@@ -16,6 +16,7 @@ from consumers.writer.admission.freshness.observations import Observations
 from consumers.writer.admission.freshness.own_writes import OwnWrites
 from consumers.writer.admission.freshness.writes import list_create_keys, omit_peers
 from consumers.writer.history import RunHistory
+from consumers.writer.peer_ids import collect_peer_ids
 from consumers.writer.settings import WriterTimeouts
 from ledger.database.log import UncheckedWrite
 from ledger.events.catalog import Effect, WriteObserved
@@ -24,6 +25,7 @@ from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.mutations import needs_client_id
 from ledger.infrahub.nodes import ObservedObject, get_pointers, is_readable
 from ledger.infrahub.responses import ResponseCause
+from ledger.plan.canonical import Identity
 from ledger.plan.derived import omit_derived
 from ledger.plan.model import group_steps
 from ledger.plan.read import PlanArtifact
@@ -193,7 +195,14 @@ class WriteComparison:
         if adopted:
             reason += ", but somebody else may have created it"
         omitted_fields = list(find_unsent_nulls(self._operation, kind))
-        return self._report("seen", reason, node_id=node.id, adopted=adopted, omitted_fields=omitted_fields)
+        peer_ids = collect_peer_ids(self._operation, self._find_compared_peer)
+        return self._report(
+            "seen", reason, node_id=node.id, adopted=adopted, omitted_fields=omitted_fields, peer_ids=peer_ids
+        )
+
+    def _find_compared_peer(self, kind: str, identity: Identity) -> str | None:
+        [node_id] = self._lookup.get_peer_ids({"identity": identity, "peer_kind": kind})
+        return node_id
 
     def _report(self, effect: Effect, reason: str, **details: Any) -> WriteObserved:
         return WriteObserved(outcome_position=self._write.position, effect=effect, reason=reason, **details)

@@ -523,9 +523,13 @@ def _collect_links(
         unclaimed.correct_end(links, item, name)
 
         peer_ids = item.baseline.peers.get(name) or list_peers(item.baseline.links.get(name))
+        write = item.writes.get(name)
+        written = dict(zip(write.peer_ids or (), list_peers(write.new), strict=False)) if write else {}
         for peer_id in peer_ids:
             if peer_id in objects:
                 reference = objects[peer_id].reference
+            elif peer_id in written:
+                reference = written[peer_id]
             else:
                 peer_kind = schema.kinds[item.kind].relationships[name].peer
                 reference = {"identity": {"id": peer_id}, "peer_kind": peer_kind}
