@@ -454,7 +454,7 @@ async def test_link_leads_to_the_switch_that_has_replaced_another_by_hand(networ
     assert await read_host_ids(network, "eth9") == [new_id]
 
     await network.load("hosts", {"Host": {"sw1-old": {}, "sw1": {}}})
-    await network.require_same_links()
+    assert list_names((await network.blame(network.find("eth9").id, "host")).value) == ["sw1"]
     assert run.run_id in await network.list_runs(new_id)
     assert run.run_id not in await network.list_runs(network.find("sw1-old").id)
 
