@@ -3,8 +3,8 @@
 For example, a plan moves ``sw1`` from the ``devices`` of ``ams`` to those of ``fra``, and the run fails between the
 two updates. The source still claims that the ``site`` of ``sw1`` is ``ams``, but its baseline is now null.
 
-The fold has no schema to say that ``site`` is the other end of ``devices``. The claims show it: that end is the field
-of ``sw1`` which had ``ams``, and for which the plan no longer claims ``ams``.
+The claims show that ``site`` is the other end of ``devices``: that end is the field of ``sw1`` which had ``ams``, and
+for which the plan no longer claims ``ams``. Only for a link that no claim has yet, the recorded schema must say so.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.field_history import FieldHistory
+from ledger.ownership.link_ends import LinkEnds
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import Claim, FoundValues
@@ -34,6 +35,7 @@ class NodeWrites:
         rows: The last write to each of its own fields.
         old_peers: The peers that the plan found in each relationship that it changes.
         linked_by, unlinked_by: The other nodes whose writes have added or removed a link to this one.
+        listed_in: The writes of ``linked_by`` that have added this node.
         planned: The plan's claim on the node, in force or not. None if the plan leaves the claim as it is.
         restored: The baselines of the fields to which a revert has written manual edits back.
     """
@@ -42,6 +44,7 @@ class NodeWrites:
     old_peers: dict[str, list[str]] = field(default_factory=dict)
     linked_by: set[str] = field(default_factory=set)
     unlinked_by: set[str] = field(default_factory=set)
+    listed_in: list[FieldWriteRow] = field(default_factory=list)
     planned: Claim | None = None
     restored: FoundValues | None = None
 
@@ -52,7 +55,7 @@ async def read_node_writes(tx: Transaction, run_id: str, run: RunProgress) -> di
     relinked = set()
     for node_ids in split_batches(sorted(run.just_written_kinds)):
         for record in await tx.session.fetch_all(
-            "fold_read_baseline_writes", tx.binding_id, node_ids, run_id, run.is_revert
+            "fold_read_baseline_writes", tx.binding_id, node_ids, run_id, run.is_revert, run.is_held
         ):
             row = FieldWriteRow(**record)
             writes[row.node_id].rows.append(row)
@@ -83,6 +86,7 @@ async def _add_peers(tx: Transaction, run: RunProgress, writes: dict[str, NodeWr
             added, removed = _compare_peers(row, writes[node_id].old_peers.get(row.field, ()))
             for peer_id in added:
                 writes[peer_id].linked_by.add(node_id)
+                writes[peer_id].listed_in.append(row)
             for peer_id in removed:
                 writes[peer_id].unlinked_by.add(node_id)
 
@@ -157,6 +161,22 @@ def _record_other_ends(
     for name in {*baseline.peers, *planned.peers}:
         listed = _collect_listed_peers(owned, name, run, planned)
         baseline.change_peers(name, added=writes.linked_by & listed, removed=writes.unlinked_by - listed)
+
+
+def record_unclaimed_links(owned: ObjectOwnership, writes: NodeWrites, run: RunProgress, ends: LinkEnds) -> None:
+    """Give a baseline to the single end of a link that the run has written from the other end, but does not claim.
+
+    If a new port has arrived before its cable, only the pass after the cable's run claims the link (ADR 0100). Without
+    a baseline, it would count as a manual edit until then, and block the cable's delete.
+    """
+    if run.is_revert or run.source not in owned.claimants:
+        return
+    baseline = owned.get_baseline()
+    for row in writes.listed_in:
+        name = ends.get_reverse_fields(run.just_written_kinds[row.node_id], row.field).get(owned.kind)
+        if name is not None and ends.is_single(owned.kind, name) and name not in baseline.links:
+            baseline.links[name] = row.node_id
+            owned.set_baseline(baseline)
 
 
 def _collect_listed_peers(owned: ObjectOwnership, name: str, run: RunProgress, planned: Claim) -> set[str]:

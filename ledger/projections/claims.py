@@ -25,11 +25,12 @@ from ledger.events.catalog import (
 )
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.field_history import FieldHistory
+from ledger.ownership.link_ends import LinkEnds
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.kinds import KindRenames
 from ledger.plan.model import PlannedOperation
-from ledger.projections.baselines import read_node_writes, record_writes
+from ledger.projections.baselines import read_node_writes, record_unclaimed_links, record_writes
 from ledger.projections.branches import Base, BaseBehindError, MergeReplay, read_base
 from ledger.projections.guessed_peers import list_unrecorded_peers
 from ledger.projections.names import Name, NodeIndex
@@ -335,10 +336,14 @@ class _RunEnd:
     async def _fold_baselines(self) -> None:
         writes = await read_node_writes(self._tx, self._run_id, self._run)
         history = await read_field_history(self._tx.session, self._tx.binding_id, self._position)
+        has_new_links = any(item.listed_in for item in writes.values())
+        ends = LinkEnds(history) if has_new_links else None  # It is slow to build for a large schema.
 
         def record(batch: OwnershipBatch) -> None:
             for node_id, owned in batch.objects.items():
                 record_writes(owned, writes[node_id], self._run, history)
+                if ends is not None:
+                    record_unclaimed_links(owned, writes[node_id], self._run, ends)
 
         for node_ids in split_batches(sorted(writes)):
             batch = await self._load(node_ids)

@@ -45,6 +45,18 @@ async def test_port_arrives_at_once_and_gets_its_cable_with_the_approval(net: Ne
 
 
 @slow
+async def test_approved_cable_can_be_replaced_before_the_next_pass(net: Network) -> None:
+    plug_new_switch_into_used_port(net)
+    await net.approve(await net.sync())
+    net.rows.pop("c3")
+    net.add("cables", "c4", label="", ends=["sw3:1", "sw6:1"], unmapped_ends=[])
+    await net.sync()
+
+    assert net.read()["sw6:1"]["cable"] == ["sw3:1 <-> sw6:1"]
+    assert NEW_CABLE not in net.read()
+
+
+@slow
 async def test_port_arrives_although_the_delete_that_its_cable_needs_was_rejected(net: Network) -> None:
     net.delete("c1")
     await net.reject(await net.sync())

@@ -149,7 +149,6 @@ async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, ki
     await unclaimed.resolve_peers(objects.values())
     links = await asyncio.to_thread(_collect_links, objects, unclaimed, schema)
     await _excuse_removed_links(ledger, row.id, objects, links)
-    await asyncio.to_thread(_allow_added_links, objects, links, schema)
     comparison = _Comparison(reader, schema, lookup, links, await _read_kept_edits(ledger, row.id, objects.values()))
 
     found: list[DriftView] = []
@@ -451,7 +450,6 @@ class _Links:
         self._peers: dict[_End, dict[str, _Peer]] = defaultdict(dict)  # By the peer's node id.
         self._peers_without_id: dict[_End, list[Mapping[str, Any]]] = defaultdict(list)
         self._excused: dict[_End, set[str]] = defaultdict(set)
-        self._allowed: dict[_End, set[str]] = defaultdict(set)
 
     def get_peers(self, end: _End) -> Mapping[str, _Peer]:
         """Return the expected peers of an end, by node id."""
@@ -462,10 +460,6 @@ class _Links:
         self._excused[end].add(peer_id)
         if reverse := self._peers[end][peer_id].reverse:
             self._excused[_End(peer_id, reverse)].add(end.node_id)
-
-    def allow(self, end: _End, peer_id: str) -> None:
-        """Allow an end to have a peer that is not expected."""
-        self._allowed[end].add(peer_id)
 
     def clear(self, end: _End) -> None:
         """Remove all links of an end."""
@@ -500,14 +494,14 @@ class _Links:
         """Return those of some peers that are certainly not expected."""
         if self._peers_without_id[end]:
             return frozenset()
-        return frozenset(peer_ids - self._peers[end].keys() - self._allowed.get(end, set()))
+        return frozenset(peer_ids - self._peers[end].keys())
 
     def matches(self, end: _End, peer_ids: set[str]) -> bool:
         """Return whether these are the expected peers. One without an id may have been renamed, so any will do."""
         expected = self._peers[end].keys()
         if not peer_ids.issuperset(expected - self._excused.get(end, set())):
             return False
-        other_peers = peer_ids - expected - self._allowed.get(end, set())
+        other_peers = peer_ids - expected
         return len(other_peers) == len(self._peers_without_id[end])
 
 
@@ -569,26 +563,6 @@ def _find_omitted_peers(objects: Mapping[str, _KnownObject], links: _Links) -> d
                 if not is_linked_since and peer.reference not in write.new:
                     omitted[end].append(objects[peer_id])
     return omitted
-
-
-def _allow_added_links(objects: Mapping[str, _KnownObject], links: _Links, schema: DestinationSchema) -> None:
-    """Allow the links that a run has added to a list, although their single ends have no baselines yet.
-
-    If a new port has arrived before its cable, only the pass after the cable's run claims the link (ADR 0100).
-    """
-    for item in objects.values():
-        for name in item.baseline.peers.keys() & item.writes.keys():
-            end, write = _End(item.id, name), item.writes[name]
-            relationship = schema.kinds[item.kind].relationships[name]
-            for peer_id in write.peer_ids or ():
-                peer = objects.get(peer_id or "")
-                if peer is None or peer.id in links.get_peers(end) or write.source not in peer.claimants:
-                    continue
-                reverse = schema.find_reverse(relationship, peer.kind)
-                is_unclaimed = reverse and reverse.cardinality == "one" and reverse.name not in peer.baseline.links
-                is_added = peer.reference not in list_peers(write.old)  # A write also repeats what people have added.
-                if is_unclaimed and is_added:
-                    links.allow(end, peer.id)
 
 
 def _list_ends_in_write_order(objects: Iterable[_KnownObject]) -> list[_End]:
