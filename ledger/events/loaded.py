@@ -71,6 +71,11 @@ class PlannedChanges(View):
     unstated: dict[str, int] = Field(default={}, description="The values that it releases without a write, by field.")
     released: int = Field(default=0, description="The objects that it releases without a write.")
     forced: int = Field(default=0, description="The fields that it takes from their owners.")
+    names: dict[str, list[str]] = Field(
+        default={},
+        description="The objects that its title names, for `delete`, `edits`, `update`, `create` and `released`."
+        " The names are escaped and shortened, and secrets are masked.",
+    )
 
     @property
     def only_undoes_edits(self) -> bool:

@@ -1,33 +1,42 @@
 """The words for a request: its title, and what approving and rejecting it would do (ADR 0089).
 
-==============================  =======================  ==================
-Title                           To approve               To reject
-==============================  =======================  ==================
-1 manual edit to overwrite      Overwrite the edit       Keep the edit
-5 serial numbers lost           Clear 5 serial numbers   Keep the values
-54 to delete                    Delete 54 objects        Keep the objects
-==============================  =======================  ==================
+================================  ======================  ================
+Title                             To approve              To reject
+================================  ======================  ================
+Delete sw1 and 16 components      Delete 17 objects       Keep the objects
+Delete 54 objects                 Delete 54 objects       Keep the objects
+Overwrite the manual edit of sw1  Overwrite the edit      Keep the edit
+Clear 5 serial numbers            Clear 5 serial numbers  Keep the values
+================================  ======================  ================
 
-Pages, commands and notifications all take them from :func:`label_request`. They quote no value and name no object.
+Pages, commands and notifications all take them from :func:`label_request`. They quote no value. Only the title names
+objects, and at most three for each effect (ADR 0109).
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from ledger.core.text import format_count
+from ledger.core.text import format_count, shorten_text
 from ledger.events.loaded import PlannedChanges
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.changes import PlanContent
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
+from ledger.plan.delete_order import rank_deleted_kinds
+from ledger.plan.describe import escape_name, format_name
 from ledger.plan.holds import Hold, bypasses_proposal
+from ledger.plan.model import PlannedOperation
 from ledger.plan.values import is_blank
 
 _MAX_NAMED_FIELDS = 2
 _MAX_NAMED_KINDS = 3
+_MAX_NAMED_OBJECTS = 3
+_MAX_NAME_LENGTH = 60
+_MAX_SMALL_WRITES = 100
+"""A request with more writes of one action names none of them. A switch with its cables and addresses has fewer."""
 
 
 class RequestLabels(NamedTuple):
@@ -42,8 +51,9 @@ def label_request(changes: PlannedChanges, holds: Sequence[Hold]) -> RequestLabe
     """Return the words for a plan that waits because of some holds."""
     effects = [*_label_writes(changes), *_label_claims(changes)]
     if not effects:
-        effects = [RequestLabels("ownership to record", "record the ownership", "change nothing")]
-    title = ", ".join(effect.title for effect in effects)
+        effects = [RequestLabels("record the ownership", "record the ownership", "change nothing")]
+    title = "; ".join(effect.title for effect in effects)
+    title = title[0].upper() + title[1:]
     approve = ", ".join(effect.approve for effect in effects)
     rejections = {effect.reject for effect in effects}
     reject = rejections.pop() if len(rejections) == 1 else "change nothing"
@@ -51,7 +61,7 @@ def label_request(changes: PlannedChanges, holds: Sequence[Hold]) -> RequestLabe
     # For these causes, a decision means more than its writes.
     causes = {hold.cause for hold in holds}
     if causes == {"manual_edit"}:
-        reject = _label_edits(changes.edits).reject
+        reject = _label_edits(changes).reject
     if "similar_key" in causes:
         approve += " despite the similar key"
     if any(hold.doubts_renames for hold in holds):
@@ -70,54 +80,78 @@ def label_request(changes: PlannedChanges, holds: Sequence[Hold]) -> RequestLabe
 def _label_writes(changes: PlannedChanges) -> list[RequestLabels]:
     effects = []
     if changes.delete:
-        effects.append(_label_deletes(changes.delete, changes.direct_deletes))
+        effects.append(_label_deletes(changes))
     if changes.edits:
-        effects.append(_label_edits(changes.edits))
+        effects.append(_label_edits(changes))
     for values in _format_values(changes.cleared):
-        effects.append(RequestLabels(f"{values} lost", f"clear {values}", "keep the values"))
+        effects.append(_label_effect(f"clear {values}", "keep the values"))
     for values in _format_values(changes.collapsed):
-        effects.append(RequestLabels(f"{values} lost", f"overwrite {values}", "keep the values"))
+        effects.append(_label_effect(f"overwrite {values}", "keep the values"))
     if changes.other_updates:
-        effects.append(_label_action("update", changes.other_updates, "keep the values"))
+        effects.append(_label_objects("update", changes.other_updates, changes.names.get("update"), "keep the values"))
     if changes.other_creates:
-        effects.append(_label_action("create", changes.other_creates, "create nothing"))
+        effects.append(_label_objects("create", changes.other_creates, changes.names.get("create"), "create nothing"))
     return effects
 
 
-def _label_action(action: str, count: int, reject: str) -> RequestLabels:
-    return RequestLabels(f"{count:,} to {action}", f"{action} {format_count(count, 'object')}", reject)
+def _label_effect(effect: str, reject: str) -> RequestLabels:
+    return RequestLabels(effect, effect, reject)
 
 
-def _label_deletes(total: int, direct_deletes: Mapping[str, int]) -> RequestLabels:
-    """Tell one device with 16 ports from 17 devices, as in "1 DcimDevice with 16 parts to delete"."""
-    labels = _label_action("delete", total, "keep the object" if total == 1 else "keep the objects")
-    direct = sum(direct_deletes.values())
-    if direct in (0, total):
+def _label_objects(verb: str, count: int, names: Sequence[str] | None, reject: str) -> RequestLabels:
+    approve = f"{verb} {format_count(count, 'object')}"
+    if names and len(names) == count:
+        return RequestLabels(f"{verb} {_join_phrases(names)}", approve, reject)
+    return _label_effect(approve, reject)
+
+
+def _label_deletes(changes: PlannedChanges) -> RequestLabels:
+    """Tell one device with 16 ports from 17 devices, as in "delete sw1, 16 components and 4 other objects"."""
+    reject = "keep the object" if changes.delete == 1 else "keep the objects"
+    labels = _label_effect(f"delete {format_count(changes.delete, 'object')}", reject)
+    names = changes.names.get("delete", [])
+    direct = sum(changes.direct_deletes.values())
+    components = changes.delete - direct
+    if names:
+        phrases = list(names)
+    elif not direct or not components:
         return labels
-    if len(direct_deletes) > _MAX_NAMED_KINDS:
-        objects = format_count(direct, "object")
+    elif len(changes.direct_deletes) > _MAX_NAMED_KINDS:
+        phrases = [format_count(direct, "object")]
     else:
-        objects = " and ".join(f"{count:,} {kind}" for kind, count in sorted(direct_deletes.items()))
-    return labels._replace(title=f"{objects} with {format_count(total - direct, 'part')} to delete")
+        phrases = [f"{count:,} {escape_name(kind)}" for kind, count in sorted(changes.direct_deletes.items())]
+
+    if components:
+        phrases.append(format_count(components, "component"))
+    if names and direct > len(names):
+        phrases.append(format_count(direct - len(names), "other object"))
+    return labels._replace(title=f"delete {_join_phrases(phrases)}")
 
 
-def _label_edits(count: int) -> RequestLabels:
-    edits = "the edit" if count == 1 else "the edits"
-    return RequestLabels(f"{format_count(count, 'manual edit')} to overwrite", f"overwrite {edits}", f"keep {edits}")
+def _label_edits(changes: PlannedChanges) -> RequestLabels:
+    title = f"overwrite {format_count(changes.edits, 'manual edit')}"
+    if names := changes.names.get("edits"):
+        subject = "overwrite the manual edit" if changes.edits == 1 else title
+        title = f"{subject} of {_join_phrases(names)}"
+    edits = "the edit" if changes.edits == 1 else "the edits"
+    return RequestLabels(title, f"overwrite {edits}", f"keep {edits}")
 
 
 def _label_claims(changes: PlannedChanges) -> list[RequestLabels]:
     effects = []
     for values in _format_values(changes.unstated):
-        effects.append(RequestLabels(f"{values} lost", f"stop managing {values}", "keep managing them"))
+        effects.append(_label_effect(f"stop managing {values}", "keep managing them"))
     if changes.released:
-        objects = format_count(changes.released, "object")
         keep = "keep managing it" if changes.released == 1 else "keep managing them"
-        effects.append(RequestLabels(f"{objects} gone from the source", f"stop managing {objects}", keep))
+        effects.append(_label_objects("stop managing", changes.released, changes.names.get("released"), keep))
     if changes.forced:
-        values = format_count(changes.forced, "value")
-        effects.append(RequestLabels(f"{values} to take over", f"take over {values}", "keep the owners"))
+        effects.append(_label_effect(f"take over {format_count(changes.forced, 'value')}", "keep the owners"))
     return effects
+
+
+def _join_phrases(phrases: Sequence[str]) -> str:
+    *others, last = phrases
+    return f"{', '.join(others)} and {last}" if others else last
 
 
 def _format_values(counts: Mapping[str, int]) -> list[str]:
@@ -132,7 +166,8 @@ def _format_values(counts: Mapping[str, int]) -> list[str]:
     return phrases
 
 
-# Counting. These numbers are stored with the run, so a change here needs a migration that resets the projections.
+# Counting. These numbers and names are stored with the run, so a change here, or in how names are formatted and masked,
+# needs a migration that resets the projections.
 
 
 def label_plan(content: PlanContent, holds: Sequence[Hold]) -> RequestLabels:
@@ -140,6 +175,8 @@ def label_plan(content: PlanContent, holds: Sequence[Hold]) -> RequestLabels:
     counter = ChangeCounter(holds)
     for change in content.writes:
         counter.add_write(str(change.action), change.kind, objects=len(change.cascade) or 1)
+        if change.operation and counter.needs_operation(change.operation.action):
+            counter.add_operations([change.operation])
     counter.add_lines(content.lines)
     counter.add_claims(change.claim for change in content.changes if change.claim)
     return label_request(counter.build(), holds)
@@ -167,6 +204,11 @@ class ChangeCounter:
         # Only the whole plan shows whether several objects get the same value.
         self._new_values: Counter[_NewValue] = Counter()
         self._overwrites: list[list[_NewValue]] = []  # The updates that are explained if these values are shared.
+        self._writes: Counter[str] = Counter()  # By action, without cascades.
+        self._operations: dict[str, list[PlannedOperation]] = defaultdict(list)  # By action, while there are few.
+        self._explained_operations: set[str | None] = set()
+        self._edited: list[Mapping[str, object]] = []
+        self._released: list[Mapping[str, object]] = []
 
     @property
     def needs_lines(self) -> bool:
@@ -176,8 +218,19 @@ class ChangeCounter:
     def add_write(self, action: str, kind: str, *, objects: int) -> None:
         """Count a write that affects a number of objects, its cascade included."""
         self._objects[action] += objects
+        if objects:
+            self._writes[action] += 1
         if action == "delete" and objects:
             self._direct_deletes[kind] += 1
+
+    def needs_operation(self, action: str) -> bool:
+        """Return whether the writes of an action are so few that the title may name them."""
+        return self._writes[action] <= _MAX_SMALL_WRITES
+
+    def add_operations(self, operations: Iterable[PlannedOperation]) -> None:
+        """Keep the operations of some counted writes, for their names."""
+        for operation in operations:
+            self._operations[operation.action].append(operation)
 
     def add_lines(self, lines: Iterable[CoverageLine]) -> None:
         """Count the edits that some writes undo, and the lost values that they clear or overwrite."""
@@ -194,6 +247,8 @@ class ChangeCounter:
                 elif line.hold is not None and not _is_empty(difference.observed):
                     new_values.append(_NewValue(name, canonical_json_text(difference.desired)))
             self._totals["edits"] += len(edits)
+            if edits:
+                self._edited.append(line.identity)
             self._cleared.update(cleared)
             self._new_values.update(new_values)
 
@@ -204,6 +259,7 @@ class ChangeCounter:
                 self._overwrites.append(new_values)
             else:
                 self._explained[line.action] += 1
+                self._explained_operations.add(line.operation_id)
 
     def add_claims(self, claims: Iterable[ClaimChange]) -> None:
         """Count what some claims take over or give up."""
@@ -214,6 +270,7 @@ class ChangeCounter:
             self._unstated.update(claim.loss.fields)
             if not claim.loss.fields:
                 self._totals["released"] += 1
+                self._released.append(claim.loss.identity)
 
     def build(self, claims: int = 0) -> PlannedChanges:
         """Return the result, given the number of all changed claims."""
@@ -239,7 +296,39 @@ class ChangeCounter:
             unstated=dict(self._unstated),
             released=self._totals["released"],
             forced=self._totals["forced"],
+            names=self._choose_names(),
         )
+
+    def _choose_names(self) -> dict[str, list[str]]:
+        identities = {"edits": self._edited, "released": self._released}
+        for action in ("create", "update", "delete"):
+            if not self.needs_operation(action):
+                continue
+            operations = [
+                item for item in self._operations[action] if item.operation_id not in self._explained_operations
+            ]
+            if action == "delete":
+                operations = _select_leading_deletes(operations)
+            identities[action] = [operation.identity for operation in operations]
+
+        names = {}
+        for effect, named in identities.items():
+            if not 0 < len(named) <= _MAX_NAMED_OBJECTS:
+                continue
+            texts = [shorten_text(format_name(identity), _MAX_NAME_LENGTH) for identity in named]
+            names[effect] = texts if effect == "delete" else sorted(texts)
+        return names
+
+
+def _select_leading_deletes(deletes: Sequence[PlannedOperation]) -> list[PlannedOperation]:
+    """Return the deletes of the most important kinds, while each kind fits into the title as a whole."""
+    leading: list[PlannedOperation] = []
+    for kind in rank_deleted_kinds(deletes):
+        of_kind = [delete for delete in deletes if delete.kind == kind]
+        if len(leading) + len(of_kind) > _MAX_NAMED_OBJECTS:
+            break
+        leading += sorted(of_kind, key=lambda delete: format_name(delete.identity))
+    return leading
 
 
 def _is_empty(value: object) -> bool:

@@ -308,7 +308,7 @@ class Run(View):
     @computed_field  # type: ignore[prop-decorator]
     @property
     def title(self) -> str:
-        """What the run did, such as "netbox: 73 created, 27 updated", or asks for, such as "netbox: 54 to delete"."""
+        """What the run did, such as "netbox: 73 created, 27 updated", or asks for, such as "netbox: Delete sw1"."""
         counts = {
             "created": self.created,
             "updated": self.updated,

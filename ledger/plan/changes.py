@@ -38,7 +38,7 @@ class Change:
             it forces a conflict, or if the plan records or postpones a delete of the object.
         claim: The source's new claim, if that differs from the one in the ledger.
         needs: The changes without which this one cannot be applied.
-        holds: Every reason why it waits for a person. A saved plan keeps only :attr:`hold_cause`.
+        holds: Every reason why it waits for a person. A saved plan keeps only their causes.
         remaining_difference: Why the object differs from its row even with this change, such as a link that is
             skipped. A saved plan has it only as a part of the line's reason.
     """
@@ -115,11 +115,18 @@ class Change:
 
     @property
     def hold_cause(self) -> HoldCause | None:
-        """The one cause that a saved plan records. None if the change is safe, or only needs a held one."""
+        """The cause of the highest rank. None if the change is safe, or only needs a held one."""
         if self.holds:
             by_rank = sorted(self.holds, key=lambda hold: HOLD_CAUSES[hold.cause].rank)
             return by_rank[-1].cause
         return self.line.hold if self.line else None
+
+    @property
+    def hidden_causes(self) -> list[HoldCause]:
+        """The causes of its holds other than :attr:`hold_cause`."""
+        if self.holds:
+            return sorted({hold.cause for hold in self.holds if hold.cause != self.hold_cause})
+        return self.line.hidden_holds if self.line else []
 
     @property
     def fingerprint(self) -> str:
@@ -280,14 +287,15 @@ class PlanRecords(NamedTuple):
 def build_records(content: PlanContent) -> PlanRecords:
     """Return the records to write, in no particular order.
 
-    The needs of a change and the cause of its hold go on its line. Without such a line, the needs go on its claim.
+    The needs of a change and the causes of its holds go on its line. Without such a line, the needs go on its claim.
     """
     operations, coverage, claims = [], [], []
     steps = {}  # By operation id, because the changes of a hand-made plan can share them.
     for change in content.changes:
         line, claim = change.line, change.claim
         if change.operation_line is not None and (change.needs or change.holds):
-            line = change.operation_line.model_copy(update={"needs": list(change.needs), "hold": change.hold_cause})
+            update = {"needs": list(change.needs), "hold": change.hold_cause, "hidden_holds": change.hidden_causes}
+            line = change.operation_line.model_copy(update=update)
         elif claim is not None and change.needs:
             claim = claim.model_copy(update={"needs": list(change.needs)})
 

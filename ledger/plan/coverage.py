@@ -245,6 +245,8 @@ class CoverageLine(StrictModel):
         due_at: When a delete that waits for a grace period is due: ``2027-01-05T09:00:00Z``, or ``AFTER_RELEASE``.
         problem: The key of the problem for which the resource was skipped, if it was skipped for one.
         hold: The rule or guard that holds this change. None if it waits only because it needs another held change.
+        hidden_holds: The causes of a lower rank that hold it too. Only reviews read them. Plans of version 0.7.0 and
+            earlier have none.
         unstored: The ledger only counts this line. That is valid only if it :attr:`is_only_reported`.
     """
 
@@ -277,6 +279,7 @@ class CoverageLine(StrictModel):
     due_at: Annotated[str, AfterValidator(_require_due_date)] | None = None
     problem: str | None = None
     hold: HoldCause | None = None
+    hidden_holds: list[HoldCause] = Field(default_factory=list)
     unstored: bool = False
 
     @model_validator(mode="before")

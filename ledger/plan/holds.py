@@ -1,7 +1,7 @@
 """Holds: why a change waits for a person, and how each cause behaves (ADR 0035).
 
-The delete of sw1 can be held both as a ``mass_delete`` and by an ``approval_rule``. The plan lists both holds, but the
-change records only the cause of the higher rank, ``approval_rule``. That cause *hides* the other one.
+The delete of sw1 can be held both as a ``mass_delete`` and by an ``approval_rule``. Later passes go by the cause of the
+higher rank, ``approval_rule``. That cause *hides* the other one, which only reviews show.
 
 To add a cause, name it in :data:`HoldCause`, give it a row in :data:`HOLD_CAUSES`, and explain it in
 ``docs/concepts/held-changes.md``. Causes are recorded in plans and events, so older versions cannot read a new one.

@@ -28,6 +28,7 @@ from ledger.events.loaded import (
 from ledger.lifecycle.request_labels import ChangeCounter
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
+from ledger.plan.model import PlannedOperation
 
 T = TypeVar("T")
 PAGE_SIZE = 2000
@@ -102,7 +103,10 @@ async def _count_planned_changes(session: Session, loaded: LoadedEvent, checksum
     counter = ChangeCounter(loaded.body.holds if isinstance(loaded.body, ApprovalRequested) else ())
     async for line in _iter_plan_lines(session, checksum):
         operation = _decode(loaded.event, line)
-        counter.add_write(operation.get("action", ""), operation.get("kind", ""), objects=count_objects(operation))
+        action, objects = operation.get("action", ""), count_objects(operation)
+        counter.add_write(action, operation.get("kind", ""), objects=objects)
+        if objects and counter.needs_operation(action):
+            counter.add_operations(parse_lines([line], PlannedOperation.model_validate_json))
 
     next_ordinal = 0
     while counter.needs_lines:

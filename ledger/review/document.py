@@ -101,6 +101,8 @@ def _build_resource(resource: Resource) -> dict[str, Any]:
     }
     if resource.hold:
         record["hold"] = resource.hold
+    if resource.line and resource.line.hidden_holds:
+        record["hidden_holds"] = resource.line.hidden_holds
     if resource.is_branch_agnostic:
         record["branch_agnostic"] = True
     if resource.cascade:

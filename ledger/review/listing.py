@@ -12,9 +12,9 @@ from pydantic import BaseModel, Field
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine, EditAuthor, SourceEdit
-from ledger.plan.describe import format_name, format_value, mask_fields, mask_identity, mask_value
+from ledger.plan.describe import format_name, format_object, format_value, mask_fields, mask_identity, mask_value
 from ledger.plan.dispositions import Disposition, label_disposition
-from ledger.plan.holds import HoldCause
+from ledger.plan.holds import Hold, HoldCause, label_cause
 from ledger.plan.model import PlannedOperation
 from ledger.plan.records import get_removed_fields
 from ledger.plan.saved import Resource, list_resources
@@ -32,10 +32,13 @@ from ledger.review.changes import (
 )
 from ledger.review.claims import add_forced_claims, add_held_losses
 from ledger.review.deletes import format_kinds, format_member, sort_deletes
+from ledger.review.holds import group_by_cause, list_causes
 
 Category = Literal["delete", "release", "conflict", "protected", "update", "create", "skip", "kept"]
 CATEGORIES: tuple[Category, ...] = get_args(Category)
 """The categories in review order. ``kept`` is a delete that is only recorded, and ``release`` a held loss."""
+
+_MAX_HELD_EXAMPLES = 5
 
 
 class FieldDiff(BaseModel):
@@ -47,6 +50,15 @@ class FieldDiff(BaseModel):
     diff: Sequence[str] = Field(default=(), description="The lines or peers that differ, shortened.")
     warning: str | None = None
     edit_author: EditAuthor | None = Field(default=None, description="Who set `old` by hand, according to the plan.")
+
+
+class HoldSummary(BaseModel):
+    """One cause of a plan's holds, and the changes that it means."""
+
+    label: str = Field(description="Such as `source changed`. As the `text` of a filter, it finds these changes.")
+    reason: str
+    count: int = Field(description="The number of its changes. 0 if it concerns the plan as a whole.")
+    examples: list[str] = Field(description="The kinds and names of the first of them.")
 
 
 class ObjectChange(BaseModel):
@@ -63,6 +75,7 @@ class ObjectChange(BaseModel):
     hold: Literal[HoldCause, "dependant"] | None = Field(
         description="The rule or guard that holds the change, or `dependant` if it only needs another held change."
     )
+    hidden_holds: Sequence[HoldCause] = Field(default=(), description="The other guards that hold it.")
     rejected: bool = Field(default=False, description="Whether a person has rejected this change of the plan.")
     is_branch_agnostic: bool = Field(description="Whether a write to a branch takes effect on all branches.")
     disposition: Disposition | None = Field(default=None, description="The word for the actions `skip` and `kept`.")
@@ -124,6 +137,14 @@ class ChangeList:
         """The changes of the updates, with equal ones grouped."""
         return group_changes(self._resources)
 
+    def summarise_holds(self, holds: Sequence[Hold]) -> list[HoldSummary]:
+        """Return which changes each cause of the plan's holds means."""
+        summaries = []
+        for label, reason, changes in group_by_cause(holds, self._resources if holds else ()):
+            examples = [format_object(change.kind, change.identity) for change in changes[:_MAX_HELD_EXAMPLES]]
+            summaries.append(HoldSummary(label=label, reason=reason, count=len(changes), examples=examples))
+        return summaries
+
     def filter(self, text: str, kind: str | None, category: Category | Literal["write"] | None) -> list[Resource]:
         """Return the resources that have the kind and the category, and contain every word of ``text``."""
         resources = self._by_category.get(category, []) if category else self._resources
@@ -152,6 +173,7 @@ class ChangeList:
             ordinals=[self._ordinals[operation.operation_id] for operation in operations],
             target=resource.target,
             hold="dependant" if is_dependant else resource.hold,
+            hidden_holds=resource.line.hidden_holds if resource.line else (),
             is_branch_agnostic=resource.is_branch_agnostic,
             disposition=resource.disposition,
             reason=resource.reason,
@@ -202,6 +224,7 @@ def _contains_words(resource: Resource, words: Sequence[set[str]]) -> bool:
     parts += [[item.kind, mask_fields(item.values | item.identity)] for item in resource.cascade]
     if resource.line is not None:
         parts += [[edit.user, edit.message] for edit in resource.line.source_edits]
+    parts += [label_cause(cause, keeps_object=keeps_object) for cause, keeps_object in list_causes(resource)]
     # The values in these descriptions are JSON already.
     conflicts = [describe_conflict(resource, conflict) for conflict in resource.conflicts]
     text = " ".join([canonical_json_text(parts), *conflicts]).casefold()

@@ -26,7 +26,7 @@ from ledger.plan.describe import (
     format_object,
 )
 from ledger.plan.dispositions import DISPOSITIONS, Disposition, label_disposition
-from ledger.plan.holds import Hold, needs_approver, select_holds
+from ledger.plan.holds import Hold, needs_approver
 from ledger.plan.model import NODE_ID, RemovedObject
 from ledger.plan.records import get_removed_fields
 from ledger.plan.saved import Resource, SavedPlan
@@ -41,8 +41,10 @@ from ledger.review.changes import (
     group_changes,
     split_numbers,
 )
+from ledger.review.claims import add_held_losses
 from ledger.review.context import ReviewContext
 from ledger.review.deletes import format_kinds, format_member, sort_deletes
+from ledger.review.holds import group_by_cause
 from ledger.review.printer import Printer
 from ledger.review.summary import SIGNS, STYLES
 
@@ -477,7 +479,7 @@ def print_holds(
         printer.add_line(Text(f"!! {ledger.outdated}", style="yellow"), 2)
     for line in _describe_request(approval, ledger.successor) if approval else ():
         printer.add_line(Text(shorten_text(line, _MAX_HOLD_TEXT_LENGTH)), 2)
-    for heading, changes in _group_by_cause(holds, resources):
+    for heading, changes in _group_by_cause(saved, holds, resources):
         printer.add_line(Text(shorten_text(heading, _MAX_HOLD_TEXT_LENGTH), style="bold"), 2)
         visible = changes if detail else changes[:SUMMARY_LIMIT]
         for change in visible:
@@ -536,18 +538,26 @@ def _describe_request(approval: Approval, successor: str | None) -> Iterator[str
         yield f"The other changes moved to run {escape_name(approval.remainder)}."
 
 
-def _group_by_cause(holds: Sequence[Hold], resources: Sequence[Resource]) -> Iterator[tuple[str, list[Resource]]]:
+def _group_by_cause(
+    saved: SavedPlan, holds: Sequence[Hold], resources: Sequence[Resource]
+) -> Iterator[tuple[str, list[Resource]]]:
     """Yield a heading and the changes for each cause, and then for the changes that only need those."""
     writes = [resource for resource in resources if resource.target is not None and not resource.cascade]
     writes.sort(key=lambda write: split_numbers(format_object(write.kind, write.identity)))
     changes = [*sort_deletes(resources), *writes]
-    changes_by_label: dict[str, list[Resource]] = {hold.label: [] for hold in holds}
-    for change in changes:
-        if own_holds := select_holds(holds, change.hold, keeps_object=change.action == "update"):
-            changes_by_label[own_holds[0].label].append(change)
-    for label, held in changes_by_label.items():
-        reasons = " and ".join(hold.reason for hold in holds if hold.label == label)
-        yield f"Held ({label}), because {reasons}{':' if held else '.'}", held
+    for label, reason, held in group_by_cause(holds, changes):
+        if held:
+            ending = ":"
+        elif _names_changes(saved, holds, label):  # They are losses, which follow, or of a kind that is not shown.
+            ending = "."
+        else:
+            ending = ". This concerns the whole plan."
+        yield f"Held ({label}), because {reason}{ending}", held
     dependants = [change for change in changes if change.hold is None]
     if 0 < len(dependants) < len(changes):  # If no change names a cause, the plan waits as a whole.
         yield "Held only because they need one of these changes:", dependants
+
+
+def _names_changes(saved: SavedPlan, holds: Sequence[Hold], label: str) -> bool:
+    changes = add_held_losses(saved.resources(unchanged=False), saved.claims or ())
+    return any(group.changes for group in group_by_cause(holds, changes) if group.label == label)

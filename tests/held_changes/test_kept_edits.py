@@ -40,7 +40,7 @@ async def test_kept_edit_needs_no_attention(net: Network) -> None:
     edit(net, "sw1", note="mine")
     request = await net.sync()
     run = await net.app.get_run(get_request(request))
-    assert run.request_labels == ("1 manual edit to overwrite", "overwrite the edit", "keep the edit")
+    assert run.request_labels == ("Overwrite the manual edit of sw1", "overwrite the edit", "keep the edit")
     assert "(to keep the edit)" in net.cli.expect(ExitCode.DONE, "show", run.run_id)
 
     await net.reject(request)

@@ -6,10 +6,13 @@ import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.events.loaded import PlannedChanges
-from ledger.lifecycle.request_labels import label_request
+from ledger.lifecycle.request_labels import label_plan, label_request
+from ledger.plan.changes import join_records
 from ledger.plan.holds import Hold, HoldCause
+from ledger.plan.model import PlannedOperation, RemovedObject
 from tests.support.harness.cli import SYNC
 from tests.support.harness.installation import Installation
+from tests.support.plans.operations import create, executed_delete
 
 UPDATES = PlannedChanges(other_updates=2)
 
@@ -37,15 +40,51 @@ def test_decisions_are_named_by_effect(cause: HoldCause, changes: PlannedChanges
 @pytest.mark.parametrize(
     ("direct_deletes", "title"),
     [
-        ({"Device": 17}, "17 to delete"),
-        ({"Device": 1}, "1 Device with 16 parts to delete"),
-        ({"Device": 1, "Cable": 2}, "2 Cable and 1 Device with 14 parts to delete"),
-        ({"Device": 1, "Cable": 2, "Rack": 1, "Site": 1}, "5 objects with 12 parts to delete"),
+        ({"Device": 17}, "Delete 17 objects"),
+        ({"Device": 1}, "Delete 1 Device and 16 components"),
+        ({"Device": 1, "Cable": 2}, "Delete 2 Cable, 1 Device and 14 components"),
+        ({"Device": 1, "Cable": 2, "Rack": 1, "Site": 1}, "Delete 5 objects and 12 components"),
     ],
 )
-def test_title_tells_objects_from_their_parts(direct_deletes: dict[str, int], title: str) -> None:
+def test_title_without_names_tells_objects_from_their_components(direct_deletes: dict[str, int], title: str) -> None:
     labels = label_request(PlannedChanges(delete=17, direct_deletes=direct_deletes), [])
     assert (labels.title, labels.approve) == (title, "delete 17 objects")
+
+
+def delete(kind: str, name: str, *, ports: int = 0, key: str = "name") -> PlannedOperation:
+    objects = [(kind, name), *(("Port", f"{name}:{number}") for number in range(ports))]
+    cascade = [
+        RemovedObject(id=name.encode().hex()[:32], kind=kind, identity={key: name}, values={}, links={}, secrets=[])
+        for kind, name in objects
+    ]
+    return executed_delete(*cascade)
+
+
+SWITCH = delete("Device", "sw1", ports=16)
+CABLES = [delete("Cable", f"c{number}") for number in range(101)]
+TAGS = [create("Tag", {"name": name}, {"name": name}) for name in "abcd"]
+
+
+@pytest.mark.parametrize(
+    ("operations", "title"),
+    [
+        ([SWITCH], "Delete sw1 and 16 components"),
+        ([CABLES[0], SWITCH], "Delete sw1, c0 and 16 components"),
+        (
+            [*CABLES[:48], delete("Address", "10.0.0.1/24"), SWITCH],
+            "Delete sw1, 10.0.0.1/24, 16 components and 48 other objects",
+        ),
+        (CABLES[:4], "Delete 4 objects"),
+        ([*CABLES, SWITCH], "Delete 101 Cable, 1 Device and 16 components"),
+        ([SWITCH, TAGS[0]], "Delete sw1 and 16 components; create a"),
+        ([SWITCH, *TAGS], "Delete sw1 and 16 components; create 4 objects"),
+        ([delete("Device", "a\x1b[2J\u202e\n")], r"Delete a\u001b[2J\u202e\u000a"),
+        ([delete("Device", "x" * 500)], f"Delete {'x' * 59}…"),
+        ([delete("Credential", "hunter2", key="password")], "Delete (sensitive)"),
+    ],
+)
+def test_small_request_names_its_objects(operations: list[PlannedOperation], title: str) -> None:
+    assert label_plan(join_records(operations, []), []).title == title
 
 
 @pytest.mark.slow
@@ -59,6 +98,6 @@ def test_request_names_the_values_that_are_lost(site: Installation, cells: dict[
         config.write_text("".join(line for line in config.read_text().splitlines(True) if "description" not in line))
     values = "5 descriptions" if cells else "6 descriptions"
     run = site.cli.read(ExitCode.APPROVAL_MISSING, *SYNC)["held_run"]
-    assert run["title"] == f"tags: {values} lost"
-    assert f"{values} lost" in site.cli.expect(ExitCode.DONE, "status")
+    assert run["title"] == f"tags: {effect.capitalize()} {values}"
+    assert f"{effect.capitalize()} {values}" in site.cli.expect(ExitCode.DONE, "status")
     assert f"(to {effect} {values})" in site.cli.expect(ExitCode.DONE, "show", run["run_id"])

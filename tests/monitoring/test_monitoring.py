@@ -138,7 +138,7 @@ async def test_request_says_what_it_deletes_and_for_how_long_it_has_waited(site:
     status = await site.sync()
 
     run = await site.app.get_run(str(status.waiting_run))
-    assert (run.title, run.ended_at) == ("tags: 2 to delete", status.waiting_since)
+    assert (run.title, run.ended_at) == ("tags: Delete b and c", status.waiting_since)
     assert run.ended_at is not None
     [line] = list_attention([status], now=run.ended_at + timedelta(hours=3))
     assert line.duration == "waiting for 3 h"

@@ -96,6 +96,7 @@ async def test_waiting_plan_is_reported_once(app: Application, context: Context,
     [sent] = webhook.drain()
     assert run is not None
     assert sent["title"] == "Approval needed: tags"
+    assert sent["message"].startswith("tags: Create red. ")
     assert sent["message"].endswith(f"{DASHBOARD}/bindings/1/runs/{run.run_id}/review")
 
 

@@ -69,12 +69,13 @@ def test_hand_made_plan_hides_nothing_from_approval_rules() -> None:
     assert build_records(content) == (operations, [], claims)
 
 
-def test_held_change_takes_its_dependants_along_and_records_its_highest_cause() -> None:
+def test_held_change_takes_its_dependants_along_and_records_its_causes() -> None:
     red, *others = PLAN.changes
     holds = [Hold(cause="approval_rule", reason="a rule"), Hold(cause="mass_delete", reason="a guard")]
     safe, held = split_at_holds(replace(PLAN, changes=[replace(red, holds=holds), *others]))
     assert (safe.targets, held.targets) == ({GREY_NODE}, {RED.target, BLUE.target, PEER_NODE})
     assert [line.hold for line in build_records(held).coverage] == ["approval_rule", None]
+    assert [line.hidden_holds for line in build_records(held).coverage] == [["mass_delete"], []]
     assert list(list_skipped(safe)) == ["invalid"]
 
 

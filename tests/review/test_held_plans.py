@@ -36,6 +36,29 @@ def test_review_tells_held_changes_from_their_dependants(tmp_path: Path) -> None
     assert causes == ["dependant", "similar_key", "similar_key"]
 
 
+def test_each_cause_names_its_changes_although_a_rule_holds_them_all(tmp_path: Path) -> None:
+    operations = [create("LabHost", {"name": name}, {"name": name}) for name in ("sw1", "sw2")]
+    plain, doubted = (line.model_copy(update={"hold": "approval_rule"}) for line in cover(operations, {}))
+    coverage = [plain, doubted.model_copy(update={"hidden_holds": ["similar_key"]})]
+    holds = [
+        Hold(cause="approval_rule", reason="a rule says so"),
+        Hold(cause="similar_key", reason="it looks like another"),
+        Hold(cause="ledger_behind", reason="events are lost"),
+    ]
+    header = PlanHeader(config_version="1", source_snapshot=[], delete_operations_computed=True, holds=holds)
+    write_plan_artifact(tmp_path, header, operations, created_at=CREATED_AT, coverage=coverage)
+
+    assert (
+        "Held (approval rule), because a rule says so: + LabHost 'sw1' + LabHost 'sw2' "
+        "Held (similar key), because it looks like another: + LabHost 'sw2' "
+        "Held (ledger behind), because events are lost. This concerns the whole plan."
+    ) in " ".join(render_markdown(read_saved_plan(tmp_path)).split())
+    listing = ChangeList(operations, coverage)
+    examples = [summary.examples for summary in listing.summarise_holds(holds)]
+    assert examples == [["LabHost 'sw1'", "LabHost 'sw2'"], ["LabHost 'sw2'"], []]
+    assert [item.identity for item in listing.filter("similar key", None, None)] == [{"name": "sw2"}]
+
+
 def test_change_is_explained_by_the_loss_that_it_has_a_part_in() -> None:
     values = Hold(cause="mass_delete", reason="serials are lost", kind="LabHost", field="serial")
     objects = Hold(cause="mass_delete", reason="hosts are lost", kind="LabHost")

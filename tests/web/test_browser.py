@@ -9,6 +9,7 @@ import pytest_asyncio
 from playwright.async_api import expect
 
 from ledger.app.tokens import Role
+from tests.support.ledgers.audit_scenario import commit, make_covered_plan, tag
 from tests.support.web.api import listening
 from tests.web.browser import NARROW, TIMEOUT, WIDE, MonitoredPage, chromium, open_window
 from tests.web.conftest import SHARED_LOOP, WritableSite
@@ -98,6 +99,23 @@ async def test_approver_approves_a_plan(window: MonitoredPage, writable: Writabl
         await approver.page.get_by_role("button", name="Create 1 object").click()
         await expect(approver.page.locator("main")).to_contain_text("Approved by the approver")
         await approver.require_clean()
+
+
+async def test_buttons_stay_within_reach_in_a_long_list(window: MonitoredPage, writable: WritableSite) -> None:
+    plan = make_covered_plan("run-long", "run-long", [tag(f"tag-{number}") for number in range(40)])
+    await commit(writable.recording, plan, actor="ada", reason="")
+    await writable.recording.requested(plan)
+    browser = window.page.context.browser
+    assert browser is not None
+    async with open_window(browser, window.origin) as approver:
+        page = approver.page
+        await approver.log_in(writable.server.tokens[Role.APPROVER], "/bindings/1/runs/run-long/review")
+        for width, height in (WIDE, NARROW):
+            await page.set_viewport_size({"width": width, "height": height})
+            await page.get_by_role("rowheader", name="tag-20").scroll_into_view_if_needed()
+            await expect(page.get_by_role("button", name="Create 40 objects")).to_be_in_viewport(ratio=1)
+            await page.screenshot(path=f"/tmp/rv-long-{width}.png")  # TEMP
+        await approver.require_accessible()
 
 
 @pytest.mark.rules("G5")

@@ -19,7 +19,7 @@ from playwright.async_api import expect
 from examples.demo.dashboard.scenario import DISPUTED_SWITCH, EDITED_SWITCH, RETIRED_ROUTER
 from examples.demo.environment import get_ledger_directory
 from scripts.paths import ROOT
-from tests.web.browser import NARROW, TIMEOUT, MonitoredPage, chromium, open_window
+from tests.web.browser import NARROW, SCHEMES, TIMEOUT, MonitoredPage, chromium, open_window
 
 
 @contextmanager
@@ -60,6 +60,19 @@ async def attend_to(window: MonitoredPage, sync: str, subject: str) -> None:
     await window.require_no_sideways_scroll()
 
 
+async def require_review_starts_with_the_router(window: MonitoredPage) -> None:
+    page = window.page
+    for width, height in ((1366, 768), (390, 768)):
+        await page.set_viewport_size({"width": width, "height": height})
+        for scheme in SCHEMES:
+            await page.emulate_media(color_scheme=scheme)
+            await expect(page.get_by_role("heading", name=RETIRED_ROUTER)).to_be_in_viewport(ratio=1)
+            await expect(page.get_by_role("rowheader", name=RETIRED_ROUTER)).to_be_in_viewport()
+            await window.require_accessible()
+            await page.screenshot(path=f"/tmp/rv-{width}-{scheme}.png")  # TEMP
+    await expect(page.get_by_role("button", name="Delete")).to_have_css("background-color", "rgb(179, 38, 30)")
+
+
 async def decide(window: MonitoredPage, button: str) -> None:
     await window.page.get_by_label("Reason").fill("Checked on site")
     await window.page.get_by_role("button", name=button).click()
@@ -76,13 +89,14 @@ async def test_visitor_decides_what_needs_attention(tmp_path: Path) -> None:
             await page.set_viewport_size({"width": NARROW[0], "height": NARROW[1]})
             await window.open("/")
             await sign_in(window, "ada")
-            await expect(page.locator("#attention")).to_contain_text("1 DcimDevice with 16 parts to delete")
+            await expect(page.locator("#attention")).to_contain_text(f"Delete {RETIRED_ROUTER} and 16 components")
             await attend_to(window, "netbox", RETIRED_ROUTER)
             await expect(page.locator("button[value=approve]")).to_have_count(0)
             await page.get_by_role("button", name="Log out").click()
 
             await sign_in(window, "grace")
             await attend_to(window, "netbox", RETIRED_ROUTER)
+            await require_review_starts_with_the_router(window)
             await decide(window, "Delete")
             await attend_to(window, "assets", EDITED_SWITCH)
             await decide(window, "Overwrite the edit")

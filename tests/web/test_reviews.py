@@ -32,7 +32,9 @@ async def test_review_explains_the_request_and_pages_its_changes(writable: Writa
         page = (await user.get(path)).text
         found = (await user.get(BASE + path, params={"text": '"tag-5"'})).json()
         rest = (await user.get(f"{BASE}{path}?start=58")).json()
-    assert all(text in page for text in ("it is risky", "not authenticated", "Only an approver"))
+    assert all(
+        text in page for text in ("it is risky", "not authenticated", "Only an approver", "Filter changes", "By kind")
+    )
     assert (found["matches"], rest["matches"], len(rest["changes"])) == (1, 60, 2)
 
 
@@ -40,8 +42,10 @@ async def test_request_is_titled_by_its_effect_and_decided_after_its_changes(wri
     path = await _request_approval(writable, "run-titled", changes=3)
     async with visitor(writable.server, Role.APPROVER) as user:
         home, page = (await user.get("/")).text, (await user.get(path)).text
-    assert ": 3 to create" in home
-    assert page.index(": 3 to create") < page.index("tag-2") < page.index("Create 3 objects")
+    title = "Create tag-0, tag-1 and tag-2"
+    assert title in home
+    assert page.index(title) < page.index("<table") < page.index("Create 3 objects") < page.index("Checksum")
+    assert not any(text in page for text in ("Filter changes", "By kind", "danger", "pinned"))
 
 
 async def test_approver_rejects_and_lifts_the_rejection(writable: WritableSite) -> None:

@@ -29,7 +29,7 @@ from ledger.plan.holds import Hold
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import PlannedOperation
 from ledger.review.changes import ChangeGroup
-from ledger.review.listing import CATEGORIES, Category, ChangeList, ObjectChange
+from ledger.review.listing import CATEGORIES, Category, ChangeList, HoldSummary, ObjectChange
 from ledger.store.ledger import Ledger
 from ledger.store.runs import OperationFilter
 
@@ -62,6 +62,7 @@ class PlanReview(View):
     reverts: str | None
     run: Run | None = Field(default=None, description="The commit and approval. Null for a saved plan.")
     holds: Sequence[Hold] = Field(default=(), description="Why the plan waits, or will wait, for a decision.")
+    hold_summaries: Sequence[HoldSummary] = Field(default=(), description="Which changes each cause means.")
     warnings: Sequence[str] = ()
     counts: dict[str, dict[Category, int]] = Field(description="Objects by kind and category, cascades included.")
     totals: dict[Category, int]
@@ -92,6 +93,7 @@ class Reviews:
             changes = await self._load(key, lambda: self._read_stored(checksum, stored))
         if stored is not None and stored.coverage is not None:
             unlisted = sum(stored.coverage.unstored.values()) - changes.unstored_count
+        holds = run.approval.request.holds if run.approval else ()
         row = await self._ledger.get_binding_by_id(run.binding_id)
         review = PlanReview(
             run_id=run.run_id,
@@ -102,7 +104,7 @@ class Reviews:
             reverts=run.reverts,
             run=run,
             unlisted=unlisted,
-            **await asyncio.to_thread(_select_page, changes, filters),
+            **await asyncio.to_thread(_select_page, changes, filters, holds),
         )
         if run.approval is not None:
             review = await self._add_decisions(review, run.binding_id, run.approval)
@@ -130,9 +132,8 @@ class Reviews:
             address=await self._ledger.find_address(binding.url) if binding else None,
             plan_checksum=checksum,
             reverts=manifest.reverts,
-            holds=manifest.holds or (),
             warnings=[*warnings, *read_plan_origin(run_dir).warnings],
-            **await asyncio.to_thread(_select_page, changes, filters),
+            **await asyncio.to_thread(_select_page, changes, filters, manifest.holds or ()),
         )
 
     async def list_saved(self) -> list[str]:
@@ -162,7 +163,7 @@ class Reviews:
         for change in review.changes:
             change.rejected = change.target in rejected
         outdated = await describe_outdated_request(self._ledger, binding_id, approval)
-        return review.model_copy(update={"holds": approval.request.holds, "warnings": [outdated] if outdated else []})
+        return review.model_copy(update={"warnings": [outdated] if outdated else []})
 
     async def _add_outcomes(self, run: Run, changes: list[ObjectChange]) -> None:
         ordinals = [ordinal for change in changes for ordinal in change.ordinals]
@@ -173,13 +174,15 @@ class Reviews:
             change.node_id = change.node_id or operations[change.ordinals[0]].node_id
 
 
-def _select_page(changes: ChangeList, filters: ReviewFilter) -> dict[str, Any]:
+def _select_page(changes: ChangeList, filters: ReviewFilter, holds: Sequence[Hold]) -> dict[str, Any]:
     """Return the fields of a :class:`PlanReview` that describe the changes."""
     matches = changes.filter(filters.text, filters.kind, filters.category)
     page = matches[filters.start : filters.start + filters.limit]
     counts = changes.counts_by_kind
     totals: Counter[Category] = sum(counts.values(), Counter())
     return {
+        "holds": holds,
+        "hold_summaries": changes.summarise_holds(holds),
         "counts": counts,
         "totals": {name: totals[name] for name in CATEGORIES if name in totals},
         "groups": changes.groups,

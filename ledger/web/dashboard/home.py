@@ -154,7 +154,7 @@ async def _render_status(request: Request, service: WebService, reports: dict[in
 
 
 class Attention(NamedTuple):
-    """The line of a sync on the home page: its most urgent state, a few words about everything, and for how long."""
+    """The line of a sync on the home page: its most urgent state, for how long, and all its needs but requests."""
 
     sync: SyncStatus
     state: str
@@ -174,7 +174,7 @@ def list_attention(syncs: Sequence[SyncStatus], now: datetime) -> list[Attention
         phrases = _describe_needs(sync)
         if phrases:
             states = sorted(phrases, key=_URGENCY.index)
-            summary = ", ".join(phrases[state] for state in states)
+            summary = ", ".join(phrases[state] for state in states if phrases[state])
             lines.append(Attention(sync, states[0], summary, _describe_duration(sync, states[0], now)))
     return sorted(lines, key=lambda line: _URGENCY.index(line.state))
 
@@ -188,9 +188,7 @@ def _describe_needs(sync: SyncStatus) -> dict[str, str]:
     if sync.error:
         phrases["failing"] = "its last pass or run failed"
     if sync.waiting_run:
-        phrases["waiting"] = sync.waiting_titles[sync.waiting_run]
-    if len(sync.waiting_runs) > 1:
-        phrases["waiting"] += f", {format_count(len(sync.waiting_runs) - 1, 'more request')}"
+        phrases["waiting"] = ""  # The page links each request by its title.
     if sync.proposal:
         phrases["proposed"] = "changes wait for a merge"
     if sync.is_unattended:

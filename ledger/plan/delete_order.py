@@ -1,0 +1,74 @@
+"""The order in which reviews and titles name deletes: what a person has retired comes first.
+
+A plan that closes a site deletes cables before devices, and the site almost last. A reviewer wants to read::
+
+    - LocationSite 'ams'  with 1 LocationRack
+    - DcimDevice 'pdu1'
+    - DcimDevice 'sw1'  with 48 InterfacePhysical
+    - BuiltinTag 'ams-legacy'
+    - DcimCable '#1'
+
+The *weight* of a delete is the size of its cascade, plus the weights of the earlier deletes whose objects it lists.
+The rack lists its devices, so the site outweighs them. A tag does not list what is tagged, and stays light. Each kind
+goes by its heaviest delete, which keeps pdu1 beside sw1. Among equals, components such as ports come last, together
+with what only connects them.
+
+A review needs no destination. The schema speaks through the plan's cascades, links and order.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from ledger.plan.model import PlannedOperation, RemovedObject
+
+
+class _Delete(NamedTuple):
+    kind: str
+    tier: int
+    cascade: Sequence[RemovedObject]
+
+
+def rank_deleted_kinds(operations: Iterable[PlannedOperation]) -> list[str]:
+    """Return the kinds of the executed deletes among some operations, the most important first."""
+    deletes = [_Delete(item.kind, item.tier, item.cascade) for item in operations if item.cascade]
+    weights = _weigh_kinds(deletes)
+    minor_kinds = _find_minor_kinds(deletes)
+    return sorted(weights, key=lambda kind: (-weights[kind], kind in minor_kinds, kind))
+
+
+def _weigh_kinds(deletes: Sequence[_Delete]) -> Counter[str]:
+    tiers = {delete.cascade[0].id: delete.tier for delete in deletes}
+    by_node: dict[str, int] = {}
+    by_kind: Counter[str] = Counter()
+    for delete in sorted(deletes, key=lambda item: item.tier):
+        weight = len(delete.cascade)
+        for peer_id in _collect_peers(delete.cascade):
+            # A device also has a link to its site. The plan tells them apart, because it deletes the dependent first.
+            if peer_id in tiers and tiers[peer_id] < delete.tier:
+                weight += by_node[peer_id]
+        by_node[delete.cascade[0].id] = weight
+        by_kind[delete.kind] = max(by_kind[delete.kind], weight)
+    return by_kind
+
+
+def _find_minor_kinds(deletes: Sequence[_Delete]) -> set[str]:
+    """Return the kinds of the components in the cascades, and of the objects that link to nothing but those kinds."""
+    component_kinds = {item.kind for delete in deletes for item in delete.cascade[1:]}
+    minor_kinds = set(component_kinds)
+    for delete in deletes:
+        peer_kinds = set(_collect_peers(delete.cascade).values())
+        if peer_kinds and peer_kinds <= component_kinds:
+            minor_kinds.add(delete.kind)
+    return minor_kinds
+
+
+def _collect_peers(objects: Iterable[RemovedObject]) -> dict[str, str]:
+    """Return the kind of each peer of some objects, by node id."""
+    peers: dict[str, str] = {}
+    for item in objects:
+        for linked in item.links.values():
+            peers.update(linked)
+    return peers

@@ -1,0 +1,47 @@
+"""Which changes of a plan each cause of its holds means."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from ledger.plan.holds import Hold, HoldCause, select_holds
+from ledger.plan.saved import Resource
+
+
+class HeldChanges(NamedTuple):
+    """The holds that people see under one label, and their changes.
+
+    Attributes:
+        label: Such as "source changed".
+        reason: A clause that completes "They are held, because ...".
+        changes: Empty if the plan does not say which they are, as for a hold that the writer has added.
+    """
+
+    label: str
+    reason: str
+    changes: list[Resource]
+
+
+def group_by_cause(holds: Sequence[Hold], changes: Iterable[Resource]) -> list[HeldChanges]:
+    """Return a group for each label of some holds. A change is in every group that holds it, in the given order."""
+    groups = {}
+    for label in dict.fromkeys(hold.label for hold in holds):
+        reason = " and ".join(hold.reason for hold in holds if hold.label == label)
+        groups[label] = HeldChanges(label, reason, [])
+    for change in changes:
+        for cause, keeps_object in list_causes(change):
+            if own_holds := select_holds(holds, cause, keeps_object=keeps_object):
+                groups[own_holds[0].label].changes.append(change)
+    return list(groups.values())
+
+
+def list_causes(resource: Resource) -> list[tuple[HoldCause, bool]]:
+    """Return each cause that holds a change, and whether its object stays. Together they make a hold's label."""
+    loss = resource.change.loss if resource.change else None
+    if loss is not None:
+        return [(loss.cause, bool(loss.fields))]
+    if resource.line is None or resource.line.hold is None:
+        return []
+    causes = dict.fromkeys([resource.line.hold, *resource.line.hidden_holds])
+    return [(cause, resource.action == "update") for cause in causes]
