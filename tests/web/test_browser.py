@@ -114,7 +114,6 @@ async def test_buttons_stay_within_reach_in_a_long_list(window: MonitoredPage, w
             await page.set_viewport_size({"width": width, "height": height})
             await page.get_by_role("rowheader", name="tag-20").scroll_into_view_if_needed()
             await expect(page.get_by_role("button", name="Create 40 objects")).to_be_in_viewport(ratio=1)
-            await page.screenshot(path=f"/tmp/rv-long-{width}.png")  # TEMP
         await approver.require_accessible()
 
 
