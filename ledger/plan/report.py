@@ -53,7 +53,9 @@ class Problem(Finding):
     def extent(self) -> str:
         """The sentences that say how many objects are affected. It is empty if the message names the only one."""
         sentences = []
-        if self.count > 1:
+        if self.count > 1 and not self.examples:
+            sentences.append(f"{self.count:,} objects have this problem.")
+        elif self.count > 1:
             omitted = self.count - len(self.examples)
             more = f" and {omitted:,} more" if omitted else ""
             sentences.append(f"{self.count:,} objects have this problem: {', '.join(self.examples)}{more}.")
@@ -65,6 +67,11 @@ class Problem(Finding):
 
     def __str__(self) -> str:
         return f"{super().__str__()} {self.extent}".rstrip()
+
+
+def build_conflict_key(kind: str, field: str, owner: str) -> str:
+    """Return the key of the problem that has a source's open conflicts with one owner of a field."""
+    return f"PlanningError:{kind}:{field} owned by {owner}"
 
 
 class Omissions(BaseModel):

@@ -15,6 +15,7 @@ from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, TypeAdapter, V
 from ledger.core.errors import SafeText, format_sentence
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import SCHEDULER, Principal, read_principal
+from ledger.core.text import format_count
 from ledger.database.connections import Record
 from ledger.events.catalog import EventKind
 from ledger.events.commit import RunId
@@ -23,11 +24,13 @@ from ledger.lifecycle.freezes import Freeze
 from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.retries import MIN_REPEATS, Attempts, FailedWrite, UnstableWrite, build_repeat_key
 from ledger.lifecycle.run import Run
+from ledger.plan.errors import OwnershipConflictError
 from ledger.plan.grace import GraceSummary
-from ledger.plan.report import Omissions, Problem
+from ledger.plan.report import Omissions, Problem, build_conflict_key
 from ledger.projections.branches import read_base
 from ledger.projections.plan_lines import parse_operation
 from ledger.projections.run_tables import decode_run, encode_runs
+from ledger.store.ownership import ObjectConflict, OwnershipQueries
 from ledger.store.proposals import ProposalQueries
 from ledger.store.runs import RunQueries
 
@@ -83,6 +86,7 @@ class PassSummary(Omissions):
         runs: The runs that it has committed or waited for.
         duration: The seconds that it took. Until it has ended, those of the previous pass.
         is_document: Whether its source is a document.
+        problems_at: When the problems of the sync were recorded, by the ledger's clock. That may be in an earlier pass.
     """
 
     needs_next_pass: bool = False
@@ -94,6 +98,7 @@ class PassSummary(Omissions):
     runs: tuple[RunId, ...] = ()
     duration: float | None = Field(default=None, ge=0, allow_inf_nan=False)
     is_document: bool = False
+    problems_at: AwareDatetime | None = None
 
 
 class LastPass(NamedTuple):
@@ -164,7 +169,9 @@ class SyncStatus(BaseModel):
     last_plan: SafeText | None = Field(default=None, description="The plan of the last pass, committed or not.")
     error: SafeText | None = None
     problems: tuple[OpenProblem, ...] = Field(
-        default=(), description="What the last complete pass could not apply, by root cause. At most 100."
+        default=(),
+        description="What the last complete pass could not apply, by root cause, without the conflicts that"
+        " are resolved since. At most 100.",
     )
     warnings: tuple[SafeText, ...] = Field(
         default=(), description="The warnings of the last pass, unless it failed. At most 20."
@@ -215,13 +222,13 @@ class _NotableRuns:
     has_unexplained_skips: bool = False
 
 
-class SyncQueries(RunQueries, ProposalQueries):
+class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
     """The schedule methods of ``Ledger``. Durations are in seconds."""
 
     async def list_syncs(self, name: str | None = None) -> list[SyncStatus]:
         """Return the status of every source, or of those called ``name``, the scheduled one first.
 
-        The number of queries grows with the destinations, but not with their sources.
+        The number of queries grows with the destinations, and with the syncs that have conflicts.
         """
         rows = await self._session.fetch_all("sync_states", name)
         sources: dict[int, set[str]] = defaultdict(set)
@@ -240,9 +247,13 @@ class SyncQueries(RunQueries, ProposalQueries):
         statuses = []
         for row in rows:
             summary = _parse_summary(row["summary"])
+            recorded_problems = _parse_problems(row["problems"])
+            problems = await self._drop_resolved_conflicts(row, recorded_problems, summary)
+            if problems != recorded_problems:  # Only a pass writes a chosen value.
+                summary = summary.model_copy(update={"needs_next_pass": True})
             values = {
                 **row,
-                "problems": _parse_problems(row["problems"]),
+                "problems": problems,
                 "kept_edits": summary.kept_edits,
                 "unmatched_rows": summary.unmatched_rows,
                 "unconfirmed_values": unconfirmed.get((row["binding_id"], row["source"]), 0),
@@ -260,6 +271,27 @@ class SyncQueries(RunQueries, ProposalQueries):
             statuses.append(_add_runs(SyncStatus(**values), own_runs, summary, idle_at=row["idle_at"]))
         return statuses
 
+    async def _drop_resolved_conflicts(
+        self, row: Record, problems: tuple[OpenProblem, ...], summary: PassSummary
+    ) -> tuple[OpenProblem, ...]:
+        """Return the problems of a sync without the conflicts that people have resolved since a pass found them."""
+        found_at = summary.problems_at or row["last_check"]
+        has_conflicts = any(problem.code == OwnershipConflictError.code for problem in problems)
+        if not has_conflicts or found_at is None or row["binding_id"] is None:
+            return problems
+        resolved: dict[str, list[ObjectConflict]] = defaultdict(list)
+        for item in await self.list_conflicts_resolved_since(row["binding_id"], found_at):
+            if item.conflict.source == row["source"]:
+                resolved[build_conflict_key(item.owned.kind, item.conflict.field, item.conflict.owner)].append(item)
+
+        remaining = []
+        for problem in problems:
+            if problem.key not in resolved:
+                remaining.append(problem)
+            elif problem.count > len(resolved[problem.key]):
+                remaining.append(_subtract_conflicts(problem, resolved[problem.key]))
+        return tuple(remaining)
+
     async def _find_notable_runs(self, binding_id: int, sources: set[str]) -> dict[str, _NotableRuns]:
         recent = encode_runs(await self._fold_recent_events(binding_id))
         by_source = {source: _NotableRuns() for source in sources}
@@ -274,6 +306,11 @@ class SyncQueries(RunQueries, ProposalQueries):
             if proposal.is_open and proposal.source in sources:
                 by_source[proposal.source].proposal = proposal
         return by_source
+
+    async def find_only_destination(self) -> tuple[str, str] | None:
+        """Return the URL and branch of all runs and syncs, or None if there are several destinations or none."""
+        row = await self._session.fetch_optional("only_destination")
+        return None if row is None else (row["url"], row["branch"])
 
     async def list_schedule_names(self, target: SyncTarget) -> list[str]:
         """Return the names of the schedules of a source."""
@@ -435,6 +472,15 @@ def _parse_problems(document: str) -> tuple[OpenProblem, ...]:
         return _OPEN_PROBLEMS.validate_json(document)
     except ValidationError:  # One damaged row must not break the list of syncs.
         return ()
+
+
+def _subtract_conflicts(problem: OpenProblem, resolved: Sequence[ObjectConflict]) -> OpenProblem:
+    """Return what is left of a problem. It names no object, because those that it had named may be resolved."""
+    count = problem.count - len(resolved)
+    kind, conflict = resolved[0].owned.kind, resolved[0].conflict
+    objects = format_count(count, f"{kind} object")
+    message = f"{conflict.owner} owns {conflict.field} of {objects} for which {conflict.source} has another value."
+    return OpenProblem(**dict(problem, count=count, message=message, examples=[]))
 
 
 def _parse_summary(document: str) -> PassSummary:

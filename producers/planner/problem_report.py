@@ -15,7 +15,7 @@ from ledger.core.errors import Finding
 from ledger.plan.coverage import CoverageLine, FieldConflict
 from ledger.plan.describe import format_object
 from ledger.plan.errors import OwnershipConflictError
-from ledger.plan.report import MAX_EXAMPLES, Problem
+from ledger.plan.report import MAX_EXAMPLES, Problem, build_conflict_key
 from producers.errors import PlanningError, PlanRefusedError
 from producers.planner.model import ComputedPlan
 from producers.planner.problems import RootCause, get_blocked_delete_cause
@@ -129,8 +129,7 @@ def _describe_conflict(source: str, line: CoverageLine, conflict: FieldConflict)
     # Both rows follow their ids to this node for as long as it exists, even if a reused name has brought them together.
     advice = _KEY_CONFLICT_ADVICE if conflict.field in identity else _CONFLICT_ADVICE
     finding = Finding(code=OwnershipConflictError.code, message=message, next_action=advice)
-    cause = RootCause(PlanningError.code, kind, f"{conflict.field} owned by {conflict.owner}")
-    return Occurrence(cause.key, label, finding)
+    return Occurrence(build_conflict_key(kind, conflict.field, conflict.owner), label, finding)
 
 
 def group_occurrences(

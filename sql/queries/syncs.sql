@@ -95,6 +95,17 @@ where (s.name is not null or url <> '' and (p.forgotten is not true or c.committ
   and ($1::text is null or $1 = coalesce(s.name, source))
 order by 1, s.name nulls last, url, branch;
 
+-- name: only_destination
+-- The destination of all runs and syncs, or no row unless there is exactly one. The branch of a proposal is none.
+select min(url) as url, min(branch) as branch
+from (select url, branch from ledger.binding b
+      where branch not like 'apply-ledger-%' and exists (select from ledger.inbox where binding_id = b.id offset 0)
+      union
+      select url, branch from ledger.schedule where url <> ''
+      union
+      select url, branch from ledger.last_pass where url <> '' and not forgotten) destinations
+having count(*) = 1;
+
 -- name: schedules_of_source
 select name from ledger.schedule where source = $1 and url = $2 and branch = $3 order by name;
 

@@ -98,6 +98,23 @@ async def test_each_object_gets_the_chosen_value_and_both_syncs_are_in_sync(site
     assert "owner, chosen by ada (unverified)" in site.cli.expect(0, "blame", "a")
 
 
+@pytest.mark.parametrize("chosen", ["tags", "sheet"])
+async def test_resolved_conflict_needs_no_attention_before_the_next_pass(
+    site: Installation, server: Served, chosen: str
+) -> None:
+    resolve(site, "tags", "a")
+    await sync(site, "sheet")  # The pass of another source changes nothing about that.
+    resolve(site, chosen, "a")  # Neither does a second decision about the same conflict.
+    async with visitor(server, Role.OPERATOR) as user:
+        assert "1 conflict<" in (await user.get("/")).text
+        [problem] = [problem for status in await list_syncs(site.context) for problem in status.problems]
+        assert problem.message == "sheet owns description of 1 LabTag object for which tags has another value."
+
+        resolve(site, chosen, "b")
+        assert '/conflicts">See conflicts' not in (await user.get("/")).text
+    assert await get_states(site) == {"sheet": "in_sync", "tags": "pending"}
+
+
 async def test_choice_outlasts_a_rename_transfers_and_a_rebuild_and_is_in_an_export(site: Installation) -> None:
     resolve(site, "tags", "LabTag", "A", "name=b")
     for old, new, description in (("sheet", "assets", "wrong"), ("tags", "scan", "right")):

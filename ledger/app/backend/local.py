@@ -253,18 +253,20 @@ class LocalBackend:
             outdated = last.summary.model_copy(update={"is_outdated": True})
             await ledger.record_pass(target, error=last.error, warnings=last.warnings, summary=outdated)
             return
-        problems = None
+        problems, problems_at = None, last.summary.problems_at
         if record.problems is not None:
+            problems_at = await ledger.read_time()
             since = {problem.key: problem.since for problem in await ledger.list_open_problems(target)}
             now = self.context.clock()
             problems = [OpenProblem(**dict(problem), since=since.get(problem.key, now)) for problem in record.problems]
+        summary = _merge_summaries(record, last.summary)
         await ledger.record_pass(
             target,
             is_idle=record.is_idle,
             error=record.error,
             problems=problems,
             warnings=record.warnings,
-            summary=_merge_summaries(record, last.summary),
+            summary=summary and summary.model_copy(update={"problems_at": problems_at}),
         )
 
     async def record_missed_nodes(self, target: SyncTarget, fingerprints: Mapping[str, str]) -> None:
