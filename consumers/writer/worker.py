@@ -411,7 +411,7 @@ class _Supervisor:
 
 def _describe_ending(run: Run) -> str | None:
     """Return the words for an ending that is logged at any level. The writer's fold has no counts for ``Run.title``."""
-    if run.state is RunState.APPLIED:
+    if run.state is RunState.APPLIED and not run.is_empty:
         return f"applied {format_count(run.applied, 'operation')}"
     if run.state is RunState.PROPOSED:
         return "is proposed, and waits for a merge"

@@ -82,18 +82,25 @@ def show_runs(
         context.default_map = {"show": {"output": output}}
         return
 
-    async def load(backend: DailyBackend) -> tuple[Sequence[Run], int, Sequence[BindingView]]:
-        return await backend.list_runs(limit), await backend.count_runs(), await backend.list_bindings()
+    is_table = output is OutputFormat.TABLE
 
-    latest, total, bindings = call_daily(context, load)
-    if output is OutputFormat.TABLE:
+    async def load(backend: DailyBackend) -> tuple[Sequence[Run], int, Sequence[BindingView]]:
+        found = await backend.list_runs(limit + 1, omit_empty=is_table)  # The extra one shows that there are more.
+        return found, await backend.count_runs(), await backend.list_bindings()
+
+    found, total, bindings = call_daily(context, load)
+    latest = found[:limit]
+    if is_table:
         stderr.print(describe_ledger(get_settings(context)), style="dim")
         _print_run_table(latest, bindings)
     else:
         write_rows([run.model_dump(mode="json") for run in latest], output, stream="runs")
-    if total > len(latest):
+    if len(found) > limit:
         stderr.print(f"showing {len(latest)} of {total:,}; --limit shows more", style="dim")
-    if not latest:
+    elif is_table and total > len(latest):
+        omitted = format_count(total - len(latest), "applied run")
+        stderr.print(f"not showing {omitted} that wrote nothing; --output json lists all", style="dim")
+    if not total:
         stderr.print("Nothing has been committed to this ledger yet.")
         print_next("apply-ledger sync")
 

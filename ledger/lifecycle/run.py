@@ -325,6 +325,11 @@ class Run(View):
         return f"{subject or 'invalid commit'}: {', '.join(parts) or 'no changes'}"
 
     @property
+    def is_empty(self) -> bool:
+        """Whether it was applied without a write, as when it only records claims. Lists for people omit it."""
+        return self.status is RunState.APPLIED and not self.applied
+
+    @property
     def request_labels(self) -> RequestLabels:
         """The title of its request, and the effects of the two decisions."""
         if self.planned_changes is None or self.approval is None:

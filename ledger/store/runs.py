@@ -65,6 +65,7 @@ class RunFilter:
         active_since: Runs whose latest outcome was recorded at or after this time.
         active_until: Runs whose latest outcome was recorded before this time.
         status: Runs with this status, which is one of ``STORED_STATUSES``.
+        omit_empty: Leave out the applied runs that wrote nothing, unless ``text`` is a part of their ID.
     """
 
     binding_id: int | None = None
@@ -77,6 +78,7 @@ class RunFilter:
     active_since: datetime | None = None
     active_until: datetime | None = None
     status: RunStatus | None = None
+    omit_empty: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,7 +187,7 @@ class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries, FreezeQue
 
     async def search_runs(self, text: str, *, limit: int = 20) -> list[Run]:
         """Return the latest runs that match a part of an ID, a person's name, or a change number in the reason."""
-        return await self.list_runs(RunFilter(text=text), limit=limit)
+        return await self.list_runs(RunFilter(text=text, omit_empty=True), limit=limit)
 
     async def count_runs(self) -> int:
         """Return the number of runs of all bindings."""

@@ -44,6 +44,7 @@ from (
       and ($13::timestamptz is null or last_outcome_at >= $13)
       and ($14::timestamptz is null or last_outcome_at < $14)
       and ($15::text is null or status = $15)
+      and (not $16::boolean or status <> 'applied' or applied > 0 or strpos(lower(run_id), lower($11)) > 0)
     order by committed_at desc, binding_id desc, run_id desc
     limit $2
 ) r

@@ -63,6 +63,14 @@ async def test_idle_passes_grow_neither_log_nor_cache(site: Installation) -> Non
     assert last.last_success != first.last_success
 
 
+async def list_uncommitted_plans(site: Installation) -> list[str]:
+    """Return the saved plans that have operations and no run."""
+    committed = {run.run_id for run in await site.app.list_runs()}
+    files = site.app.settings.cache_dir.glob("*/*/plan/operations.jsonl")
+    run_ids = [file.parents[1].name for file in files if file.read_bytes()]
+    return [run_id for run_id in run_ids if run_id not in committed]
+
+
 @pytest.mark.slow
 async def test_delete_waits_in_one_request(site: Installation) -> None:
     await site.sync()
@@ -75,7 +83,8 @@ async def test_delete_waits_in_one_request(site: Installation) -> None:
     site.cli.sandbox.store.create("BuiltinTag", {"name": "added by hand"}, branch=site.cli.branch)
     assert (await site.sync()).waiting_run == waiting.waiting_run
     # The repeated pass leaves an uncommitted plan, which must not get around the request.
-    [copy] = await Reviews(await site.context.get_ledger(), site.app.settings).list_saved()
+    assert await Reviews(await site.context.get_ledger(), site.app.settings).list_saved() == []
+    [copy] = await list_uncommitted_plans(site)
     await site.app.commit(copy, expected_checksum=None, policy=Policy(allow_deletes=True))
     assert (await site.app.wait(copy)).duplicate_of == waiting.waiting_run
 

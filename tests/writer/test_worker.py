@@ -106,6 +106,17 @@ async def test_binding_that_hangs_does_not_hold_up_another(harness: Harness) -> 
         await wait_until_applied(harness)
 
 
+@pytest.mark.slow
+async def test_worker_does_not_announce_a_run_that_wrote_nothing(harness: Harness) -> None:
+    await harness.plan(run_id="empty")
+    await harness.plan(tag("a"), run_id="full")
+    with capture_logs() as logs:
+        async with serving(harness):
+            await until(lambda: any("run full applied" in entry["event"] for entry in logs))
+    assert (await harness.kinds("empty"))[-1] == "run.applied"
+    assert [entry for entry in logs if "run empty" in entry["event"]] == []
+
+
 @pytest.mark.rules("G4", "G11", "P142")
 @pytest.mark.slow
 async def test_worker_goes_on_after_a_failed_run_an_internal_error_and_a_lost_ledger(harness: Harness) -> None:

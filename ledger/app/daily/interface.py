@@ -68,8 +68,11 @@ class DailyBackend(Protocol):
     async def list_bindings(self) -> Sequence[BindingView]:
         """Return the status of all destinations but the dormant ones, oldest first."""
 
-    async def list_runs(self, limit: int | None) -> Sequence[Run]:
-        """Return the runs of all destinations, newest first, without the IDs of their operations."""
+    async def list_runs(self, limit: int | None, *, omit_empty: bool = False) -> Sequence[Run]:
+        """Return the runs of all destinations, newest first, without the IDs of their operations.
+
+        ``omit_empty`` leaves out the applied runs that wrote nothing.
+        """
 
     async def count_runs(self) -> int:
         """Return the number of runs of all destinations."""

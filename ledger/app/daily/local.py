@@ -91,10 +91,10 @@ class LocalDailyBackend:
 
         return await list_bindings(await self.context.get_existing_ledger())
 
-    async def list_runs(self, limit: int | None) -> Sequence[Run]:
+    async def list_runs(self, limit: int | None, *, omit_empty: bool = False) -> Sequence[Run]:
         from ledger.app.runs.execution import list_runs
 
-        return await list_runs(self.context, limit=limit)
+        return await list_runs(self.context, limit=limit, omit_empty=omit_empty)
 
     async def count_runs(self) -> int:
         ledger = await self.context.get_existing_ledger()

@@ -102,17 +102,17 @@ class RemoteDailyBackend:
     async def list_bindings(self) -> Sequence[BindingView]:
         return await self._client.get("bindings", list[BindingView], only="active")
 
-    async def list_runs(self, limit: int | None) -> Sequence[Run]:
+    async def list_runs(self, limit: int | None, *, omit_empty: bool = False) -> Sequence[Run]:
         runs: list[Run] = []
         cursor = None
         while limit is None or len(runs) < limit:
-            page_size = MAX_PAGE_SIZE if limit is None else min(limit - len(runs), MAX_PAGE_SIZE)
+            page_size = min(limit or MAX_PAGE_SIZE, MAX_PAGE_SIZE)
             page = await self._client.get("runs", RunPage, messages=True, cursor=cursor, limit=page_size)
-            runs += page.items
+            runs += [run for run in page.items if not (omit_empty and run.is_empty)]
             cursor = page.next
             if cursor is None:
                 break
-        return runs
+        return runs[:limit]
 
     async def count_runs(self) -> int:
         page = await self._client.get("runs", RunPage, count=True, limit=1)

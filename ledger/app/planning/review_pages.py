@@ -33,6 +33,8 @@ from ledger.review.changes import ChangeGroup
 from ledger.review.listing import CATEGORIES, Category, ChangeList, ObjectChange
 from ledger.store.ledger import Ledger
 from ledger.store.runs import OperationFilter
+from producers.errors import RunDirectoryError
+from producers.run_directory import read_run_record
 
 MAX_SAVED_PLANS = 200
 
@@ -140,7 +142,10 @@ class Reviews:
         )
 
     async def list_saved(self) -> list[str]:
-        """Return ``<source>/<run-id>`` for the latest saved plans that are neither empty nor committed."""
+        """Return ``<source>/<run-id>`` for the latest saved plans that a person may want to commit.
+
+        These are neither empty nor committed, and no pass has left them behind.
+        """
         run_dirs = await asyncio.to_thread(list, self._settings.cache_dir.glob("*/[0-9]*"))
         committed = await self._ledger.find_final_runs([path.name for path in run_dirs])
         uncommitted = [run_dir for run_dir in run_dirs if run_dir.name not in committed]
@@ -204,8 +209,15 @@ def _require_manifest(run_dir: Path) -> PlanManifest:
 
 def _list_latest(run_dirs: list[Path]) -> list[str]:
     newest_first = sorted(run_dirs, key=lambda run_dir: run_dir.name, reverse=True)  # A run id starts with its time.
-    with_content = (run_dir for run_dir in newest_first if _has_content(run_dir))
-    return [get_run_name(run_dir) for run_dir in islice(with_content, MAX_SAVED_PLANS)]
+    wanted = (run_dir for run_dir in newest_first if _has_content(run_dir) and not _is_left_by_pass(run_dir))
+    return [get_run_name(run_dir) for run_dir in islice(wanted, MAX_SAVED_PLANS)]
+
+
+def _is_left_by_pass(run_dir: Path) -> bool:
+    try:
+        return read_run_record(run_dir).disposable
+    except RunDirectoryError:  # Another tool may have saved the plan.
+        return False
 
 
 def _has_content(run_dir: Path) -> bool:

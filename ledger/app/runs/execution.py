@@ -20,6 +20,7 @@ from ledger.database.log import BindingRow
 from ledger.events.commit import Policy
 from ledger.events.run_state import RunState
 from ledger.lifecycle.run import Run
+from ledger.store.runs import RunFilter
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,10 +86,11 @@ async def get_run(context: Context, run: str) -> Run:
     return await load_run(context, await find_run_binding(ledger, run_id), run_id)
 
 
-async def list_runs(context: Context, *, limit: int | None = None) -> Sequence[Run]:
+async def list_runs(context: Context, *, limit: int | None = None, omit_empty: bool = False) -> Sequence[Run]:
     """Return the runs of all destinations, newest first, without the IDs of their operations."""
     ledger = await context.get_existing_ledger()
-    return [add_review_url(context.settings, run) for run in await ledger.list_runs(limit=limit)]
+    runs = await ledger.list_runs(RunFilter(omit_empty=omit_empty), limit=limit)
+    return [add_review_url(context.settings, run) for run in runs]
 
 
 def describe_missing_worker(binding: DestinationBinding) -> str:
