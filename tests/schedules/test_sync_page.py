@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator
 
 import pytest
 from pydantic import SecretStr
 
 from ledger.app.tokens import Role, create_token
+from ledger.store.syncs import SyncTarget
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.installation import NAME, Installation
-from tests.support.web.api import Served, served
+from tests.support.web.api import BASE, Served, served
 from tests.support.web.visitors import Visitor, visitor
 
 PAGE = f"/syncs/{NAME}"
@@ -30,6 +32,11 @@ async def operator(server: Served) -> AsyncIterator[Visitor]:
 
 async def read_attention(user: Visitor) -> str:
     return (await user.get("/")).text.partition('id="attention"')[2].partition("</section>")[0]
+
+
+def read_health(page: str) -> str:
+    items = page.partition('id="health"')[2].partition(">")[2].partition("</ul>")[0]
+    return " ".join(re.sub(r"<[^>]+>", " ", items).split())
 
 
 async def read_last_failure(user: Visitor) -> str:
@@ -127,3 +134,53 @@ async def test_no_pass_is_offered_during_a_freeze(site: Installation, operator: 
         page = (await operator.get(path)).text
         assert "after the freeze" in page
         assert "Sync now" not in page
+
+
+@pytest.mark.slow
+async def test_lists_omit_an_applied_run_that_wrote_nothing(site: Installation, operator: Visitor) -> None:
+    await site.sync()
+    site.write("ab")
+    await site.app.sync(site.cli.folder / "config.yml")  # Without a prune, it only records that the row is gone.
+    site.write("ab", description="new")
+    await site.app.sync(site.cli.folder / "config.yml")
+    last, empty, first = await site.app.list_runs()
+    assert empty.title == "tags: no changes"
+
+    for path in ("/", PAGE, "/runs", "/search?q=tags"):
+        page = (await operator.get(path)).text
+        assert [run.run_id in page for run in (last, empty, first)] == [True, False, True], path
+    for path in ("/runs?state=applied", f"/search?q={empty.run_id}", f"{BASE}/runs"):
+        assert empty.title in (await operator.get(path)).text, path
+
+    table = site.cli.expect(0, "runs", "--limit", "2")
+    assert [run.run_id in table for run in (last, empty, first)] == [True, False, True]
+    assert "not showing 1 applied run that wrote nothing" in table
+    assert "--limit shows more" in site.cli.expect(0, "runs", "--limit", "1")
+    assert len(site.cli.read(0, "runs")) == 3
+
+
+@pytest.mark.slow
+async def test_overview_starts_with_counts_that_a_refresh_renews(site: Installation, operator: Visitor) -> None:
+    await site.sync()
+    page = (await operator.get("/")).text
+    assert page.index('id="health"') < page.index('id="syncs"') < page.index('id="activity"')
+    assert read_health(page) == "1 of 1 syncs in sync 3 operations applied in total 0 failed in total"
+
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, branch=site.cli.branch))
+    site.write("abcd")
+    site.cli.apply(site.cli.plan())
+    fragment = await operator.get_fragment("/")
+    assert read_health(fragment.text) == "0 of 1 syncs in sync 3 operations applied in total 1 failed in total"
+
+
+@pytest.mark.slow
+async def test_only_destination_and_absent_kafka_are_not_mentioned(site: Installation, operator: Visitor) -> None:
+    run_id = (await site.sync()).last_run
+    paths = ("/", PAGE, "/runs", f"/bindings/1/runs/{run_id}", "/objects", "/search?q=a", "/conflicts")
+    mention = f'<bdi class="name">{site.cli.sandbox.url}</bdi>'
+    assert [path for path in paths if mention in (await operator.get(path)).text] == []
+    assert "Kafka" not in (await operator.get("/status")).text
+
+    ledger = await site.context.get_ledger()
+    await ledger.record_pass(SyncTarget("other", "http://other.example", "main"), is_idle=True)
+    assert [path for path in paths if mention not in (await operator.get(path)).text] == []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator
 
 import pytest
@@ -65,7 +66,7 @@ async def test_timeline_of_a_run_is_not_cut_off_on_a_phone(window: MonitoredPage
 async def test_chart_shows_a_failure_and_a_bar_leads_to_its_runs(window: MonitoredPage) -> None:
     page = window.page
     await window.open("/?period=30d")
-    async with page.expect_response(window.origin + "/"):  # The chart must outlive a refresh.
+    async with page.expect_response(window.origin + "/?period=30d"):  # The chart must outlive a refresh.
         pass
     bar = await page.evaluate(_FIND_BAR, "library, failed")
     assert bar["height"] >= 3
@@ -73,6 +74,19 @@ async def test_chart_shows_a_failure_and_a_bar_leads_to_its_runs(window: Monitor
     await page.wait_for_url("**/runs?active_since=*")
     await expect(page.get_by_role("link", name="library: 1 updated, 1 failed")).to_be_visible()
     await window.require_clean()
+
+
+async def test_menu_has_the_roles_the_theme_and_the_logout(window: MonitoredPage) -> None:
+    page, menu = window.page, window.page.locator(".menu")
+    await window.open("/runs")
+    await expect(page.get_by_role("button", name="Log out")).to_be_hidden()
+    await menu.locator("summary").press("Enter")
+    await expect(menu.locator("div")).to_have_text(re.compile(r"operator.*Theme: system\s+Log out", re.DOTALL))
+    await window.require_accessible()
+    await window.tab_to("Theme: system")
+    await page.keyboard.press("Escape")
+    await expect(menu.locator("summary")).to_be_focused()
+    await expect(page.get_by_role("button", name="Log out")).to_be_hidden()
 
 
 async def test_search_leads_to_an_object(window: MonitoredPage) -> None:

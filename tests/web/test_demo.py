@@ -1,4 +1,4 @@
-"""``make dashboard``, as a visitor with a narrow screen sees it."""
+"""``make dashboard``, as a visitor sees it."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from playwright.async_api import expect
 from examples.demo.dashboard.scenario import DISPUTED_SWITCH, EDITED_SWITCH, RETIRED_ROUTER
 from examples.demo.environment import get_ledger_directory
 from scripts.paths import ROOT
-from tests.web.browser import NARROW, TIMEOUT, MonitoredPage, chromium, open_window
+from tests.web.browser import NARROW, SCHEMES, TIMEOUT, MonitoredPage, chromium, open_window
 
 
 @contextmanager
@@ -52,6 +52,22 @@ async def sign_in(window: MonitoredPage, name: str) -> None:
     await expect(window.page.locator("#attention li")).to_have_count(3)
 
 
+async def check_first_screen(window: MonitoredPage) -> None:
+    """Check the overview on a laptop, and then on a phone, where the syncs need not fit."""
+    page = window.page
+    request = page.locator("#attention li", has_text="netbox:")
+    essentials = [page.locator("#health"), page.get_by_role("heading", name="Needs attention"), request]
+    await expect(page.locator("#health")).to_contain_text("0 of 3 syncs in sync")
+    for width, height, parts in ((1366, 768, [*essentials, page.locator("#syncs")]), (390, 664, essentials)):
+        await page.set_viewport_size({"width": width, "height": height})
+        for scheme in SCHEMES:
+            await page.emulate_media(color_scheme=scheme)
+            for part in parts:
+                await expect(part).to_be_in_viewport(ratio=1)
+            await window.require_accessible(contrast_only=scheme == "dark")
+        await window.require_no_sideways_scroll()
+
+
 async def attend_to(window: MonitoredPage, sync: str, subject: str) -> None:
     """Follow the button of a sync under "Needs attention", which must lead to a page about ``subject``."""
     await window.open("/")
@@ -79,9 +95,11 @@ async def test_visitor_decides_what_needs_attention(tmp_path: Path) -> None:
             await expect(page.locator("#attention")).to_contain_text("1 DcimDevice with 16 parts to delete")
             await attend_to(window, "netbox", RETIRED_ROUTER)
             await expect(page.locator("button[value=approve]")).to_have_count(0)
+            await page.locator(".menu summary").click()
             await page.get_by_role("button", name="Log out").click()
 
             await sign_in(window, "grace")
+            await check_first_screen(window)
             await attend_to(window, "netbox", RETIRED_ROUTER)
             await decide(window, "Delete")
             await attend_to(window, "assets", EDITED_SWITCH)

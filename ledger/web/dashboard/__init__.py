@@ -20,8 +20,9 @@ from fastapi import APIRouter, Depends
 
 from ledger.web.auth import authenticate_page
 from ledger.web.dashboard import commands, conflicts, freezes, history, home, login, objects, reviews, runs
+from ledger.web.dashboard.rendering import load_frame
 
 router = APIRouter()
 router.include_router(login.router)
 for _pages in (home, runs, reviews, commands, objects, conflicts, history, freezes):
-    router.include_router(_pages.router, dependencies=[Depends(authenticate_page), Depends(freezes.load_freezes)])
+    router.include_router(_pages.router, dependencies=[Depends(authenticate_page), Depends(load_frame)])

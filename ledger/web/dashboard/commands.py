@@ -92,7 +92,7 @@ async def commit(request: Request, service: Service, form: Annotated[CommitForm,
             request,
             "commit.html",
             title="Commit a plan",
-            current="/plans",
+            current="/runs",
             error=exc,
             entered=form.model_dump(),
         )

@@ -1,8 +1,7 @@
-"""The form that freezes and unfreezes a destination, and the banner that every page has during a freeze."""
+"""The form that freezes and unfreezes a destination."""
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Annotated, Literal
 
 from fastapi import APIRouter, Form, Request
@@ -12,12 +11,11 @@ from starlette.responses import RedirectResponse, Response
 from ledger.app.admin.freezes import freeze_destination, list_queued_runs, unfreeze_destination
 from ledger.app.destinations import Target
 from ledger.core.errors import ApplyLedgerError
-from ledger.database.errors import StoreError
 from ledger.database.log import BindingRow
 from ledger.web.auth import CAN_DECIDE, CSRF_CHECK, CurrentCaller
 from ledger.web.dashboard.commands import render_form
 from ledger.web.parameters import MAX_BIGINT, BindingId
-from ledger.web.service import Service, WebService, get_service
+from ledger.web.service import Service, WebService
 
 router = APIRouter(dependencies=[CAN_DECIDE])
 
@@ -28,12 +26,6 @@ class FreezeForm(BaseModel):
     command: Literal["freeze", "unfreeze"] = "freeze"
     reason: str = ""
     position: int | None = Field(default=None, ge=1, le=MAX_BIGINT)
-
-
-async def load_freezes(request: Request) -> None:
-    """Read the freezes for the banner."""
-    with suppress(StoreError):  # Each page deals with an outage in its own way.
-        request.state.freezes = await get_service(request).ledger.list_freezes()
 
 
 @router.get("/bindings/{binding_id}/freeze")

@@ -1,4 +1,4 @@
-"""The pages about the whole installation: the home page with its chart, the page of a sync, and the status page."""
+"""The pages about the whole installation: the overview with its chart, the page of a sync, and the system page."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ Period = Literal["24h", "7d", "30d", "all"]
 
 
 class HomeQuery(PageQuery):
-    """The period of the chart."""
+    """The period of the counts and the chart."""
 
     period: Period | None = None
 
@@ -44,10 +44,9 @@ class HomeQuery(PageQuery):
 async def show_home(
     request: Request, service: Service, caller: CurrentCaller, query: Annotated[HomeQuery, Query()]
 ) -> Response:
-    """Show what needs attention, the chart of operations, every sync and the latest runs."""
+    """Show the health of the syncs, what needs attention, every sync, the chart and the latest runs."""
     ledger = service.ledger
-    # A refresh leaves the chart as it is.
-    activity = None if is_refresh(request) else await load_activity(ledger, query.period, datetime.now(UTC))
+    activity = await load_activity(ledger, query.period, datetime.now(UTC))
     syncs = await service.list_syncs(caller)
     return render(
         request,
@@ -56,10 +55,12 @@ async def show_home(
         title="Overview",
         current="/",
         activity=activity,
+        has_chart=activity is not None and not is_refresh(request),  # A refresh leaves the chart as it is.
+        period=query.period,
         syncs=syncs,
         attention=list_attention(syncs, datetime.now(UTC)),
         bindings=await list_bindings(ledger),
-        runs=await ledger.list_runs(limit=LATEST_RUNS),
+        runs=await ledger.list_runs(RunFilter(omit_empty=True), limit=LATEST_RUNS),
     )
 
 
@@ -74,7 +75,7 @@ class SyncDetails(NamedTuple):
 async def _load_details(ledger: Ledger, sync: SyncStatus) -> SyncDetails:
     latest_runs = []
     if sync.binding_id is not None:
-        own_runs = RunFilter(binding_id=sync.binding_id, source=sync.source)
+        own_runs = RunFilter(binding_id=sync.binding_id, source=sync.source, omit_empty=True)
         latest_runs = await ledger.list_runs(own_runs, limit=LATEST_RUNS)
     return SyncDetails(sync, latest_runs, await ledger.find_last_failure(sync))
 
@@ -140,11 +141,12 @@ async def _render_status(request: Request, service: WebService, reports: dict[in
     return render(
         request,
         "status.html",
-        title="Status",
+        title="System",
         current="/status",
         bindings=bindings,
         commands={binding.id: await ledger.list_open_commands(binding.id) for binding in bindings},
         workers=await ledger.list_live_workers(),
+        has_kafka=bool(service.settings.kafka.brokers or refused_messages),  # Only the workers may know the brokers.
         refused_messages=refused_messages,
         reports=reports,
     )
@@ -283,6 +285,10 @@ class Activity:
             for source, counts in bar.sources.items():
                 totals[source].update(counts)
         return dict(sorted(totals.items()))
+
+    def sum_all(self) -> Counts:
+        """Return the totals of the period over all sources."""
+        return sum(self.sum_by_source().values(), Counter())
 
     def to_chart(self) -> dict[str, Any]:
         """Return the JSON document that ``static/chart.js`` draws."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Annotated, Any, Literal, NamedTuple
@@ -21,6 +22,7 @@ from ledger.audit.changes import label_equal_values
 from ledger.audit.claims import label_claim
 from ledger.core.errors import format_sentence
 from ledger.core.text import escape_text, format_duration, shorten_text
+from ledger.database.errors import StoreError
 from ledger.events.catalog import strip_doubt
 from ledger.lifecycle.freezes import Freeze
 from ledger.lifecycle.proposals import BRANCH_PREFIX
@@ -33,6 +35,7 @@ from ledger.plan.masking import mask_result
 from ledger.plan.model import get_node_id
 from ledger.review.changes import format_diff
 from ledger.web.problems import ProblemDetails
+from ledger.web.service import get_service
 
 MAX_URL_LENGTH = 2048
 """Maximum length of the URL to return to after logging in."""
@@ -73,6 +76,11 @@ class Frame:
     accepts_commands: bool
     now: datetime
     freezes: Sequence[Freeze] = ()
+    only_destination: tuple[str, str] | None = None
+
+    def needs_destination(self, item: Any) -> bool:
+        """Return whether to name the destination of anything with a ``url`` and a ``branch``: not if it is alone."""
+        return (item.url, item.branch) != self.only_destination
 
     def can_freeze(self, branch: str) -> bool:
         """Return whether the user may freeze and unfreeze a branch. That of a proposal follows the default branch."""
@@ -95,6 +103,14 @@ class Frame:
     def can_read_events(self) -> bool:
         """Whether the user may read events and the history of objects."""
         return self.caller is not None and self.caller.can_read_events
+
+
+async def load_frame(request: Request) -> None:
+    """Read what the :class:`Frame` of every page needs from the ledger."""
+    ledger = get_service(request).ledger
+    with suppress(StoreError):  # Each page deals with an outage in its own way.
+        request.state.freezes = await ledger.list_freezes()
+        request.state.only_destination = await ledger.find_only_destination()
 
 
 def render(
@@ -129,6 +145,7 @@ def render(
         accepts_commands=request.app.state.service.commands is not None,
         now=datetime.now(UTC),
         freezes=getattr(request.state, "freezes", ()),
+        only_destination=getattr(request.state, "only_destination", None),
     )
     html = ENVIRONMENT.get_template(template).render(frame=frame, **mask_result(values))
     if template == fragment and status == 200:  # A page that refreshes itself must also notice a freeze.

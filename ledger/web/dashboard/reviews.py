@@ -142,7 +142,7 @@ def _list_offered_decisions(run: Run, caller: Caller) -> list[str]:
 async def list_plans(request: Request, service: Service) -> Response:
     """Show the saved plans that are not committed."""
     plans = await service.reviews.list_saved()
-    return render(request, "plans.html", title="Saved plans", current="/plans", plans=plans)
+    return render(request, "plans.html", title="Saved plans", current="/runs", plans=plans)
 
 
 @router.get("/plans/{source}/{run_id}")
@@ -156,7 +156,7 @@ async def show_plan(request: Request, service: Service, source: SyncName, run_id
         request,
         "review.html",
         title=f"Review {run_id}",
-        current="/plans",
+        current="/runs",
         error=None,
         entered=CommitForm(run=f"{source}/{run_id}", expected_checksum=review.plan_checksum).model_dump(),
         review=review,

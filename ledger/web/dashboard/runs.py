@@ -56,9 +56,9 @@ class RunsPageQuery(RunQuery):
     cursor: Cursor = None
 
     def to_filter(self) -> RunFilter:
-        """Return the equivalent filter of the ledger."""
+        """Return the equivalent filter of the ledger. Only the state "applied" selects the runs that wrote nothing."""
         same_names = self.model_dump(include={"source", "since", "until", "active_since", "active_until", "text"})
-        return RunFilter(binding_id=self.binding, status=self.state, **same_names)
+        return RunFilter(binding_id=self.binding, status=self.state, omit_empty=self.state is None, **same_names)
 
 
 class OperationsPageQuery(PageQuery):

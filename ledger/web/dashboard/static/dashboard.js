@@ -30,6 +30,18 @@
     }
   };
 
+  // Close the user's menu on Escape, and on a click outside it.
+  document.addEventListener("click", (event) => {
+    const menu = document.querySelector(".menu[open]");
+    if (menu && !menu.contains(event.target)) menu.open = false;
+  });
+  document.addEventListener("keydown", (event) => {
+    const menu = document.querySelector(".menu[open]");
+    if (menu === null || event.key !== "Escape") return;
+    menu.open = false;
+    menu.querySelector("summary").focus();
+  });
+
   // Keep relative times such as "3 min ago" current.
   const UNITS = [[86400, "d"], [3600, "h"], [60, "min"], [1, "s"]];
   const formatAge = (seconds) => {
