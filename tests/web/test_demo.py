@@ -55,7 +55,7 @@ async def sign_in(window: MonitoredPage, name: str) -> None:
 async def check_first_screen(window: MonitoredPage) -> None:
     """Check the overview on a laptop, and then on a phone, where the syncs need not fit."""
     page = window.page
-    request = page.locator("#attention li", has_text="netbox:")
+    request = page.locator("#attention li", has_text=RETIRED_ROUTER)
     essentials = [page.locator("#health"), page.get_by_role("heading", name="Needs attention"), request]
     await expect(page.locator("#health")).to_contain_text("0 of 3 syncs in sync")
     for width, height, parts in ((1366, 768, [*essentials, page.locator("#syncs")]), (390, 664, essentials)):
