@@ -10,7 +10,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeGuard
+from typing import Any, NamedTuple, TypeGuard
 
 from ledger.core.diffs import list_excerpts
 from ledger.core.schema import DestinationSchema
@@ -228,7 +228,10 @@ def format_values(kind: str, field: str, values: Sequence[Any], *, secrets: Secr
     """
     texts = [format_field(kind, field, value, secrets=secrets) for value in values]
     if len(values) == 2 and SENSITIVE not in texts and any(map(is_truncated, values)):
-        return list(format_pair(*(mask_value(field, value, kind=kind, secrets=secrets) for value in values)))
+        old, new = (mask_json(mask_value(field, value, kind=kind, secrets=secrets)) for value in values)
+        if old.value == new.value and old.secrets != new.secrets:
+            return [SENSITIVE, SENSITIVE]
+        return list(format_pair(old.value, new.value))
     if len(set(texts)) == len(texts):
         return texts
     masked = [mask_value(field, value, kind=kind, secrets=secrets) for value in values]
@@ -277,6 +280,34 @@ def _mask_peers(value: Any, secrets: SecretFields) -> Any:
 def mask_fields(values: Mapping[str, Any], *, kind: str = "", secrets: SecretFields | None = None) -> dict[str, Any]:
     """Return values by field name, with secrets masked."""
     return {name: mask_value(name, value, kind=kind, secrets=secrets) for name, value in values.items()}
+
+
+class MaskedJson(NamedTuple):
+    """A JSON value without its secrets, and those secrets in the order of their keys."""
+
+    value: Any
+    secrets: list[Any]
+
+
+def mask_json(value: Any) -> MaskedJson:
+    """Mask what a JSON value has under keys that are named like a secret, at any depth. Texts are not searched."""
+    secrets = []
+
+    def mask(item: Any) -> Any:
+        if isinstance(item, list):
+            return list(map(mask, item))
+        if not isinstance(item, Mapping) or is_reference(item):
+            return item
+        masked = {}
+        for key in sorted(item):
+            if looks_secret(key, item[key]):
+                secrets.append(item[key])
+                masked[key] = SENSITIVE
+            else:
+                masked[key] = mask(item[key])
+        return masked
+
+    return MaskedJson(mask(value), secrets)
 
 
 def _quote(name: str) -> str:

@@ -26,6 +26,7 @@ from ledger.plan.describe import (
     has_peers,
     is_reference,
     is_truncated,
+    mask_json,
     mask_value,
 )
 from ledger.plan.model import NODE_ID, PlannedOperation, get_step_values
@@ -179,7 +180,8 @@ def split_numbers(name: str) -> list[str | int]:
 def format_diff(old: Any, new: Any) -> tuple[str, ...]:
     """Return the escaped lines that show each change of a long value. Values that fit on one line have none.
 
-    A text of several lines is compared line by line, and any other value as JSON. The caller masks secrets first.
+    A text of several lines is compared line by line, and any other value as JSON, with its secret keys masked. The
+    caller masks a secret field first.
     """
     if not _is_long(old) and not _is_long(new):
         return ()
@@ -192,7 +194,7 @@ def format_diff(old: Any, new: Any) -> tuple[str, ...]:
         if len(lines) > MAX_EXCERPT_LINES:  # Equal lines must not take the place of changes.
             lines = _diff_lines(old, new, context=0)
     else:
-        lines = _diff_words(format_value(old, limit=None), format_value(new, limit=None))
+        lines = _diff_json(old, new)
     return _limit_lines(lines)
 
 
@@ -231,6 +233,14 @@ def _diff_lines(old_text: str, new_text: str, *, context: int) -> list[str]:
     return lines
 
 
+def _diff_json(old: Any, new: Any) -> list[str]:
+    before, after = mask_json(old), mask_json(new)
+    lines = _diff_words(format_value(before.value, limit=None), format_value(after.value, limit=None))
+    if before.secrets != after.secrets:
+        lines.insert(0, f"~ {SENSITIVE}: the masked values differ")
+    return lines
+
+
 def _diff_words(old: str, new: str) -> list[str]:
     lines = []
     for removed, added in list_excerpts(old, new):
@@ -240,7 +250,7 @@ def _diff_words(old: str, new: str) -> list[str]:
 
 def _split_lines(value: Any) -> list[str]:
     # Carriage returns are data, so they are escaped rather than treated as line endings.
-    return value.split("\n") if isinstance(value, str) else [format_value(value, limit=None)]
+    return value.split("\n") if isinstance(value, str) else [format_value(mask_json(value).value, limit=None)]
 
 
 def _sign_lines(sign: str, lines: Iterable[str]) -> list[str]:

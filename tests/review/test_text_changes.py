@@ -81,6 +81,28 @@ def test_change_in_a_long_secret_stays_masked() -> None:
     assert format_values("B", "private_key", values) == ["(sensitive)"] * 2
 
 
+@pytest.mark.rules("G12")
+@pytest.mark.parametrize("change", ["beside the secret", "of the secret", "from null", "to null"])
+def test_excerpt_masks_a_secret_key_in_a_long_json_value(tmp_path: Path, change: str) -> None:
+    def build(password: str, server: str) -> dict[str, Any]:
+        return {"acl": list(range(100)), "tacacs": [{"password": password, "server": server}]}
+
+    context = build("hunter2", "10.0.0.14")
+    old, new = {
+        "beside the secret": (context, build("hunter2", "10.0.0.166")),
+        "of the secret": (context, build("hunter3", "10.0.0.14")),
+        "from null": (None, context),
+        "to null": (context, None),
+    }[change]
+    changed = [line("update", "B", {"name": "b"}, differences={"context": Difference(observed=old, desired=new)})]
+    operations = [update("B", {"name": "b"}, {"context": new}), create("B", {"name": "c"}, {"context": context})]
+    plan = save_plan(tmp_path / "a", operations, [*changed, line("create", "B", {"name": "c"})])
+    review = render_text(plan, detail=True, width=2_000)
+    assert "hunter" not in review + " ".join(format_values("B", "context", [old, new]))
+    assert ("10.0.0.166" in review) is (change == "beside the secret")
+    assert ("the masked values differ" in review) is (change == "of the secret")
+
+
 class TestHostileText:
     def test_control_characters_are_escaped(self, tmp_path: Path) -> None:
         hostile = "\x1b[2J\u202e\u200b\u2028\x85[bold]x[/bold]\r"
