@@ -11,7 +11,7 @@ from pathlib import Path
 from playwright.async_api import Page
 
 from examples.demo.dashboard.__main__ import choose_port, start_dashboard
-from examples.demo.dashboard.scenario import DISPUTED_SWITCH
+from examples.demo.dashboard.scenario import DISPUTED_SWITCH, RETIRED_ROUTER
 from examples.demo.environment import Sandbox, create_parser, lock_state, start_installation
 from scripts.paths import ROOT
 from tests.web.browser import chromium, open_window
@@ -33,13 +33,13 @@ async def take_pictures(sandbox: Sandbox, state: Path) -> None:
         open_window(browser, dashboard.url) as window,
     ):
         page = window.page
-        await page.set_viewport_size({"width": 1440, "height": 900})  # The header then fits on one line.
+        await page.set_viewport_size({"width": 1366, "height": 768})
         await window.open("/login/oidc")
         await page.get_by_role("button", name="Sign in as grace").click()
         await save_page(page, "dashboard.png", heading="Overview")
 
         await page.locator("#attention li", has_text="netbox").get_by_role("link", name="Review").click()
-        await save_page(page, "review.png", heading="Review")
+        await save_page(page, "review.png", heading=RETIRED_ROUTER)
 
         await window.open("/conflicts")
         await page.get_by_role("link", name=DISPUTED_SWITCH).first.click()
