@@ -67,13 +67,13 @@ def test_diff_from_plan_shows_a_plan_and_writes_nothing(cli: CommandLine) -> Non
 @pytest.mark.slow
 def test_apply_by_name_finds_a_moved_configuration_or_says_that_there_is_none(cli: CommandLine) -> None:
     apply = ("apply", "--name", "tags", "--run-id", cli.plan()["run_id"])
-    (cli.folder / "config.yml").rename(cli.folder / "hidden.yml")
+    (cli.folder / "config.yml").rename(cli.folder / "hidden.txt")
     for command in (apply, ("diff", "--name", "tags")):
         message = cli.expect(64, *command)
-        assert "named 'tags'" in message
+        assert "no sync tags" in message
         assert "--config-file" in message
     (cli.folder / "moved").mkdir()
-    (cli.folder / "hidden.yml").rename(cli.folder / "moved/config.yml")
+    (cli.folder / "hidden.txt").rename(cli.folder / "moved/config.yml")
     cli.expect(0, *apply)
 
 
