@@ -74,7 +74,14 @@ async def test_runs_are_filtered_and_searched(ledger: Ledger) -> None:
     ]
     for filters, expected in cases:
         assert [run.run_id for run in await ledger.list_runs(filters)] == expected
-    assert [len(await ledger.search_runs(text)) for text in ("SOMEBODY", "n-emp", "%")] == [4, 1, 0]
+
+    searches = [
+        ("SOMEBODY", {"run-applied", "run-refused", "run-rejected"}),
+        ("n-emp", {"run-empty"}),  # Only its ID finds an applied run that wrote nothing.
+        ("%", set()),
+    ]
+    for text, run_ids in searches:
+        assert {run.run_id for run in await ledger.search_runs(text)} == run_ids
 
 
 async def test_status_of_each_source_comes_from_its_own_runs(ledger: Ledger) -> None:
