@@ -72,7 +72,7 @@ async def test_every_codec_is_read_and_no_bomb_stops_the_intake(topic: Topic, in
 async def test_fetched_messages_are_read_again_after_a_ledger_outage(
     topic: Topic, intake: Intake, ledger: Ledger, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def fail(*_arguments: object) -> None:
+    async def fail(*_arguments: object, **_options: object) -> None:
         raise LedgerUnavailableError("The database is down.", next_action="wait")
 
     await topic.put(COMMITS[:1])

@@ -35,8 +35,8 @@ async def test_page_offers_its_selection_as_csv_and_as_a_report(site: Served) ->
     for text in (page, report.text):
         assert ("bob (unverified)" in text, "first import" in text) == (True, False)
         assert "(unchecked)" in text  # The run was resumed without a freshness check.
-    assert "from 2000-01-01 00:00:00 to" in report.text
-    assert "does not cover the rest of the requested period, up to 2999-01-01 23:59:59" in report.text
+    assert "from <time>2000-01-01 00:00:00</time> to" in report.text
+    assert "does not cover the rest of the requested period, up to <time>2999-01-01 23:59:59</time>" in report.text
     assert report.headers["content-disposition"] == 'attachment; filename="history.html"'
     assert [row["committer"] for row in csv.DictReader(table.text.splitlines())] == ["bob"] * 6
 
