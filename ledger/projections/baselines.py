@@ -54,9 +54,10 @@ async def read_node_writes(tx: Transaction, run_id: str, run: RunProgress) -> di
     writes: dict[str, NodeWrites] = defaultdict(NodeWrites)
     relinked = set()
     for node_ids in split_batches(sorted(run.just_written_kinds)):
-        for record in await tx.session.fetch_all(
-            "fold_read_baseline_writes", tx.binding_id, node_ids, run_id, run.is_revert, run.is_held
-        ):
+        records = await tx.session.fetch_all(
+            "fold_read_baseline_writes", tx.binding_id, node_ids, run_id, run.is_revert
+        )
+        for record in records:
             row = FieldWriteRow(**record)
             writes[row.node_id].rows.append(row)
             if row.peer_ids is not None:
@@ -166,15 +167,15 @@ def _record_other_ends(
 def record_unclaimed_links(owned: ObjectOwnership, writes: NodeWrites, run: RunProgress, ends: LinkEnds) -> None:
     """Give a baseline to the single end of a link that the run has written from the other end, but does not claim.
 
-    If a new port has arrived before its cable, only the pass after the cable's run claims the link (ADR 0100). Without
-    a baseline, it would count as a manual edit until then, and block the cable's delete.
+    A port claims its cable only in a later run if it has arrived before that cable (ADR 0100), or if its own update is
+    held. Without this baseline, the link would count as a manual edit until then, and block the cable's delete.
     """
     if run.is_revert or run.source not in owned.claimants:
         return
     baseline = owned.get_baseline()
     for row in writes.listed_in:
         name = ends.get_reverse_fields(run.just_written_kinds[row.node_id], row.field).get(owned.kind)
-        if name is not None and ends.is_single(owned.kind, name) and name not in baseline.links:
+        if name is not None and ends.is_single(owned.kind, name):
             baseline.links[name] = row.node_id
             owned.set_baseline(baseline)
 

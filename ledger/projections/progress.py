@@ -82,7 +82,6 @@ class RunProgress:
         just_applied: The node id that each operation of this attempt wrote, by operation id.
         peer_ids: The ``peer_ids`` in the outcomes of those operations, by operation id. Empty if the plan has claims.
         adopted_node_ids: The nodes that a check has found for a create, but that somebody else may have made.
-        is_held: Whether the planner has held the plan for a decision. The rest of its pass went into another plan.
     """
 
     source: str
@@ -94,7 +93,6 @@ class RunProgress:
     peer_ids: Mapping[str, Mapping[str, list[str]]] = field(default_factory=dict)
     adopted_node_ids: frozenset[str] = frozenset()
     is_revert: bool = False
-    is_held: bool = False
 
     def get(self, target: str) -> TargetProgress:
         """Return the progress of any object, even if the plan has no operation on it."""
@@ -173,7 +171,6 @@ async def read_progress(tx: Transaction, log_binding_id: int, run_id: str, posit
         checksum=artifact.checksum,
         has_claims=has_claims,
         is_revert=manifest.get("reverts") is not None,
-        is_held=bool(manifest.get("holds")),
         is_first_attempt=position == ends[0],
         targets=await _read_targets(tx, artifact.checksum, applied, just_applied),
         just_applied=just_applied,

@@ -132,7 +132,7 @@ cross join lateral (
 -- name: fold_read_baseline_writes
 -- The last confirmed write to each field of the nodes $2, if run $3 made it. That of a create is left out if the
 -- claims imply it, which spares a first load nearly all of its rows. Those of a revert ($4) imply nothing.
--- The claims of a held plan ($5) lack its links to the new objects of the same pass, so its lists are not implied.
+-- A list can also be implied by the claims of its members. Those are missing if another plan of the pass has them.
 select w.*
 from unnest($2::text[]) as wanted (node_id)
 left join lateral (
@@ -147,7 +147,14 @@ cross join lateral (
 where w.run_id = $3
   and ($4 or w.action = 'update' or o.has_overrides
        or not (o.owners ->> w.field is not distinct from w.source
-               or not $5 and w.peer_ids is not null and jsonb_typeof(w.new) = 'array'));
+               or w.peer_ids is not null and jsonb_typeof(w.new) = 'array' and not exists (
+                   select from unnest(w.peer_ids) as member (node_id)
+                   left join lateral (
+                       select peer_ids from ledger.ownership
+                       where binding_id = $1 and node_id = member.node_id and to_position is null limit 1
+                   ) m on true
+                   where m.peer_ids is null or w.node_id <> all(m.peer_ids)
+               )));
 
 -- name: fold_read_links
 -- The last confirmed writes that link to one of the nodes $2.

@@ -23,6 +23,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import cache
+from itertools import product
 from pathlib import Path
 from unittest import mock
 
@@ -33,6 +34,7 @@ from tests.fuzz.checks import Allowance, Checks, Failure
 from tests.fuzz.installation import Installation, run_installation
 from tests.fuzz.steps import (
     EXEMPT_CABLES,
+    MORE_SITES,
     SITES_PER_SEED,
     Step,
     count_sites,
@@ -82,8 +84,8 @@ class Campaign(ExitStack):
     async def shrink(self, steps: Sequence[Step], failure: Failure) -> list[Step] | None:
         """Return the steps of one site that the failure needs, or None if no site fails in that way alone."""
         sites = range(count_sites(steps)) if failure.site is None else [failure.site]
-        for site in sites:
-            needed = select_site(steps, site)
+        for site, padding in product(sites, ([], [MORE_SITES])):
+            needed = [*padding, *select_site(steps, site)]
             if not await self._fails(needed, failure.check):
                 continue
             for index in reversed(range(len(needed))):

@@ -16,6 +16,8 @@ A step is a word and its arguments. Semicolons separate the steps::
     A person freezes the destination, or ends that.
 ``exempt_cables``
     For the whole history, deleting a cable needs no approval.
+``more_sites 2000``
+    The sources have all sites up to that of this id. With only one, the delete of two cables is a mass delete.
 
 A step with row ids belongs to one site. All sites share the others.
 """
@@ -94,6 +96,7 @@ class Step(NamedTuple):
 
 
 EXEMPT_CABLES = Step("exempt_cables")
+MORE_SITES = Step("more_sites", (2 * IDS_PER_SITE,))
 
 
 def format_steps(steps: Sequence[Step]) -> str:

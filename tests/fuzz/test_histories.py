@@ -40,6 +40,14 @@ async def test_switch_takes_a_name_that_another_source_gave_up_and_is_cabled_in_
     assert result.failures == []
 
 
+@pytest.mark.slow
+async def test_port_is_patched_twice_while_its_update_waits_for_the_delete_of_a_vlan(campaign: Campaign) -> None:
+    steps = "exempt_cables; delete 100 91; recable 110 82 13; pass east; recable 210 110 23; pass east"
+    result = await campaign.run(parse_steps(steps))
+    assert result.failures == []
+    assert result.allowances[Allowance.EXEMPT_CABLE] == 2
+
+
 async def test_failure_is_shrunk_to_the_steps_of_one_site_that_it_needs(campaign: Campaign) -> None:
     failure = Failure("a pass completes", "", site=None)
     needed = parse_steps("delete 110 10; pass east")

@@ -81,8 +81,8 @@ class Trial:
                 await self._unfreeze()
             case "lose_response" | "lose_request":
                 self._lose_answer(step.ids[0], is_written=step.action == "lose_response")
-            case "exempt_cables":
-                pass  # The installation was opened with that setting.
+            case "exempt_cables" | "more_sites":
+                pass  # The installation was opened that way.
             case edit:
                 assert step.site is not None, f"The step '{step}' is unknown."
                 self._inventories[step.site] = self._inventories[step.site].edit(edit, *step.ids)
