@@ -661,7 +661,7 @@ class ObjectOwnership(BaseModel):
         """Drop every claim on a link to one of the deleted nodes."""
         baseline = self.get_baseline()
         baseline.unlink(removed)
-        self.claims = {source: _remove_peers(claim, removed) for source, claim in self.claims.items()}
+        self.claims = {source: remove_peers(claim, removed) for source, claim in self.claims.items()}
         for field, owner in list(self.owners.items()):
             if self.claims[owner].get(field) is None:
                 self._hand_over(field, self.claims[owner], precedence)
@@ -766,7 +766,8 @@ def find_link_protector(source: str, ends: Sequence[tuple[ObjectOwnership | None
     return min(suppliers, default=None)
 
 
-def _remove_peers(claim: Claim, removed: Collection[str]) -> Claim:
+def remove_peers(claim: Claim, removed: Collection[str]) -> Claim:
+    """Return a claim without its links to some deleted nodes."""
     links = {field: peer for field, peer in claim.links.items() if peer not in removed}
     peers = {}
     for field, node_ids in claim.peers.items():

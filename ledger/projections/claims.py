@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass
 from itertools import chain
 
@@ -26,7 +26,7 @@ from ledger.events.catalog import (
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.link_ends import LinkEnds
-from ledger.ownership.rules import ObjectOwnership
+from ledger.ownership.rules import ObjectOwnership, remove_peers
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.kinds import KindRenames
 from ledger.plan.model import PlannedOperation
@@ -44,7 +44,7 @@ from ledger.projections.ownership_table import (
 )
 from ledger.projections.page import Transaction
 from ledger.projections.plan_lines import iter_claim_changes, iter_operations, split_batches
-from ledger.projections.progress import RunProgress, build_claim, is_due, read_progress, resolve_peers
+from ledger.projections.progress import RunProgress, build_claim, is_due, is_operation_id, read_progress, resolve_peers
 
 OWNERSHIP_KINDS = RUN_END_KINDS | {
     EventKind.WRITE_OBSERVED,
@@ -223,7 +223,8 @@ class _RunEnd:
             if self._merge is not None:
                 await self._merge_claims(self._merge, batch, due)
             else:
-                await asyncio.to_thread(self._apply_claims, batch, due)
+                deleted_peers = await self._find_deleted_peers(due.values())
+                await asyncio.to_thread(self._apply_claims, batch, due, deleted_peers)
             await self._restore_enrichments(batch, recreated)
             for node_id, name in names.items():
                 if batch.index.find_last_holder(name) != node_id:
@@ -252,10 +253,27 @@ class _RunEnd:
             if node_id in batch.objects and former_id in deleted:
                 batch.objects[node_id].restore_enrichments(deleted[former_id])
 
-    def _apply_claims(self, batch: OwnershipBatch, due: Mapping[str, ClaimChange]) -> None:
+    async def _find_deleted_peers(self, changes: Iterable[ClaimChange]) -> set[str]:
+        """Return the claimed peers that were deleted while the run waited, such as the cable of a port."""
+        peers = set()
+        for change in changes:
+            if change.claim is not None:
+                peers.update(change.claim.list_peers())
+        node_ids = [peer for peer in peers if not is_operation_id(peer)]
+        if not node_ids:
+            return set()
+        tx = self._tx
+        rows = await tx.session.fetch_all(
+            "fold_deleted_since_commit", tx.binding_id, self._run_id, self._position, node_ids
+        )
+        return {row["node_id"] for row in rows}
+
+    def _apply_claims(self, batch: OwnershipBatch, due: Mapping[str, ClaimChange], deleted_peers: Set[str]) -> None:
         for node_id, change in due.items():
             owned = self._get_or_add_object(batch, node_id, change.kind)
             claim, forced = build_claim(self._run, change, previous=owned.claims.get(self._run.source, Claim()))
+            if claim is not None and deleted_peers:
+                claim = remove_peers(claim, deleted_peers)
             self._set_claim(node_id, owned, change, claim, forced)
 
     async def _merge_claims(self, merge: MergeReplay, batch: OwnershipBatch, due: Mapping[str, ClaimChange]) -> None:

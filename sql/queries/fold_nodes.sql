@@ -80,6 +80,12 @@ on conflict do nothing;
 -- name: fold_run_start
 select min(position) from ledger.event where binding_id = $1 and run_id = $2 and kind = 'run.started';
 
+-- name: fold_deleted_since_commit
+-- Those of the nodes $4 that were deleted after the commit of run $2, and before position $3.
+select node_id from ledger.node
+where binding_id = $1 and node_id = any($4::text[]) and deleted_position < $3
+  and deleted_position > (select min(position) from ledger.event where binding_id = $1 and run_id = $2);
+
 -- name: fold_read_freshness
 -- The result of the freshness check with which run $2 last started or resumed before position $3.
 select body::json #>> '{freshness,result}' from ledger.event

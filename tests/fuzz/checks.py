@@ -31,7 +31,6 @@ class Allowance(Enum):
         "A dropped object loses a link or an exempt cable before its delete is approved. A new row has the name of"
         " its switch, and so describes the same node."
     )
-    LOST_ANSWER = "A write has an unknown outcome. The history has lost its request or its response."
     DOUBTED_IDS = (
         "The person does not reject a request that doubts the row ids. They are right, and a rejection would say"
         " otherwise."
@@ -185,13 +184,10 @@ class Checks:
             if first_ids.get(node.row_id, node_id) != node_id:
                 self.fail("a row keeps its node", "it has another node than at the start", node.row_id)
 
-    def check_runs(self, runs: Iterable[Run], lost_answers: int) -> None:
+    def check_runs(self, runs: Iterable[Run]) -> None:
         for run in runs:
-            if run.failed or run.unknown > lost_answers:
+            if run.failed or run.unknown:  # The writer repeats a write whose answer was lost.
                 self.fail("no write fails", f"a run is {run.state}: {run.message}")
-                continue
-            lost_answers -= run.unknown
-            self.allowances[Allowance.LOST_ANSWER] += run.unknown
 
     def check_replay(self, states: Mapping[str, Mapping[str, Any]], nodes: Nodes) -> None:
         """Compare the records of ``replay --state``, by node id, with Infrahub."""

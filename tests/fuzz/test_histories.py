@@ -48,6 +48,13 @@ async def test_port_is_patched_twice_while_its_update_waits_for_the_delete_of_a_
     assert result.allowances[Allowance.EXEMPT_CABLE] == 2
 
 
+@pytest.mark.slow
+async def test_approval_does_not_claim_a_cable_that_was_deleted_while_it_waited(campaign: Campaign) -> None:
+    result = await campaign.run(parse_steps("exempt_cables; delete 100 91; pass east; delete 200 81; pass east"))
+    assert result.failures == []
+    assert result.allowances[Allowance.EXEMPT_CABLE] == 1
+
+
 async def test_failure_is_shrunk_to_the_steps_of_one_site_that_it_needs(campaign: Campaign) -> None:
     failure = Failure("a pass completes", "", site=None)
     needed = parse_steps("delete 110 10; pass east")

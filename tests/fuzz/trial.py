@@ -197,9 +197,8 @@ class Trial:
             self._checks.fail("a further pass writes nothing", entry)
 
     async def _check_ledger(self) -> None:
-        lost_answers = sum(fault.fired for fault in self._faults)
-        self.situations["lost answer"] += lost_answers
-        self._checks.check_runs(await self._app.list_runs(limit=1000), lost_answers)
+        self.situations["lost answer"] += sum(fault.fired for fault in self._faults)
+        self._checks.check_runs(await self._app.list_runs(limit=1000))
         states = {item.state.node.key: item.to_dict() async for item in history.state(self._context, branch="main")}
         self._checks.check_replay(states, self._installation.read_nodes())
         for drift in await self._app.drift():
