@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field
+from itertools import combinations
 from typing import Any
 
 EAST, WEST = SOURCES = ("east", "west")
@@ -82,6 +83,7 @@ class Inventory:
     def __init__(self, site: int) -> None:
         self.rows: dict[int, Row] = {}
         self._used_names: dict[str, set[str]] = {}  # The sources that have had a switch with each name, oldest first.
+        self._names_by_switch: dict[int, set[str]] = {}  # Its present and former names.
         self._add_east(site * IDS_PER_SITE)
         self._add_west(site * IDS_PER_SITE)
         self._remember_names()
@@ -297,6 +299,7 @@ class Inventory:
     def _remember_names(self) -> None:
         for device in self.select(DEVICE):
             self._used_names.setdefault(self[device]["name"], set()).add(self.rows[device].source)
+            self._names_by_switch.setdefault(device, set()).add(self[device]["name"])
 
     def _validate(self) -> None:
         keys, cabled_ports = [], []
@@ -316,6 +319,18 @@ class Inventory:
                 raise InvalidEditError
         if len(set(keys)) < len(keys) or len(set(cabled_ports)) < len(cabled_ports):
             raise InvalidEditError
+        if self._has_swap_between_sources():  # Each would wait for the other. That is a known limit.
+            raise InvalidEditError
+
+    def _has_swap_between_sources(self) -> bool:
+        for one, other in combinations(self.select(DEVICE), 2):
+            if self.rows[one].source == self.rows[other].source:
+                continue
+            has_taken_name = self[one]["name"] in self._names_by_switch[other]
+            has_given_name = self[other]["name"] in self._names_by_switch[one]
+            if has_taken_name and has_given_name:
+                return True
+        return False
 
 
 def export_rows(inventories: Iterable[Inventory]) -> dict[int, Row]:
