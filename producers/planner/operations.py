@@ -7,14 +7,15 @@ the site by its identity. Every operation starts in tier 0, and ``graph`` gives 
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from ledger.core.schema import DestinationSchema
 from ledger.plan.canonical import canonical_operation_id
+from ledger.plan.ids import TargetId
 from ledger.plan.model import DECODED, PlannedOperation, RelationshipReference
 from producers.planner.extract.records import NodeRecord
-from producers.planner.model import DesiredObject
+from producers.planner.model import DesiredObject, Need
 
 
 def build_operation(
@@ -79,3 +80,12 @@ def build_recorded_delete(node: NodeRecord) -> PlannedOperation:
     identity = node.identity or {}
     operation_id = canonical_operation_id("delete", node.kind, identity)
     return PlannedOperation(operation_id=operation_id, action="delete", kind=node.kind, identity=identity, tier=0)
+
+
+def list_operation_needs(operations: Iterable[PlannedOperation], awaited: Mapping[str, Iterable[str]]) -> list[Need]:
+    """Return the needs that follow from an order. ``awaited`` has what the ``operations`` wait for, by their ids."""
+    targets: dict[str, TargetId] = {operation.operation_id: operation.target for operation in operations}
+    needs = []
+    for operation_id, earlier_ids in awaited.items():
+        needs += [Need(targets[operation_id], targets[earlier]) for earlier in earlier_ids if earlier in targets]
+    return needs

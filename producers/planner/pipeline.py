@@ -260,7 +260,8 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
         if reduced is not None:
             source_matches = reduced
             continue
-        unlinks = find_unlinks(context, diff.matches, ordered, problems)  # What only follows from a delete?
+        # What only follows from a delete?
+        unlinks = find_unlinks(context, diff.matches, ordered.drafts, ordered.delete_plan, problems)
         if not unlinks.skipped:
             break
         source_matches = skip_unlinks(source_matches, unlinks.skipped)

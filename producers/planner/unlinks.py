@@ -34,7 +34,7 @@ from producers.planner.extract.records import NodeRecord
 from producers.planner.match.derived_names import DerivedNames
 from producers.planner.match.renames import has_doubted_id, rests_on_doubted_id
 from producers.planner.model import DesiredObject, Draft, Matches, Need, PlanningContext, SkippedUnlink, Unlink
-from producers.planner.order.changes import OrderedChanges
+from producers.planner.order.deletes import DeletePlan
 from producers.planner.order.grace import find_due_dates
 from producers.planner.order.links import is_required_by_peer
 from producers.planner.order.prune import is_own, is_protected_as_adopted
@@ -53,7 +53,9 @@ class Unlinks(NamedTuple):
     skipped: Sequence[SkippedUnlink] = ()
 
 
-def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedChanges, problems: Problems) -> Unlinks:
+def find_unlinks(
+    context: PlanningContext, matches: Matches, drafts: Sequence[Draft], delete_plan: DeletePlan, problems: Problems
+) -> Unlinks:
     """Return the unlinks in the updates of a sync. A document or a revert spells out each change, and has none."""
     if not context.is_sync or not context.records_deletes or not (matches.unmatched or matches.holds.writes):
         return Unlinks()
@@ -62,14 +64,14 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
     dropped = DroppedNodes(context, matches, problems)
     classifier = _LossClassifier(context, matches, dropped, doubted)
     candidates: dict[Unlink, _Loss] = {}
-    for draft in ordered.drafts:
+    for draft in drafts:
         if draft.node is not None:
             unlinks = classifier.find_unlinks(draft, draft.node)
             candidates.update(unlinks)
             for rename in _iter_derived_renames(context, matches, names, draft, draft.node, unlinks):
                 candidates[rename] = _Loss.REMOVED
 
-    fates = _Fates(context, matches, dropped, ordered, list(candidates))
+    fates = _Fates(context, matches, dropped, delete_plan, list(candidates))
     known = {item.unlink for item in matches.skipped_unlinks}  # Each is skipped only once, so the rounds end.
     planned, skipped = [], []
     for unlink, loss in candidates.items():
@@ -78,7 +80,7 @@ def find_unlinks(context: PlanningContext, matches: Matches, ordered: OrderedCha
             peer = context.destination.nodes[unlink.peer.id]
             reason = f"the change to {unlink.field} follows the delete of {peer.label}, which {delay.reason}"
             skipped.append(SkippedUnlink(unlink, reason, delay.disposition, delays_new_peers=loss is _Loss.UNCLEAR))
-        elif unlink.peer.id in ordered.delete_plan.removed:
+        elif unlink.peer.id in delete_plan.removed:
             planned.append(unlink)
     return Unlinks(planned, skipped)
 
@@ -312,18 +314,18 @@ class _Fates:
         context: PlanningContext,
         matches: Matches,
         dropped: DroppedNodes,
-        ordered: OrderedChanges,
+        delete_plan: DeletePlan,
         unlinks: Sequence[Unlink],
     ) -> None:
         self._context = context
         self._matches = matches
         self._dropped = dropped
-        self._ordered = ordered
+        self._delete_plan = delete_plan
         self._unlinks = unlinks
 
     def find_delay(self, node_id: str) -> _Delay | None:
         """Return why a node stays for now. The result is None if the plan deletes it, or if it stays anyway."""
-        plan = self._ordered.delete_plan
+        plan = self._delete_plan
         if node_id in plan.removed:
             return _IN_GRACE if node_id in self._needlessly_early else self._rejected.get(node_id)
         if node_id in plan.postponed:
@@ -341,7 +343,7 @@ class _Fates:
     @cached_property
     def _rejected(self) -> Mapping[str, _Delay]:
         """The nodes of the planned deletes that triage will skip: the rejected ones, and those that need them."""
-        plan = self._ordered.delete_plan
+        plan = self._delete_plan
         needed_by = defaultdict(list)  # By operation id.
         for operation_id, prerequisites in plan.prerequisites.items():
             for prerequisite in prerequisites:
@@ -369,7 +371,7 @@ class _Fates:
                 unlisted[node.id].add(peer.id)
         needless: set[str] = set()
         needed: set[str] = set()
-        for draft, node_ids in self._ordered.early_by_write.items():
+        for draft, node_ids in self._delete_plan.early_by_write.items():
             needless.update(node_ids & unlisted[draft.desired.id])
             needed.update(node_ids - unlisted[draft.desired.id])
         return needless - needed

@@ -15,7 +15,7 @@ belongs to a remaining draft, which is then skipped for good. Each attempt thus 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Iterator, Sequence, Set
 from dataclasses import dataclass, replace
 
 from ledger.plan.model import PlannedOperation
@@ -48,7 +48,6 @@ class OrderedChanges:
         drafts: The drafts that are not skipped.
         recorded: The deletes that are only recorded.
         delete_plan: The deletes that are executed, blocked or postponed.
-        early_by_write: The nodes whose grace periods each write cuts short.
         needs: Which operations cannot be applied without which others.
         untouched: The nodes that stay as they are, claims included, because a change to them is skipped.
         holds: Those of the deletes that make room for a write.
@@ -60,7 +59,6 @@ class OrderedChanges:
     drafts: Sequence[Draft]
     recorded: Sequence[RecordedDelete]
     delete_plan: DeletePlan
-    early_by_write: Mapping[Draft, Set[str]]
     needs: Sequence[Need]
     untouched: Set[str]
     holds: StageHolds
@@ -137,8 +135,7 @@ def order_changes(
         operations=[operation for operation in ordering.operations if operation.operation_id not in omitted_ids],
         drafts=drafts,
         recorded=[delete for delete in recorded if delete.node.id not in untouched],
-        delete_plan=attempt.delete_plan,
-        early_by_write=prune.early_by_write,
+        delete_plan=replace(attempt.delete_plan, early_by_write=prune.early_by_write),
         needs=[*ordering.needs, *iter_early_delete_needs(prune, drafts)],
         untouched=untouched,
         holds=hold_replacements(context, prune, dependencies),

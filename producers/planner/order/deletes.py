@@ -22,9 +22,9 @@ from ledger.plan.ids import NodeId
 from ledger.plan.model import NODE_ID, PlannedOperation, RemovedObject
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.model import Draft, Need, PlanningContext
+from producers.planner.operations import list_operation_needs
 from producers.planner.order.belonging import find_parts
 from producers.planner.order.links import is_required_by_peer
-from producers.planner.order.needs import list_operation_needs
 from producers.planner.problems import RootCause, get_blocked_delete_cause
 
 Cascade = list[str]
@@ -50,6 +50,7 @@ class DeletePlan:
         needs: The prerequisites, as needs between changes.
         blockers: For each blocked root, the objects that stay although they are in its cascade or refer to it.
         postponed: The due date of each node whose delete only waits for a grace period. It is not ``blocked``.
+        early_by_write: The nodes whose grace periods each write cuts short.
     """
 
     objects: Mapping[str, RemovedObject] = field(default_factory=dict)
@@ -61,6 +62,7 @@ class DeletePlan:
     needs: Sequence[Need] = ()
     blockers: Mapping[str, Set[str]] = field(default_factory=dict)
     postponed: Mapping[str, str] = field(default_factory=dict)
+    early_by_write: Mapping[Draft, Set[str]] = field(default_factory=dict)
 
 
 def plan_deletes(

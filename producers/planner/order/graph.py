@@ -31,9 +31,9 @@ from ledger.plan.split import find_reachable
 from producers.planner.diff import RecordedDelete
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Draft, Matches, Need, PlanningContext
+from producers.planner.operations import list_operation_needs
 from producers.planner.order.deletes import DeletePlan
 from producers.planner.order.dependencies import AwaitedWrite, Dependencies
-from producers.planner.order.needs import list_operation_needs
 from producers.planner.order.steps import (
     Split,
     TemporaryRename,

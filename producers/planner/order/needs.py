@@ -164,15 +164,6 @@ def _iter_ancestors(identity: Mapping[str, Any]) -> Iterator[bytes]:
 # Needs that other stages add to a plan
 
 
-def list_operation_needs(operations: Iterable[PlannedOperation], awaited: Mapping[str, Iterable[str]]) -> list[Need]:
-    """Return the needs that follow from an order. ``awaited`` has what the ``operations`` wait for, by their ids."""
-    targets: dict[str, TargetId] = {operation.operation_id: operation.target for operation in operations}
-    needs = []
-    for operation_id, earlier_ids in awaited.items():
-        needs += [Need(targets[operation_id], targets[earlier]) for earlier in earlier_ids if earlier in targets]
-    return needs
-
-
 def list_referrer_needs(graph: DeleteGraph, deletes: Iterable[PlannedOperation]) -> list[Need]:
     """Return that each delete needs the changes to the objects that refer to it. ``graph`` is the observed one."""
     needs = []
