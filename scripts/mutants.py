@@ -429,7 +429,7 @@ MUTANTS = (
     ),
     Mutant(
         "a cascade stops at an object that the plan may not delete",
-        "producers/planner/order/deletes.py",
+        "producers/planner/deletes/plan.py",
         "or explain_kept(member)",
         "or explain_kept(root)",
         "tests/deletes/test_prune.py::test_foreign_child_blocks_its_parent_and_what_that_needs",
@@ -1080,7 +1080,7 @@ MUTANTS = (
     ),
     Mutant(
         "fuzz: unlinks do not follow their delete",
-        "producers/planner/unlinks.py",
+        "producers/planner/deletes/unlinks.py",
         "if not context.is_sync or not context.records_deletes or not (matches.unmatched or matches.holds.writes):",
         "if True:",
         "tests/fuzz/test_histories.py::test_random_histories_harm_no_object_and_end_equal_to_the_rows",

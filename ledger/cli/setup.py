@@ -43,7 +43,7 @@ from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text, format_count
 from producers.config.generated import DEFAULT_CONFIG_FILE, get_lock_path
-from producers.planner.outdated import build_load_command, build_restart_command
+from producers.planner.report.mapping_warnings import build_load_command, build_restart_command
 from producers.scaffold.catalog import KNOWN_SOURCES, Column
 from producers.scaffold.draft import DraftEntry
 from producers.scaffold.pairing import Pair

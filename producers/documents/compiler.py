@@ -19,8 +19,8 @@ from producers.documents.matching import UnmatchedEntry, find_match, is_matched_
 from producers.documents.model import DocumentOperation, Entry, Reference
 from producers.documents.resolver import CompileError, Resolver, UndeclaredEntryError, require_unambiguous
 from producers.documents.scopes import ScopedDeletes, has_missing_peer, resolve_scope
-from producers.planner.declared import DeclaredObject
 from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
+from producers.planner.match.declared import DeclaredObject
 
 
 def select_fields(operations: Sequence[DocumentOperation], schema: DestinationSchema) -> dict[str, set[str]]:

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable
 
 from ledger.core.schema import TEMPLATE_FIELD, TEMPLATE_PREFIX, DestinationSchema, Kind, find_default_key
 from producers.documents.graph import Graph
-from producers.planner.declared import DeclaredObject, build_mapping
+from producers.planner.match.declared import DeclaredObject, build_mapping
 
 
 def add_template_fields(schema: DestinationSchema, fields: dict[str, set[str]]) -> None:

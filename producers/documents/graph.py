@@ -17,10 +17,10 @@ from ledger.core.attribute_kinds import ValueType
 from ledger.core.schema import KeyPath, Kind, Relationship
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.values import is_blank, normalise_text
-from producers.planner.declared import DeclaredObject, list_friendly_ids
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping
-from producers.planner.order.unique import list_constraints
+from producers.planner.match.declared import DeclaredObject, list_friendly_ids
+from producers.planner.writes.unique import list_constraints
 
 Fields = Mapping[str, Any]
 """Attribute values and, for relationships, tuples of ids."""

@@ -20,7 +20,6 @@ from producers.documents.matching import explain_taken_key
 from producers.documents.model import Document, DocumentOperation, DocumentRefusedError
 from producers.documents.tenants import check_tenants, find_tenant_links
 from producers.errors import InvalidRowError
-from producers.planner.declared import DeclaredObject
 from producers.planner.declared_planner import (
     DeclaredPlan,
     WantedDeletes,
@@ -29,13 +28,14 @@ from producers.planner.declared_planner import (
     observe_destination,
     read_deletes,
 )
+from producers.planner.match.declared import DeclaredObject
 from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.order.graph import Ordering
 from producers.planner.order.template_order import find_circular_creates
 from producers.planner.request import PlanRequest
 from producers.planner.result import Plan
 from producers.planner.run import PlanningRun, open_run
-from producers.planner.templates import may_copy_unlisted
+from producers.planner.writes.templates import may_copy_unlisted
 
 
 async def make_document_plan(

@@ -28,16 +28,16 @@ from ledger.plan.coverage import Providers
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import PlannedOperation, RemovedObject
 from producers.errors import PlanningError
-from producers.planner.coverage import cover_blocked_deletes, cover_delete
-from producers.planner.declared import Declaration, DeclaredObject, build_mapping
+from producers.planner.deletes.plan import DeletePlan, plan_deletes
 from producers.planner.extract.loading import read_destination
 from producers.planner.extract.records import NodeRecord
 from producers.planner.extract.snapshots import SnapshotSet
+from producers.planner.match.declared import Declaration, DeclaredObject, build_mapping
 from producers.planner.match.missing_nodes import add_default_branch
 from producers.planner.model import ComputedPlan, Draft, PlanningContext, Row, shift_tiers
-from producers.planner.order.deletes import DeletePlan, plan_deletes
 from producers.planner.order.needs import list_referrer_needs
 from producers.planner.pipeline import DecidedPlan, decide_plan
+from producers.planner.report.coverage import cover_blocked_deletes, cover_delete
 from producers.planner.run import PlanningRun
 
 

@@ -17,19 +17,10 @@ from ledger.plan.coverage import UnchangedLine
 from ledger.plan.ids import TargetId
 from ledger.plan.manifest import Lineage
 from ledger.plan.report import Omissions, Problem, SelectedObject
-from producers.planner.checks import (
-    check_drafts,
-    skip_missing_choices,
-    warn_about_kind_order,
-    warn_about_untracked_renames,
-    warn_about_unwritten_names,
-)
-from producers.planner.coverage import build_coverage
-from producers.planner.declared import Declaration, match_declared_objects
-from producers.planner.diff import Diff, compute_diff
-from producers.planner.excluded import iter_parent_needs, settle_exclusions
+from producers.planner.deletes.excluded import iter_parent_needs, settle_exclusions
+from producers.planner.deletes.unlinks import find_unlinks, keep_unlinked_peers, list_unlink_needs, skip_unlinks
 from producers.planner.extract.records import SourceRecord
-from producers.planner.lineage import mark_branch_agnostic, mark_edit_authors, mark_protected
+from producers.planner.match.declared import Declaration, match_declared_objects
 from producers.planner.match.duplicates import merge_duplicates, merge_identical_rows, skip_rows_with_several_nodes
 from producers.planner.match.enrichment import add_enriching_rows
 from producers.planner.match.matcher import match_rows
@@ -41,6 +32,7 @@ from producers.planner.match.qualified_names import qualify_names
 from producers.planner.match.references import resolve_references
 from producers.planner.match.renames import claim_doubted_keys, list_doubted_ancestor_needs
 from producers.planner.match.row_ids import update_ids_of_skipped_rows
+from producers.planner.match.skipped import drop_unreachable_peers, report_unreadable_rows
 from producers.planner.model import ComputedPlan, Matches, PlanningContext, Unlink
 from producers.planner.order.changes import order_changes
 from producers.planner.order.needs import list_first_delete_needs, record_needs
@@ -48,20 +40,28 @@ from producers.planner.order.template_order import order_after_templates
 from producers.planner.ownership.claims import build_claim_changes, warn_about_kept_objects, warn_about_unseen_nodes
 from producers.planner.ownership.drift import find_undone_edits, keep_edits
 from producers.planner.ownership.kept_edits import skip_kept_deletions
+from producers.planner.ownership.lineage import mark_branch_agnostic, mark_edit_authors, mark_protected
 from producers.planner.ownership.resolution import Resolution, resolve_ownership
 from producers.planner.ownership.silence import SilenceFinder, warn_about_unstated_values
-from producers.planner.problem_report import list_problems, require_no_conflicts, require_valid_rows
 from producers.planner.problems import Problems
+from producers.planner.report.coverage import build_coverage
+from producers.planner.report.root_causes import list_problems, require_no_conflicts, require_valid_rows
 from producers.planner.request import PlanRequest, ProgressReporter
-from producers.planner.skipped import drop_unreachable_peers, report_unreadable_rows
-from producers.planner.templates import check_templated_creates, may_copy_unlisted, note_copied_components
 from producers.planner.triage.division import Triage, triage_changes
 from producers.planner.triage.parts import PlanPart
 from producers.planner.triage.rejected_values import drop_rejected_values, keep_claims_of_kept_edits
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.selection_report import explain_selection
 from producers.planner.triage.unstored import count_standing_differences
-from producers.planner.unlinks import find_unlinks, keep_unlinked_peers, list_unlink_needs, skip_unlinks
+from producers.planner.writes.checks import (
+    check_drafts,
+    skip_missing_choices,
+    warn_about_kind_order,
+    warn_about_untracked_renames,
+    warn_about_unwritten_names,
+)
+from producers.planner.writes.diff import Diff, compute_diff
+from producers.planner.writes.templates import check_templated_creates, may_copy_unlisted, note_copied_components
 
 _TEMPLATE_WARNING = (
     "This plan needs a second pass for what Infrahub copies from templates. "

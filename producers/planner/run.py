@@ -36,10 +36,10 @@ from producers.planner.footprint import build_footprint
 from producers.planner.model import PlanningContext
 from producers.planner.pipeline import DecidedPlan
 from producers.planner.request import PlanRequest, ProgressReporter
-from producers.planner.restores import check_for_restore
 from producers.planner.result import Plan
 from producers.planner.triage.decisions import group_by_run
 from producers.planner.triage.parts import PlanPart
+from producers.planner.triage.restores import check_for_restore
 from producers.run_directory import (
     SHORTCUT_FILE,
     RunRecord,

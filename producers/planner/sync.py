@@ -24,22 +24,22 @@ from ledger.plan.errors import SchemaMismatchError
 from producers.config.model import IncrementalTable, LoadedConfiguration, SyncConfiguration
 from producers.config.settings import expand_variables
 from producers.errors import PlanningError, PlanRefusedError
+from producers.planner.authors.source_edits import mark_source_edits
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.loading import load_sides
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import SourceSide, load_source
-from producers.planner.lineage import resolve_lineage
 from producers.planner.match.missing_nodes import add_default_branch
 from producers.planner.match.row_ids import check_missing_ids
 from producers.planner.model import PlanningContext, SyncContext
-from producers.planner.outdated import ColumnWatch, advise_loading, advise_updating
 from producers.planner.ownership.drift import collect_drift_policies, collect_mapped_fields
+from producers.planner.ownership.lineage import resolve_lineage
 from producers.planner.pipeline import decide_plan
+from producers.planner.report.mapping_warnings import ColumnWatch, advise_loading, advise_updating
 from producers.planner.request import PlanRequest, make_blocking
 from producers.planner.result import Plan
 from producers.planner.run import PlanningRun, open_run
-from producers.planner.source_edits import mark_source_edits
 from producers.planner.triage.fingerprints import LIST_FILTER_FINGERPRINT, compute_fingerprints, compute_issuer
 from producers.sources import Source, close_source, get_location, open_configured_source
 from producers.sources.cache import CachingSource

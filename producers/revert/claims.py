@@ -22,8 +22,8 @@ from ledger.plan.describe import is_reference
 from ledger.plan.ids import TargetId
 from ledger.plan.model import NODE_ID
 from producers.planner.claim_index import ClaimIndex
-from producers.planner.declared import DeclaredObject
 from producers.planner.declared_planner import DeclaredPlan
+from producers.planner.match.declared import DeclaredObject
 from producers.revert.inverse import Inverse
 from producers.revert.model import RevertConflict, RevertContext
 from producers.revert.ownership import OwnershipHistory

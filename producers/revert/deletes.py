@@ -15,9 +15,9 @@ from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.derived import is_query_membership
 from ledger.plan.model import RemovedObject
 from producers.planner.claim_index import ClaimIndex
-from producers.planner.declared import DeclaredObject
+from producers.planner.deletes.plan import schedule_deletes
 from producers.planner.extract.mapping import NAMESPACE_FIELD
-from producers.planner.order.deletes import schedule_deletes
+from producers.planner.match.declared import DeclaredObject
 from producers.revert.model import RevertConflict, RevertContext, build_conflict, list_ends
 
 _NOT_CREATED = "was not created by the run"

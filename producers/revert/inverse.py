@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from ledger.infrahub.cascades import Link
 from ledger.infrahub.nodes import PeerPointer, is_readable
 from ledger.ownership.rules import find_link_protector
-from producers.planner.composition import Composition
-from producers.planner.declared import DeclaredObject
+from producers.planner.deletes.composition import Composition
+from producers.planner.match.declared import DeclaredObject
 from producers.revert.model import ChangedRelationship, Note, RevertConflict, RevertContext, build_conflict, list_ends
 
 

@@ -17,7 +17,6 @@ from ledger.infrahub.nodes import is_readable
 from ledger.plan.model import RemovedObject, collect_removed
 from producers.errors import PlanRefusedError
 from producers.planner.claim_index import ClaimIndex
-from producers.planner.declared import DeclaredObject
 from producers.planner.declared_planner import (
     DeclaredPlan,
     WantedDeletes,
@@ -26,8 +25,9 @@ from producers.planner.declared_planner import (
     observe_destination,
     read_deletes,
 )
+from producers.planner.deletes.plan import find_outer_causes
+from producers.planner.match.declared import DeclaredObject
 from producers.planner.model import ComputedPlan, PlanningContext
-from producers.planner.order.deletes import find_outer_causes
 from producers.planner.result import Plan
 from producers.planner.run import PlanningRun
 from producers.revert.changes import read_changes

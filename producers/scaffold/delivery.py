@@ -28,7 +28,7 @@ from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.references import PlainValues, Reference, RowId, parse_references
 from producers.planner.extract.source import select_transforms
 from producers.planner.model import ComputedPlan
-from producers.planner.outdated import CUSTOM_PREFIX, list_columns
+from producers.planner.report.mapping_warnings import CUSTOM_PREFIX, list_columns
 from producers.scaffold.draft import Row, has_data
 from producers.scaffold.inventory import Inventory
 from producers.sources.context import resolve_path

@@ -30,7 +30,7 @@ from producers.config.generated import KnownColumns
 from producers.config.model import EntryTable, SyncConfiguration
 from producers.config.secret_names import may_be_secret
 from producers.planner.extract.mapping import compile_mapping
-from producers.planner.outdated import advise_updating, list_columns
+from producers.planner.report.mapping_warnings import advise_updating, list_columns
 from producers.scaffold import fits
 from producers.scaffold.catalog import Table
 from producers.scaffold.draft import Constant, DraftEntry

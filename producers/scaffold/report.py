@@ -31,7 +31,7 @@ from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import load_source
 from producers.planner.model import ComputedPlan, PlanningContext, SyncContext
 from producers.planner.pipeline import compute_plan
-from producers.planner.problem_report import list_problems
+from producers.planner.report.root_causes import list_problems
 from producers.planner.request import PlanOptions
 from producers.scaffold.delivery import Delivery, DeliveryCounter, Share
 from producers.scaffold.draft import Row, has_data

@@ -16,7 +16,7 @@ from producers.config.generated import KnownColumns
 from producers.config.paths import ABSENT, KEY_COLUMN, WHOLE_ROW, ColumnPath, find_value, split_path
 from producers.config.secret_names import find_secret_key, is_secret, is_secret_column, may_be_secret
 from producers.planner.extract.rows import convert_to_objects, find_members
-from producers.planner.outdated import CUSTOM_PREFIX, list_columns
+from producers.planner.report.mapping_warnings import CUSTOM_PREFIX, list_columns
 from producers.scaffold.catalog import (
     Catalog,
     Column,

@@ -12,7 +12,7 @@ import pytest
 from ledger.plan.coverage import SourceEdit
 from producers.config.model import TransformTable
 from producers.config.transforms import apply_transforms, compile_transform
-from producers.planner.row_history import RowHistory
+from producers.planner.authors.row_history import RowHistory
 from producers.sources.log_entries import LogEntry, list_versions
 
 START = datetime(2027, 1, 1, tzinfo=UTC)

@@ -13,7 +13,6 @@ from ledger.plan.claims import Claim
 from ledger.plan.coverage import Providers
 from ledger.projections.ownership_table import StoredOwnership
 from producers.planner.claim_index import ClaimIndex
-from producers.planner.diff import compute_diff
 from producers.planner.extract.mapping import compile_mapping
 from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.references import UniqueId
@@ -25,6 +24,7 @@ from producers.planner.ownership.resolution import resolve_ownership
 from producers.planner.pipeline import compute_plan, decide_plan
 from producers.planner.problems import Problems
 from producers.planner.request import PlanOptions, ProgressReporter
+from producers.planner.writes.diff import compute_diff
 from producers.scaffold.report import read_objects
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import build_request, entry, mapped, write_config

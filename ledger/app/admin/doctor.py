@@ -48,7 +48,7 @@ from producers.documents.model import Document
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
-from producers.planner.outdated import ColumnWatch, advise_loading
+from producers.planner.report.mapping_warnings import ColumnWatch, advise_loading
 from producers.scaffold.report import MappingReport
 from producers.sources.context import SourceContext
 from producers.sources.rest import LoggedSource

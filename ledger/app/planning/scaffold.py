@@ -33,7 +33,7 @@ from producers.config.generated import EXTENSION_FILE, InitLock, get_lock_path
 from producers.config.model import LoadedConfiguration
 from producers.config.settings import find_secret_settings
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.outdated import ColumnWatch, advise_updating
+from producers.planner.report.mapping_warnings import ColumnWatch, advise_updating
 from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pipeline import Choices, Ends, NoFitError, Scaffold, build_scaffold

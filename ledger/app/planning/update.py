@@ -34,7 +34,7 @@ from producers.config.generated import (
 from producers.config.model import EntryTable, LoadedConfiguration, SyncConfiguration
 from producers.config.settings import expand_variables, list_secrets, redact_secrets, resolve_file_token
 from producers.config_loader import load_configuration, read_yaml_document
-from producers.planner.outdated import is_extension_loaded
+from producers.planner.report.mapping_warnings import is_extension_loaded
 from producers.scaffold.catalog import KNOWN_SOURCES
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pairing import NEW_KIND, NO_KIND

@@ -31,9 +31,9 @@ from producers.planner.match.renames import (
     skip_row_behind,
 )
 from producers.planner.match.row_ids import CorrectedIds, find_nodes_with_distrusted_ids, find_rows_with_distrusted_ids
+from producers.planner.match.skipped import find_reserved_nodes
 from producers.planner.model import Matches, PlanningContext, Row, encode_node_field, encode_peer_ids
 from producers.planner.problems import Problems
-from producers.planner.skipped import find_reserved_nodes
 
 
 def match_rows(context: PlanningContext, source: SourceRows, problems: Problems) -> Matches:

@@ -24,9 +24,9 @@ from producers.planner.extract.mapping import EntryMapping, FieldMapping
 from producers.planner.extract.records import MissingList, NodeRecord, SourceRecord
 from producers.planner.extract.references import Reference, RowId
 from producers.planner.match.references import SourceRows
+from producers.planner.match.skipped import find_skipped_nodes
 from producers.planner.model import Matches, PlanningContext
 from producers.planner.problems import Problems
-from producers.planner.skipped import find_skipped_nodes
 
 _Parents = dict[str, set[str]]
 """By the name of a link, the nodes at its other end whose lists are missing."""

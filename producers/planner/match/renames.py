@@ -26,9 +26,9 @@ from producers.planner.match.derived_names import DerivedNames
 from producers.planner.match.missed_nodes import find_missed_nodes
 from producers.planner.match.row_ids import IssuedIds, choose_issuers, find_former_addresses, restate_claim
 from producers.planner.match.similar_keys import hold_other_spellings, hold_similar_keys
+from producers.planner.match.skipped import find_reserved_nodes
 from producers.planner.model import Draft, Matches, Need, PlanningContext, Row, StageHolds
 from producers.planner.problems import Problems
-from producers.planner.skipped import find_reserved_nodes
 
 MIN_MASS_RENAMES = 10
 """The number of renames from which renaming most objects of a kind is doubted, even if all keys are new."""

@@ -27,9 +27,9 @@ from ledger.plan.ids import NodeId, get_node_target
 from producers.errors import PlanningError
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
 from producers.planner.match.duplicates import waits_for_twin
+from producers.planner.match.skipped import find_reserved_nodes
 from producers.planner.model import Matches, PlanningContext, Row
 from producers.planner.problems import Problems
-from producers.planner.skipped import find_reserved_nodes
 
 MAX_REISSUED_IDS = 100
 """The number of ids of a kind that are recorded again under a new address. More keep their old issuer."""

@@ -20,20 +20,20 @@ from dataclasses import dataclass, replace
 
 from ledger.plan.model import PlannedOperation
 from producers.errors import InvalidRowError
-from producers.planner.checks import check_collisions, warn_about_lookalikes
-from producers.planner.diff import Diff, RecordedDelete
+from producers.planner.deletes.plan import DeletePlan
+from producers.planner.deletes.prune import Prune, hold_replacements, iter_early_delete_needs, plan_prune, prepare_prune
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
 from producers.planner.match.renames import rests_on_doubted_id
+from producers.planner.match.skipped import explain_unreachable, find_skipped_nodes, is_unreachable
 from producers.planner.model import Draft, Matches, Need, PlanningContext, Row, StageHolds
-from producers.planner.order.deletes import DeletePlan
-from producers.planner.order.dependencies import Dependencies, find_dependencies
 from producers.planner.order.graph import Ordering, order_operations
 from producers.planner.order.needs import list_referrer_needs
-from producers.planner.order.prune import Prune, hold_replacements, iter_early_delete_needs, plan_prune, prepare_prune
 from producers.planner.order.template_order import find_circular_creates
 from producers.planner.problems import Problems, RootCause, get_blocked_delete_cause
-from producers.planner.skipped import explain_unreachable, find_skipped_nodes, is_unreachable
-from producers.planner.templates import explain_incomplete_copy, find_incomplete_copies
+from producers.planner.writes.checks import check_collisions, warn_about_lookalikes
+from producers.planner.writes.dependencies import Dependencies, find_dependencies
+from producers.planner.writes.diff import Diff, RecordedDelete
+from producers.planner.writes.templates import explain_incomplete_copy, find_incomplete_copies
 
 _RowField = tuple[Row, str]
 """A row and the name of one of its fields."""

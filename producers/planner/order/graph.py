@@ -28,12 +28,9 @@ from typing import NamedTuple
 from ledger.plan.describe import is_reference
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import find_reachable
-from producers.planner.diff import RecordedDelete
+from producers.planner.deletes.plan import DeletePlan
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Draft, Matches, Need, PlanningContext
-from producers.planner.operations import list_operation_needs
-from producers.planner.order.deletes import DeletePlan
-from producers.planner.order.dependencies import AwaitedWrite, Dependencies
 from producers.planner.order.steps import (
     Split,
     TemporaryRename,
@@ -43,7 +40,10 @@ from producers.planner.order.steps import (
     split_draft,
 )
 from producers.planner.order.tiers import Edge, Graph, assign_tiers, follow_positions
-from producers.planner.order.unique import UniqueValue
+from producers.planner.writes.dependencies import AwaitedWrite, Dependencies
+from producers.planner.writes.diff import RecordedDelete
+from producers.planner.writes.operations import list_operation_needs
+from producers.planner.writes.unique import UniqueValue
 
 _Operations = dict[str, PlannedOperation]
 

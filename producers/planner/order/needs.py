@@ -19,13 +19,13 @@ from ledger.plan.claims import Claim
 from ledger.plan.describe import is_reference
 from ledger.plan.ids import NodeId, TargetId, get_node_target
 from ledger.plan.model import PlannedOperation, collect_removed
-from producers.planner.composition import Composition
-from producers.planner.diff import Diff
+from producers.planner.deletes.belonging import iter_belonging_needs
+from producers.planner.deletes.composition import Composition
 from producers.planner.extract.records import NodeRecord
 from producers.planner.model import ComputedPlan, Draft, Need, PlanningContext
-from producers.planner.order.belonging import iter_belonging_needs
-from producers.planner.order.dependencies import find_dependencies
 from producers.planner.problems import Problems
+from producers.planner.writes.dependencies import find_dependencies
+from producers.planner.writes.diff import Diff
 
 
 class _Relink(NamedTuple):

@@ -34,11 +34,11 @@ from ledger.plan.model import PlannedOperation
 from ledger.plan.values import check_value
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Draft, Matches, PlanningContext
-from producers.planner.operations import build_operation
-from producers.planner.order.dependencies import Dependencies
-from producers.planner.order.links import list_link_changes
 from producers.planner.order.tiers import Edge, assign_tiers
-from producers.planner.order.unique import UniqueValue
+from producers.planner.writes.dependencies import Dependencies
+from producers.planner.writes.links import list_link_changes
+from producers.planner.writes.operations import build_operation
+from producers.planner.writes.unique import UniqueValue
 
 # Deferred fields
 

@@ -25,7 +25,7 @@ from producers.errors import InvalidRowError, PlanningError
 from producers.planner.model import ComputedPlan, Draft, Matches, Need, ObjectId, PlanningContext, shift_tiers
 from producers.planner.order.graph import Ordering
 from producers.planner.order.needs import group_needs
-from producers.planner.templates import TemplateTree, get_template_id, list_parent_fields, list_templated_creates
+from producers.planner.writes.templates import TemplateTree, get_template_id, list_parent_fields, list_templated_creates
 
 _CIRCULAR = "must be created after a change to its template, but that change needs it."
 _ADVICE = "leave out the link that leads from that change to this object, and add it in a later plan"

@@ -27,9 +27,9 @@ from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from producers.planner.match.renames import has_doubted_id
 from producers.planner.match.row_ids import CorrectedIds, find_nodes_with_distrusted_ids, find_nodes_with_reassigned_ids
+from producers.planner.match.skipped import find_skipped_nodes
 from producers.planner.model import PlanningContext
 from producers.planner.request import LedgerState
-from producers.planner.skipped import find_skipped_nodes
 from producers.planner.triage.wanted import WantedPlan
 
 _Fate = Literal["ended", "replaced", "kept"]

@@ -29,10 +29,9 @@ from ledger.plan.ids import TargetId
 from ledger.plan.report import Omissions, Problem
 from ledger.plan.split import find_dependants, find_held, skip_with_dependants
 from producers.errors import PlanningError
-from producers.planner.coverage import record_remaining_differences
-from producers.planner.diff import count_unclaimed
 from producers.planner.model import ComputedPlan, PlanningContext
-from producers.planner.problem_report import Occurrence, group_occurrences
+from producers.planner.report.coverage import record_remaining_differences
+from producers.planner.report.root_causes import Occurrence, group_occurrences
 from producers.planner.request import PlanRequest
 from producers.planner.triage.decisions import (
     EarlierChanges,
@@ -52,6 +51,7 @@ from producers.planner.triage.retries import RetryVerdicts, find_retries, keep_n
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.standing import StandingRequest, find_standing_request
 from producers.planner.triage.wanted import WantedPlan
+from producers.planner.writes.diff import count_unclaimed
 
 _Holds = Mapping[TargetId, list[Hold]]
 

@@ -19,11 +19,11 @@ from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
-from producers.planner.composition import Composition
-from producers.planner.order.belonging import iter_wholes
-from producers.planner.order.prune import is_protected_as_adopted
+from producers.planner.deletes.belonging import iter_wholes
+from producers.planner.deletes.composition import Composition
+from producers.planner.deletes.prune import is_protected_as_adopted
+from producers.planner.deletes.unlinks import DroppedNodes, find_doubted_nodes
 from producers.planner.triage.wanted import WantedPlan
-from producers.planner.unlinks import DroppedNodes, find_doubted_nodes
 
 _PART_OF_DROPPED = Hold(cause="approval_rule", reason="it deletes what belongs to a dropped object that stays for now")
 

@@ -22,10 +22,10 @@ from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_name
 from ledger.plan.selectors import Identity, ObjectIndex, ObjectSelector
-from producers.planner.coverage import SOURCE_ID, get_source_id
 from producers.planner.extract.exclusions import ExcludedRow
 from producers.planner.extract.records import UNKNOWN_PART, SourceRecord
 from producers.planner.model import Matches, PlanningContext
+from producers.planner.report.coverage import SOURCE_ID, get_source_id
 
 _SEPARATOR = " / "
 

@@ -11,11 +11,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from ledger.lifecycle.held_changes import HeldChange, split_rejections
-from producers.planner.diff import list_changed_fields
 from producers.planner.model import DesiredObject, Matches, PlanningContext
-from producers.planner.operations import build_operation
-from producers.planner.order.unique import list_constraints
 from producers.planner.ownership.resolution import Resolution
+from producers.planner.writes.diff import list_changed_fields
+from producers.planner.writes.operations import build_operation
+from producers.planner.writes.unique import list_constraints
 
 
 def drop_rejected_values(context: PlanningContext, resolution: Resolution) -> Resolution:

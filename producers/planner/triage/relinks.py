@@ -22,9 +22,9 @@ from ledger.plan.model import collect_removed
 from ledger.plan.split import find_dependants, skip_with_dependants
 from producers.planner.extract.records import NodeRecord
 from producers.planner.model import Draft, Matches, PlanningContext
-from producers.planner.operations import build_operation
 from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
 from producers.planner.triage.wanted import WantedPlan
+from producers.planner.writes.operations import build_operation
 
 _REASON = "restores the links that were removed for a replacement which has failed"
 _POSTPONED = "it waits for the next plan, because this one restores the links of a replacement which has failed"

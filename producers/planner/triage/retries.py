@@ -25,7 +25,7 @@ from ledger.plan.split import find_dependants
 from producers.errors import PlanningError
 from producers.planner.match.row_ids import claim_new_row_ids
 from producers.planner.model import PlanningContext
-from producers.planner.problem_report import Occurrence
+from producers.planner.report.root_causes import Occurrence
 from producers.planner.request import PlanRequest
 
 _MAX_ORDERED = 10

@@ -24,10 +24,10 @@ from ledger.plan.derived import omit_derived
 from ledger.plan.holds import bypasses_proposal
 from ledger.plan.ids import NodeId, TargetId, get_create_target, get_node_target
 from ledger.plan.kinds import collect_kinds
+from producers.planner.deletes.prune import is_protected_as_adopted
 from producers.planner.extract.records import ObjectRef
+from producers.planner.match.skipped import find_skipped_nodes
 from producers.planner.model import ComputedPlan, End, PlanningContext
-from producers.planner.order.prune import is_protected_as_adopted
-from producers.planner.skipped import find_skipped_nodes
 from producers.planner.triage.losses import Loss, find_losses
 
 

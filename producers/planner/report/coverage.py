@@ -26,16 +26,16 @@ from ledger.plan.coverage import (
 from ledger.plan.dispositions import Disposition, select_most_urgent
 from ledger.plan.ids import NodeId
 from ledger.plan.model import DECODED, PlannedOperation
-from producers.planner.diff import Diff, is_ignored
+from producers.planner.deletes.plan import DeletePlan
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping
 from producers.planner.extract.records import NodeRecord, SourceRecord, format_row_number
 from producers.planner.extract.references import encode_reference
 from producers.planner.model import ComputedPlan, DesiredObject, Draft, Matches, PlanningContext
 from producers.planner.order.changes import OrderedChanges
-from producers.planner.order.deletes import DeletePlan
 from producers.planner.order.tiers import Edge, assign_tiers
 from producers.planner.ownership.drift import UndoneEdits
 from producers.planner.problems import Problems
+from producers.planner.writes.diff import Diff, is_ignored
 
 SOURCE_ID = "_source_id"
 DESTINATION_ID = "_destination_id"

@@ -33,9 +33,9 @@ from producers.planner.model import (
     encode_node_field,
     encode_peer_ids,
 )
-from producers.planner.operations import build_operation, build_recorded_delete
 from producers.planner.ownership.resolution import Resolution
 from producers.planner.problems import Problems
+from producers.planner.writes.operations import build_operation, build_recorded_delete
 
 _BATCH_SIZE = 2_000
 """The number of objects that diffsync compares at a time. It needs about 2 kB for each."""

@@ -32,14 +32,14 @@ from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.split import find_reachable
-from producers.planner.diff import Diff, is_removable
+from producers.planner.deletes.grace import DueDates, find_due_dates, inherit_due_dates
+from producers.planner.deletes.plan import DeletePlan, ExplainKept, plan_deletes
 from producers.planner.extract.records import NodeRecord, SourceRecord
+from producers.planner.match.skipped import find_skipped_nodes
 from producers.planner.model import Draft, Need, PlanningContext, ReadCascades, StageHolds
-from producers.planner.order.deletes import DeletePlan, ExplainKept, plan_deletes
-from producers.planner.order.dependencies import Dependencies, find_dependencies
-from producers.planner.order.grace import DueDates, find_due_dates, inherit_due_dates
 from producers.planner.problems import Problems
-from producers.planner.skipped import find_skipped_nodes
+from producers.planner.writes.dependencies import Dependencies, find_dependencies
+from producers.planner.writes.diff import Diff, is_removable
 
 _ADOPTED = Hold(cause="unconfirmed_delete", reason="it replaces objects that this ledger did not create")
 _FOREIGN = Hold(cause="unconfirmed_delete", reason="it replaces objects that another source was the last to map")

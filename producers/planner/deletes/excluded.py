@@ -16,13 +16,13 @@ from dataclasses import replace
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
+from producers.planner.deletes.plan import DeletePlan
+from producers.planner.deletes.unlinks import DroppedNodes
 from producers.planner.extract.exclusions import ExcludedRow
 from producers.planner.extract.records import ObjectRef
 from producers.planner.match.peers import PeerIndex
 from producers.planner.model import Matches, Need, PlanningContext, Row, StageHolds, Unlink
-from producers.planner.order.deletes import DeletePlan
 from producers.planner.problems import Problems
-from producers.planner.unlinks import DroppedNodes
 
 _EXCLUDED = Hold(cause="source_changed", reason="it deletes objects that the source still has, but a filter excludes")
 

@@ -20,12 +20,12 @@ from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_operation_id, identity_bytes
 from ledger.plan.ids import NodeId
 from ledger.plan.model import NODE_ID, PlannedOperation, RemovedObject
+from producers.planner.deletes.belonging import find_parts
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.model import Draft, Need, PlanningContext
-from producers.planner.operations import list_operation_needs
-from producers.planner.order.belonging import find_parts
-from producers.planner.order.links import is_required_by_peer
 from producers.planner.problems import RootCause, get_blocked_delete_cause
+from producers.planner.writes.links import is_required_by_peer
+from producers.planner.writes.operations import list_operation_needs
 
 Cascade = list[str]
 """The node ids that one delete removes, starting with the node that it names."""

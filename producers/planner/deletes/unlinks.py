@@ -28,20 +28,20 @@ from ledger.plan.coverage import AFTER_RELEASE
 from ledger.plan.dispositions import Disposition
 from ledger.plan.ids import TargetId
 from ledger.plan.split import find_reachable
-from producers.planner.composition import Composition
-from producers.planner.diff import is_removable
+from producers.planner.deletes.composition import Composition
+from producers.planner.deletes.grace import find_due_dates
+from producers.planner.deletes.plan import DeletePlan
+from producers.planner.deletes.prune import is_own, is_protected_as_adopted
 from producers.planner.extract.records import NodeRecord
 from producers.planner.match.derived_names import DerivedNames
 from producers.planner.match.renames import has_doubted_id, rests_on_doubted_id
+from producers.planner.match.skipped import find_reserved_nodes
 from producers.planner.model import DesiredObject, Draft, Matches, Need, PlanningContext, SkippedUnlink, Unlink
-from producers.planner.order.deletes import DeletePlan
-from producers.planner.order.grace import find_due_dates
-from producers.planner.order.links import is_required_by_peer
-from producers.planner.order.prune import is_own, is_protected_as_adopted
 from producers.planner.ownership.kept_keys import withdraw_renames
 from producers.planner.ownership.resolution import Resolution
 from producers.planner.problems import Problems
-from producers.planner.skipped import find_reserved_nodes
+from producers.planner.writes.diff import is_removable
+from producers.planner.writes.links import is_required_by_peer
 
 _CABLE_ENDS = 2
 

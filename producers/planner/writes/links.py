@@ -15,8 +15,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, S
 from dataclasses import dataclass
 
 from ledger.core.schema import Relationship
-from producers.planner.diff import Diff
 from producers.planner.model import Draft, End, ObjectId, PlanningContext
+from producers.planner.writes.diff import Diff
 
 
 @dataclass(frozen=True, slots=True)

@@ -36,6 +36,7 @@ from ledger.plan.ids import TargetId
 from ledger.plan.values import is_blank, normal_form
 from producers.config.paths import ABSENT, get_path_value
 from producers.config.transforms import apply_transforms
+from producers.planner.authors.row_history import RowHistory
 from producers.planner.extract.cells import convert_value
 from producers.planner.extract.mapping import EntryMapping, FieldMapping
 from producers.planner.extract.records import SourceRecord
@@ -44,7 +45,6 @@ from producers.planner.extract.rows import RowSet, SourceRow, read_row_id
 from producers.planner.extract.source import SourceSide, select_transforms
 from producers.planner.model import Matches, PlanningContext
 from producers.planner.pipeline import DecidedPlan
-from producers.planner.row_history import RowHistory
 from producers.planner.run import PlanningRun
 from producers.planner.triage.parts import PlanPart
 from producers.sources.log_entries import PartialObject, RowEdit, RowKey, RowVersion

@@ -21,10 +21,11 @@ from typing import NamedTuple
 
 from ledger.plan.model import NODE_ID
 from producers.errors import InvalidRowError
-from producers.planner.diff import Diff
 from producers.planner.extract.records import NodeRecord
 from producers.planner.model import DesiredObject, Draft, End, ObjectId, PlanningContext
-from producers.planner.order.links import (
+from producers.planner.problems import Problems
+from producers.planner.writes.diff import Diff
+from producers.planner.writes.links import (
     LimitedEnd,
     LinkChange,
     find_wanted_links,
@@ -33,8 +34,7 @@ from producers.planner.order.links import (
     iter_limited_ends,
     list_link_changes,
 )
-from producers.planner.order.unique import UniqueValues
-from producers.planner.problems import Problems
+from producers.planner.writes.unique import UniqueValues
 
 
 class AwaitedWrite(NamedTuple):
