@@ -43,7 +43,7 @@ from ledger.kafka.messages import (
 from ledger.kafka.settings import KafkaSettings
 from ledger.kafka.topics import fetch_topic_id
 from ledger.store.ledger import Ledger
-from ledger.store.losses import KnownHead
+from ledger.store.lost_events import KnownHead
 from ledger.store.workers import RelayClaim
 
 _log = structlog.get_logger(__name__)

@@ -33,7 +33,7 @@ from ledger.database.errors import (
 from ledger.database.log import InFlight, Lease
 from ledger.events.catalog import Body, NewEvent, new_event
 from ledger.store.inbox import CommandState
-from ledger.store.losses import KnownHead
+from ledger.store.lost_events import KnownHead
 from ledger.store.writer import WriterStore
 
 _log = structlog.get_logger(__name__)

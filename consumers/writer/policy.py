@@ -21,7 +21,7 @@ from ledger.core.schema import DestinationSchema
 from ledger.database.log import BindingRow
 from ledger.events.catalog import ApprovalRules, PolicyChanged, Precedence
 from ledger.lifecycle.approval_rules import validate_approval_kinds
-from ledger.lifecycle.controls import inherit_policy
+from ledger.lifecycle.policy_comparison import inherit_policy
 from ledger.ownership.precedence import resolve_precedence
 from ledger.plan.kinds import collect_kinds
 from ledger.plan.read import PlanArtifact

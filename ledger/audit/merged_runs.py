@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ledger.events.catalog import START_KINDS, EventKind, PolicyChanged
-from ledger.lifecycle.controls import list_weaker_settings
+from ledger.lifecycle.policy_comparison import list_weaker_settings
 from ledger.lifecycle.run import Run
 from ledger.store.changes import Selection
 from ledger.store.history import RecordedMerge

@@ -40,7 +40,7 @@ from ledger.events.catalog import (
 )
 from ledger.events.loaded import parse_body
 from ledger.lifecycle.approval_rules import get_exempt_kinds
-from ledger.lifecycle.controls import list_weaker_settings
+from ledger.lifecycle.policy_comparison import list_weaker_settings
 from ledger.lifecycle.run import Run
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import describe_source_edits

@@ -33,7 +33,7 @@ from ledger.database.errors import LedgerPermissionError
 from ledger.events.catalog import Checkpoint
 from ledger.plan.files import write_durably
 from ledger.store.ledger import Ledger
-from ledger.store.losses import KnownHead, select_highest
+from ledger.store.lost_events import KnownHead, select_highest
 
 _log = structlog.get_logger(__name__)
 

@@ -90,7 +90,7 @@ OTHER_COMMANDS = (
     LazyCommand("down", "service:down", "Stop the embedded database."),
     LazyCommand("migrate", "service:migrate", "Update the database schema."),
     LazyCommand("rebuild", "audit:rebuild", "Rebuild the projections from the event log."),
-    LazyCommand("accept-loss", "losses:accept_loss", "Go on after the database has lost events."),
+    LazyCommand("accept-loss", "lost_events:accept_loss", "Go on after the database has lost events."),
     LazyCommand("kafka", "service:kafka_commands", "Create the Kafka topics."),
 )
 """The commands that the help only names, so that it fits on a screen."""

@@ -6,7 +6,7 @@ from typing import NamedTuple, Self
 
 from ledger.database.connections import PooledSession, Timeouts
 from ledger.events.catalog import PolicyChanged
-from ledger.lifecycle.controls import inherit_policy
+from ledger.lifecycle.policy_comparison import inherit_policy
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.branches import BranchQueries
 from ledger.store.changes import ChangeQueries
@@ -14,7 +14,7 @@ from ledger.store.feed import FeedQueries
 from ledger.store.history import HistoryQueries
 from ledger.store.inbox import InboxQueries
 from ledger.store.links import LinkQueries
-from ledger.store.losses import LossQueries
+from ledger.store.lost_events import LossQueries
 from ledger.store.ownership import OwnershipQueries
 from ledger.store.servers import ServerQueries
 from ledger.store.snapshots import SnapshotQueries

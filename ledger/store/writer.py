@@ -29,7 +29,7 @@ from ledger.database.errors import EPOCH_MOVED, LeaseHeldError, StoreError, tran
 from ledger.database.log import AppendResult, InFlight, Lease, encode_events, parse_in_flight
 from ledger.events.catalog import NewEvent, WriterOpened, new_event
 from ledger.store.inbox import CommandState
-from ledger.store.losses import KnownHead
+from ledger.store.lost_events import KnownHead
 
 _CLAIM_ATTEMPTS = 5
 _RELEASE_RETRY_SECONDS = 5.0

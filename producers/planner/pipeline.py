@@ -20,18 +20,18 @@ from ledger.plan.report import Omissions, Problem, SelectedObject
 from producers.planner.deletes.excluded import iter_parent_needs, settle_exclusions
 from producers.planner.deletes.unlinks import find_unlinks, keep_unlinked_peers, list_unlink_needs, skip_unlinks
 from producers.planner.extract.records import SourceRecord
+from producers.planner.match.absent_row_ids import compute_missed_nodes
 from producers.planner.match.declared import Declaration, match_declared_objects
 from producers.planner.match.duplicates import merge_duplicates, merge_identical_rows, skip_rows_with_several_nodes
 from producers.planner.match.enrichment import add_enriching_rows
 from producers.planner.match.matcher import match_rows
-from producers.planner.match.missed_nodes import compute_missed_nodes
 from producers.planner.match.missing_lists import protect_missing_lists
 from producers.planner.match.missing_nodes import block_default_only_rows, block_renames_to_taken_keys
-from producers.planner.match.moves import hold_copies
 from producers.planner.match.qualified_names import qualify_names
 from producers.planner.match.references import resolve_references
 from producers.planner.match.renames import claim_doubted_keys, list_doubted_ancestor_needs
 from producers.planner.match.row_ids import update_ids_of_skipped_rows
+from producers.planner.match.rows_behind import hold_copies
 from producers.planner.match.skipped import drop_unreachable_peers, report_unreadable_rows
 from producers.planner.model import ComputedPlan, Matches, PlanningContext, Unlink
 from producers.planner.order.changes import order_changes

@@ -134,7 +134,7 @@ class LedgerState:
         position: The position of the destination's last event.
         failed_writes: The operations that have ended a run of the source and were not applied since, oldest first.
         unstable_writes: The values that the source keeps writing, because they do not stay.
-        missed_nodes: What earlier passes have recorded about row ids, by node id. See ``match.missed_nodes``.
+        missed_nodes: What earlier passes have recorded about row ids, by node id. See ``absent_row_ids``.
         revision: How far the source has got. The writer refuses the plan as stale if this changes.
         fingerprints: Those of the source's last applied plan, which are the confirmed ones. Empty if it has none.
             None if they are not compared, as in a revert.
@@ -142,7 +142,7 @@ class LedgerState:
         remapped_plans: The checksums of its waiting and proposed plans that were made with a changed mapping.
         ownership: The claims of all sources.
         releases: Since when the objects that they have dropped are without a claim.
-        list_former_values: Looks up what its ``update_only`` rows have said about other nodes. See ``match.moves``.
+        list_former_values: Looks up what its ``update_only`` rows have said about other nodes. See ``rows_behind``.
         server: The server that answers, as the manifest records it.
         destination_change: How the server or the log was replaced or restored, until the source has applied a repair.
         past_writes: None unless the destination is a default branch.

@@ -13,7 +13,7 @@ import pytest
 
 from consumers.writer.worker import Worker
 from ledger.events.catalog import PolicyChanged
-from ledger.lifecycle.controls import inherit_policy, list_weaker_settings
+from ledger.lifecycle.policy_comparison import inherit_policy, list_weaker_settings
 from tests.support.harness.lab import SCHEMA
 from tests.support.harness.pipeline import Pipeline, open_branch
 from tests.support.plans.operations import create

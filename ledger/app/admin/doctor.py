@@ -40,7 +40,7 @@ from ledger.lifecycle.approval_rules import get_exempt_kinds, validate_approval_
 from ledger.lifecycle.scopes import list_unknown_entries
 from ledger.ownership.precedence import resolve_precedence
 from ledger.store.ledger import Ledger
-from ledger.store.losses import select_highest
+from ledger.store.lost_events import select_highest
 from producers import sources
 from producers.cache import FullReadRequiredError
 from producers.config.model import LoadedConfiguration

@@ -5,7 +5,8 @@ itself. The next pass reads them again, at a cost that does not depend on the nu
 stop a sync silently, so whatever cannot be compared counts as changed, and all planning removes what was saved.
 
 If existing objects were edited, a revision cannot tell whether that matters. The pass then fetches those objects and
-their claims, and :mod:`ledger.app.sync.edits` decides. This is also how it checks the updates of the last pass.
+their claims, and :mod:`ledger.app.sync.harmless_edits` decides. This is also how it checks the updates of the last
+pass.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from ledger.app.planning.inputs import ResolvedSource
 from ledger.app.policy import has_unrecorded_policy
 from ledger.app.runs.branches import explaining_unknown_branch
 from ledger.app.runs.execution import get_run
-from ledger.app.sync.edits import EditRules
+from ledger.app.sync.harmless_edits import EditRules
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import EventKind

@@ -27,7 +27,7 @@ from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UnavailableError, format_sentence
 from ledger.core.http_server import get_listener_url, open_listener, serve_until
 from ledger.store.ledger import Ledger
-from ledger.store.losses import select_highest
+from ledger.store.lost_events import select_highest
 
 _log = structlog.get_logger(__name__)
 

@@ -17,7 +17,7 @@ Each host has the port row ``Gi0/1``, which is looked for within the node of its
 are therefore matched in rounds, parents first. Each round has three steps:
 
 1. Find the candidates of each row, by its identifiers or else by memory. If its name has passed to another node, an
-   unchanged row stays with the one that it had (see ``moves``).
+   unchanged row stays with the one that it had (see ``rows_behind``).
 2. Leave each node to those rows of a table that have the strongest evidence for it.
 3. Skip the rows that still have several nodes, or that share one and differ.
 
@@ -49,8 +49,8 @@ from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecor
 from producers.planner.extract.references import Reference, RowId
 from producers.planner.match.duplicates import MAX_LISTED_ROWS
 from producers.planner.match.enriching_records import can_merge_records, list_disputed_fields, merge_records
-from producers.planner.match.moves import RowMemory, has_data, list_hardware_keys, warn_about_rows_behind
 from producers.planner.match.peers import PeerIndex, format_unique_id
+from producers.planner.match.rows_behind import RowMemory, has_data, list_hardware_keys, warn_about_rows_behind
 from producers.planner.model import Matches, PlanningContext, Row, encode_peer_ids
 from producers.planner.problems import Problems
 

@@ -22,8 +22,8 @@ from ledger.plan.holds import Hold
 from ledger.plan.ids import NodeId, get_node_target
 from producers.errors import PlanningError
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
+from producers.planner.match.absent_row_ids import find_missed_nodes
 from producers.planner.match.derived_names import DerivedNames
-from producers.planner.match.missed_nodes import find_missed_nodes
 from producers.planner.match.row_ids import IssuedIds, choose_issuers, find_former_addresses, restate_claim
 from producers.planner.match.similar_keys import hold_other_spellings, hold_similar_keys
 from producers.planner.match.skipped import find_reserved_nodes

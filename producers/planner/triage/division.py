@@ -42,14 +42,14 @@ from producers.planner.triage.decisions import (
 )
 from producers.planner.triage.exemptions import hold_parts_of_dropped_objects
 from producers.planner.triage.guards import find_guard_holds
-from producers.planner.triage.losses import hold_mass_losses, record_held_loss
+from producers.planner.triage.mass_loss import hold_mass_losses, record_held_loss
 from producers.planner.triage.parts import PlanPart, divide_changes
 from producers.planner.triage.proposals import ProposalQueue
 from producers.planner.triage.relinks import restore_links, restore_links_before_holding
 from producers.planner.triage.repairs import record_unrepaired_values
 from producers.planner.triage.retries import RetryVerdicts, find_retries, keep_new_row_ids, order_retries_last
 from producers.planner.triage.selection import Selection
-from producers.planner.triage.standing import StandingRequest, find_standing_request
+from producers.planner.triage.standing_request import StandingRequest, find_standing_request
 from producers.planner.triage.wanted import WantedPlan
 from producers.planner.writes.diff import count_unclaimed
 

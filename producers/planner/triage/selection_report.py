@@ -20,7 +20,7 @@ from producers.planner.model import ComputedPlan, Matches, PlanningContext
 from producers.planner.triage.named_objects import NamedObject, get_line_key, iter_objects
 from producers.planner.triage.parts import PlanPart
 from producers.planner.triage.selection import Selection
-from producers.planner.triage.standing import StandingRequest
+from producers.planner.triage.standing_request import StandingRequest
 
 _Verdict = tuple[SelectedOutcome, str]
 """What happens to an object, and the reason."""

@@ -28,7 +28,7 @@ from producers.planner.deletes.prune import is_protected_as_adopted
 from producers.planner.extract.records import ObjectRef
 from producers.planner.match.skipped import find_skipped_nodes
 from producers.planner.model import ComputedPlan, End, PlanningContext
-from producers.planner.triage.losses import Loss, find_losses
+from producers.planner.triage.mass_loss import Loss, find_losses
 
 
 class WantedPlan:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import typer
 
-from ledger.app.admin.losses import accept_losses
+from ledger.app.admin.lost_events import accept_losses
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (
     ActorOption,
@@ -20,7 +20,7 @@ from ledger.cli.options import (
 )
 from ledger.cli.output import OutputFormat, print_next, print_warning, stderr, write_rows
 from ledger.core.exit_codes import ExitCode
-from ledger.store.losses import KnownHead
+from ledger.store.lost_events import KnownHead
 
 
 def accept_loss(

@@ -10,7 +10,7 @@ from ledger.app.runs.submit import validate_reason
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.events.catalog import LossAccepted
-from ledger.store.losses import KnownHead, select_highest
+from ledger.store.lost_events import KnownHead, select_highest
 
 
 async def accept_losses(
