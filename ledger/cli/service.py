@@ -154,7 +154,7 @@ def up(
 
 def _print_sample_syncs() -> None:
     """Print the settings that would run the configurations of the current folder."""
-    from ledger.app.planning.naming import list_syncs
+    from ledger.app.init.naming import list_syncs
 
     lines = []
     for config_file in list_syncs(Path()):

@@ -18,12 +18,12 @@ from rich.text import Text
 
 from ledger.app.admin.doctor import CheckResult, check_installation
 from ledger.app.context import Context
-from ledger.app.planning.advice import AdvisedError
+from ledger.app.init.advice import AdvisedError
+from ledger.app.init.naming import list_syncs, order_syncs
+from ledger.app.init.scaffold import InitOptions, InitResult, detect_format, write_scaffold
+from ledger.app.init.update import UpdateResult, update_scaffold
 from ledger.app.planning.inputs import Source
-from ledger.app.planning.naming import list_syncs, order_syncs
-from ledger.app.planning.scaffold import InitOptions, InitResult, detect_format, write_scaffold
 from ledger.app.planning.selection import SyncQuery, select_sync
-from ledger.app.planning.update import UpdateResult, update_scaffold
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import OutputOption, with_option_groups
 from ledger.cli.output import (

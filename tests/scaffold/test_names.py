@@ -8,7 +8,7 @@ from typing import cast
 
 import pytest
 
-from ledger.app.planning.naming import derive_name
+from ledger.app.init.naming import derive_name
 from producers.sources import Source
 from producers.sources.files import CsvSource
 from tests.scaffold.conftest import Trial, kind, read_values

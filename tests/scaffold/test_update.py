@@ -160,7 +160,7 @@ def test_no_file_changes_unless_all_can_be_written(trial: Trial, monkeypatch: py
     def fail_for_lock(path: Path) -> DurableFile:
         return DurableFile(path / "missing" if path.suffix == ".lock" else path)
 
-    monkeypatch.setattr("ledger.app.planning.update.DurableFile", fail_for_lock)
+    monkeypatch.setattr("ledger.app.init.update.DurableFile", fail_for_lock)
     assert "Cannot write" in trial.run(*UPDATE, code=1)
     assert read_files(trial) == before
     assert not list(trial.folder.glob("*.tmp"))

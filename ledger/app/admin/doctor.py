@@ -18,8 +18,8 @@ from ledger.app.admin.permissions import RequiredPermission, SyncKinds, iter_req
 from ledger.app.backend.remote import RemoteBackend
 from ledger.app.context import Context, describe_ledger, get_embedded_server, is_occupied, ledger_exists
 from ledger.app.destinations import build_infrahub_settings, list_credentials, open_infrahub_connector
+from ledger.app.init.scaffold import report_on_mapping
 from ledger.app.planning.inputs import ResolvedSource, Source, get_scheduled_source, resolve_source
-from ledger.app.planning.scaffold import report_on_mapping
 from ledger.app.policy import read_recorded_policy
 from ledger.app.settings import DestinationSettings, NotificationSettings, SyncSettings
 from ledger.app.worker.notifications import create_client

@@ -1,6 +1,5 @@
 """Creating and reviewing plans.
 
 ``plans`` plans one of the ``inputs``, ``revert`` plans the undoing of a run, and ``replan`` checks a plan against a
-fresh one. ``review`` and ``review_pages`` read a plan for a person. ``scaffold`` writes a first configuration,
-for which ``naming`` finds a name.
+fresh one. ``review`` and ``review_pages`` read a plan for a person.
 """

@@ -17,8 +17,8 @@ import yaml
 from ledger.app.backend import get_backend
 from ledger.app.context import Context, ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, select_destination
-from ledger.app.planning import naming
-from ledger.app.planning.advice import advise, require_known_fields, require_no_rivals
+from ledger.app.init import naming
+from ledger.app.init.advice import advise, require_known_fields, require_no_rivals
 from ledger.core.binding import DestinationBinding
 from ledger.core.connection_settings import FILE_SETTINGS
 from ledger.core.errors import ConfigurationError, UsageError

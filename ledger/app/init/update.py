@@ -16,8 +16,8 @@ import yaml
 
 from ledger.app.context import Context, ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, resolve_sync_destination
-from ledger.app.planning.advice import require_known_fields
-from ledger.app.planning.scaffold import InitOptions, OtherOwners, open_both_ends
+from ledger.app.init.advice import require_known_fields
+from ledger.app.init.scaffold import InitOptions, OtherOwners, open_both_ends
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.core.text import escape_text
