@@ -4,7 +4,7 @@ No stage raises an error for a single row. It records the row in :class:`Problem
 reports all problems (G11). The caller of the pipeline then either refuses the plan or accepts it without those rows.
 
 For example, device sw1 has an *error* if its site does not exist, and its interfaces are then *skipped* because of it.
-``problem_report`` turns these records into one problem per root cause.
+``report.root_causes`` turns these records into one problem per root cause.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Which nodes a sync deletes (ADR 0030). ``deletes`` then finds their order, and what blocks them.
+"""Which nodes a sync deletes (ADR 0030). ``plan`` then finds their order, and what blocks them.
 
 A node is *dropped* if this source was the last to map it, and no row describes it or refers to it any more. Suppose
 that the source has dropped the devices sw1 and sw2, and that a new device takes the unique serial number of sw2:

@@ -2,7 +2,7 @@
 
 :func:`build_operation` takes a desired object and the fields to write. For the device sw1 with a new serial number and
 a new site, it gives an update whose ``payload`` has the name and the serial number, and whose ``relationships`` name
-the site by its identity. Every operation starts in tier 0, and ``graph`` gives it its final tier.
+the site by its identity. Every operation starts in tier 0, and ``order`` gives it its final tier.
 """
 
 from __future__ import annotations
