@@ -78,6 +78,7 @@ lint: $(TOOLS) ## run ruff, mypy --strict and import-linter
 docs: $(TOOLS) ## regenerate the reference pages, and build the site in .state/site
 	@$(RUN) -m scripts.docs
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
+	@echo "The search needs a server: $(BIN)/python -m http.server --bind 127.0.0.1 --directory .state/site"
 
 live: $(TOOLS) ## run the tests on a real Infrahub, which is installed and started for them
 	@bash scripts/live.sh test $(PYTEST_ARGS)

@@ -1,4 +1,4 @@
-"""Copy linked files from outside ``docs/`` into the site, so that links work both there and in a checkout."""
+"""MkDocs hooks: copy linked files into the site, and keep the developers' pages out of its search."""
 
 from __future__ import annotations
 
@@ -9,11 +9,22 @@ from pathlib import Path
 
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
+from mkdocs.structure.pages import Page
 
 _PARENT_LINK = re.compile(r"(?<=\]\()\.\./[^)#\s]+")
+_UNSEARCHED = ("development/", "CONTRIBUTING.md", "reference/python-api.md")
+"""Their titles have the words that users search for, and would outrank the guides."""
+
+
+def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Files) -> str:
+    """Mark a developers' page as excluded from the search."""
+    if page.file.src_uri.startswith(_UNSEARCHED):
+        page.meta["search"] = {"exclude": True}
+    return markdown
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
+    """Copy linked files from outside ``docs/`` into the site, so that links work both there and in a checkout."""
     docs = Path(config.docs_dir).resolve()
 
     def copy_target(directory: Path, link: re.Match[str]) -> str:

@@ -53,11 +53,13 @@ def test_broken_links_are_detected() -> None:
     assert _find_broken_links(ROOT / "README.md", text) == ["docs/nowhere.md", "README.md#nowhere", "../outside.md"]
 
 
-def test_every_page_is_linked_from_an_index() -> None:
-    indexes = (ROOT / "README.md", ROOT / "docs/index.md", ROOT / "docs/development/adr/README.md")
+def test_every_page_is_in_the_menu_or_linked_from_an_index() -> None:
+    menu = re.findall(r"(?m)^ +- (?:\w+: )?(\S+\.md)$", (ROOT / "mkdocs.yml").read_text(encoding="utf-8"))
+    indexes = (ROOT / "README.md", ROOT / "docs/development/adr/README.md")
     linked = {
         (document.parent / target.partition("#")[0]).resolve()
         for document in indexes
         for target in _extract_links(document.read_text(encoding="utf-8"))
     }
+    linked.update(ROOT / "docs" / page for page in menu)
     assert [str(path.relative_to(ROOT)) for path in DOCUMENTS if path not in linked and path not in indexes] == []
