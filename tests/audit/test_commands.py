@@ -59,7 +59,6 @@ def test_history_of_a_period_is_the_same_from_a_verified_export(cli: CommandLine
 
 
 @pytest.mark.slow
-@pytest.mark.rules("C40", "C47")
 def test_history_blame_and_replay_show_who_changed_what(cli: CommandLine) -> None:
     apply_source(cli, "warm", "first import")
     apply_source(cli, "hot", "summer")

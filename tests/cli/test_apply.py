@@ -137,7 +137,7 @@ def test_lost_response_exits_5_and_can_be_resumed(cli: CommandLine, planned: dic
     assert cli.sandbox.store.count("BuiltinTag", branch=cli.branch) == 2
 
 
-@pytest.mark.rules("G7")
+@pytest.mark.rules("G7", "P129")
 @pytest.mark.slow
 def test_repeated_apply_resumes_a_run_but_a_repeated_commit_does_not(cli: CommandLine, planned: dict[str, Any]) -> None:
     lose_next_response(cli)
@@ -198,7 +198,7 @@ def test_repeated_apply_tries_nothing_once_its_run_is_overtaken(
     assert json.loads(result.stdout)["not_attempted"] == 1
 
 
-@pytest.mark.rules("G11")
+@pytest.mark.rules("G11", "P117", "P118")
 def test_one_attempt_names_all_faults_of_a_damaged_plan(cli: CommandLine, planned: dict[str, Any]) -> None:
     run_dir = Path(planned["run_dir"])
     operations = run_dir / "plan" / "operations.jsonl"
@@ -216,6 +216,7 @@ def test_one_attempt_names_all_faults_of_a_damaged_plan(cli: CommandLine, planne
     assert cli.mutations() == 0
 
 
+@pytest.mark.rules("P115")
 def test_skipped_deletes_and_filtered_rows_are_shown_without_verbose(cli: CommandLine) -> None:
     cli.sandbox.store.create("BuiltinTag", {"name": "other"}, branch=cli.branch)
     cli.source(*make_tags("ab"))

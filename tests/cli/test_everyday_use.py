@@ -100,6 +100,7 @@ def test_help_lists_the_everyday_options_first(cli: CommandLine) -> None:
     assert sorted(order, key=text.index) == order
 
 
+@pytest.mark.rules("P145", "P148")
 @pytest.mark.slow
 def test_pass_counts_unclaimed_objects_and_plan_lists_them(cli: CommandLine) -> None:
     for name in "xyz":

@@ -122,7 +122,7 @@ async def read_pages(cli: CommandLine) -> list[str]:
         return [(await client.get(path)).raise_for_status().text for path in paths]
 
 
-@pytest.mark.rules("G12", "C24", "C25", "A64", "A67", "P130")
+@pytest.mark.rules("G12", "C24", "C25", "A64")
 @pytest.mark.slow
 async def test_no_secret_reaches_output_files_ledger_or_pages(
     tmp_path: Path, cli_database: Path, monkeypatch: pytest.MonkeyPatch

@@ -217,6 +217,7 @@ async def test_operation_after_replacing_large_value_is_not_lost(session: Sessio
     assert session.read("ProbeTag", last, "name { value }").node["name"]["value"] == session.name("c")
 
 
+@pytest.mark.rules("P91", "A34", "P19")
 async def test_clear_keeps_a_manual_rename(session: Session) -> None:
     site = session.write("ProbeSiteUpsert", values(name=session.name("site"), asset=session.name())).id
     data = {**values(name=session.name("renamed")), "site": peer(site), "backup": peer(site)}

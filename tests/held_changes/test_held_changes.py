@@ -141,6 +141,7 @@ async def test_mass_delete_stays_held_below_the_threshold_until_the_option_relea
     assert (await describe_waiting(site), sorted(site.read())) == ({}, ["a", "b"])
 
 
+@pytest.mark.rules("S35")
 @pytest.mark.slow
 async def test_delete_of_a_document_is_held_without_prune(site: Installation) -> None:
     await site.sync(approve_deletes=False)

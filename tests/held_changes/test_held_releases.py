@@ -136,6 +136,7 @@ async def test_lost_values_count_as_stated_until_the_loss_is_approved(
         assert set(site.read().values()) == {"right"}
 
 
+@pytest.mark.rules("S34")
 async def test_truncated_document_is_held(site: Installation) -> None:
     await sync_rival(site)
     assert [hold.cause for hold in (await sync_rival(site, "a")).plan.holds] == ["mass_delete"]

@@ -136,7 +136,7 @@ async def test_missing_peer_prevents_write() -> None:
     assert server.mutations == []
 
 
-@pytest.mark.rules("P88", "P90", "P91")
+@pytest.mark.rules("P88", "P90")
 async def test_null_peer_in_update_is_omitted_with_warning() -> None:
     server, operation = ScriptedInfrahub(), device("update", rack=None)
     with capture_logs() as logs:

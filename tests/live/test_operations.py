@@ -295,7 +295,7 @@ async def test_create_omits_null_peer(live: LiveSurface) -> None:
     assert live.read("LocationSite", node_id, TENANT) == {"tenant": {"node": None}}
 
 
-@pytest.mark.rules("P88", "P90", "P91")
+@pytest.mark.rules("P88", "P90")
 async def test_update_omits_null_peer_and_warns(
     live: LiveSurface,
 ) -> None:

@@ -64,7 +64,7 @@ async def test_reference_to_the_object_itself_is_left_out_with_a_warning(pipelin
     assert any("parent refers to the object itself" in problem.message for problem in run.findings)
 
 
-@pytest.mark.rules("H2", "G11")
+@pytest.mark.rules("G11")
 @pytest.mark.parametrize("links", [["ab", "bc", "ca"], ["aa"]])
 async def test_cycle_of_mandatory_references_is_an_error_of_its_rows(pipeline: Pipeline, links: list[str]) -> None:
     rows: Rows = {"cells": [{"name": link[0], "neighbour": link[1]} for link in links], "tags": [{"name": "t"}]}

@@ -125,7 +125,7 @@ async def test_numbers_reach_the_destination_exactly(pipeline: Pipeline) -> None
 
 
 @pytest.mark.slow
-@pytest.mark.rules("A35", "P19", "H30")
+@pytest.mark.rules("A35", "P19", "H30", "P91", "A34")
 async def test_null_clears_a_field_and_an_absent_field_is_left_alone(pipeline: Pipeline) -> None:
     peers = {"parent": pipeline.add("LabSite", name="top", asset="top"), "tags": [pipeline.add("LabTag", name="t")]}
     pipeline.add("LabSite", name="dc1", description="old", status="drained", code="OLD", **peers)
@@ -226,7 +226,7 @@ async def test_column_that_no_row_has_is_a_warning(pipeline: Pipeline) -> None:
     )
 
 
-@pytest.mark.rules("C31", "G5")
+@pytest.mark.rules("G5", "C53")
 @pytest.mark.slow
 async def test_plan_is_refused_if_its_field_has_left_the_schema(pipeline: Pipeline, tmp_path: Path) -> None:
     run = await pipeline.plan({"sites": [{"name": "dc1", "description": "x"}]}, [SITES])

@@ -127,7 +127,7 @@ def test_rule_is_skipped_for_unknown_value() -> None:
     assert len(objects.find_collisions()) == 1
 
 
-@pytest.mark.rules("P61", "P70")
+@pytest.mark.rules("P61")
 def test_values_are_compared_in_the_destinations_normal_form() -> None:
     assert (
         len(
@@ -141,7 +141,7 @@ def test_values_are_compared_in_the_destinations_normal_form() -> None:
     )
 
 
-@pytest.mark.rules("P61", "A46")
+@pytest.mark.rules("P61")
 def test_values_are_compared_by_type_not_by_python_equality() -> None:
     assert (
         index(
@@ -183,7 +183,7 @@ def test_unknown_kind_is_ignored() -> None:
     assert index(create("Nope", {"name": "a"}), create("Nope", {"name": "b"})).find_collisions() == []
 
 
-@pytest.mark.rules("A48", "P70")
+@pytest.mark.rules("A48")
 @pytest.mark.parametrize(
     ("one", "other"),
     [

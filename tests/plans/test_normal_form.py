@@ -142,7 +142,7 @@ def test_text_is_unchanged(one: str, other: str) -> None:
     assert normalise("Text", one) != normalise("Text", other)
 
 
-@pytest.mark.rules("A46", "A53")
+@pytest.mark.rules("A53")
 def test_number_types_are_preserved() -> None:
     forms = {canonical_json_bytes(normalise("Any", value)) for value in (1, 1.0, True, "1")}
     assert len(forms) == 4

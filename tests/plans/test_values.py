@@ -120,7 +120,7 @@ class TestRelationships:
             assert [type(problem) for problem in errors] == [NullRelationshipValueError]
             assert '"site"' in errors[0].checked
 
-    @pytest.mark.rules("P88", "P89", "P90", "A34", "A36")
+    @pytest.mark.rules("P88", "P89", "P90", "A36")
     def test_null_optional_relationship_is_accepted(self) -> None:
         for planned in (device({"parent": None}), update("DcimDevice", {"name": "sw1"}, {"parent": None})):
             assert problems(planned) == []
@@ -142,7 +142,6 @@ class TestRelationships:
         three = ref("ends", "DcimEnd", {"name": "a"}, {"name": "b"}, {"name": "c"}, many=True)
         assert "at most 2 peers; 3" in problems(update("DcimDevice", {"name": "sw1"}, {}, three))[0]
 
-    @pytest.mark.rules("P70")
     def test_one_and_true_are_two_peers(self) -> None:
         typed = ref("tags", "BuiltinTag", {"name": 1}, {"name": True}, {"name": 1.0}, many=True)
         assert len(typed.peers) == 3
@@ -306,7 +305,6 @@ class TestOtherKinds:
         for value in ("bogus", "", "Active"):
             assert "one of active, drained" in value_fault("Dropdown", value, choices=("active", "drained"))
 
-    @pytest.mark.rules("A46")
     def test_enumeration_is_compared_by_type(self) -> None:
         assert value_fault("Number", 1, enum=(1, 2)) == ""
         assert "one of 1, 2" in value_fault("Number", 3, enum=(1, 2))

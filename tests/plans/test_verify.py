@@ -119,7 +119,7 @@ def test_file_edited_by_hand_is_refused(run_dir: Path, change: Callable[[Path], 
     assert list_failed_checks(read_raw_artifact(run_dir)) == checks
 
 
-@pytest.mark.rules("G11", "A72", "A83", "A87", "C22", "P11", "P12")
+@pytest.mark.rules("G11", "A72", "A83", "A87", "C22", "P11", "P12", "P117")
 def test_one_attempt_reports_every_problem_with_all_four_parts(run_dir: Path) -> None:
     edit(run_dir / OPERATIONS_FILE, b'"tier":0', b'"tier":-1')
     (run_dir / SNAPSHOT).unlink()

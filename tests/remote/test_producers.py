@@ -239,6 +239,7 @@ def test_mistakes_have_the_same_messages_and_exit_codes(producer: CommandLine) -
     assert producer.mutations() == 0
 
 
+@pytest.mark.rules("A71")
 def test_plan_of_another_ledger_is_refused(producer: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as elsewhere:
         elsewhere.setattr(

@@ -25,7 +25,7 @@ from tests.support.plans.validation import (
 )
 
 
-@pytest.mark.rules("H21", "A92")
+@pytest.mark.rules("H21")
 def test_change_at_the_end_of_a_long_line_is_visible(tmp_path: Path) -> None:
     old, new = "x" * 500 + " permit", "x" * 500 + " deny"
     planned = update("B", {"name": "b"}, {"text": new})

@@ -29,6 +29,7 @@ async def sync(site: Installation, description: str, *, invalid_rows: int = 0) -
     return await site.app.sync(site.cli.folder / "config.yml", PlanOptions(continue_on_error=True))
 
 
+@pytest.mark.rules("P145")
 @pytest.mark.slow
 @pytest.mark.main_scenario
 async def test_pass_records_an_orphan_once_and_plan_every_time(site: Installation) -> None:

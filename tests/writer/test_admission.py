@@ -85,7 +85,7 @@ async def test_changed_creation_time_fails_the_digest_of_the_commit(harness: Har
     assert "changed after the commit" in describe(outcome)
 
 
-@pytest.mark.rules("G1", "A66", "C29")
+@pytest.mark.rules("G1")
 async def test_commit_must_agree_with_the_manifest(harness: Harness) -> None:
     forged = {"plan_checksum": "0" * 64, "format_version": 2, "operations_count": 7, "source": "another-sync"}
     await harness.plan(tag("a"), commit=forged)
@@ -94,7 +94,7 @@ async def test_commit_must_agree_with_the_manifest(harness: Harness) -> None:
     ]
 
 
-@pytest.mark.rules("G1", "G11", "A60", "A69", "A87", "C28", "P52", "P53", "P117", "P118")
+@pytest.mark.rules("G1", "G11", "A60", "A69", "A87")
 async def test_all_problems_are_reported_together(harness: Harness) -> None:
     elsewhere = harness.binding.model_copy(update={"branch": "elsewhere"})
     operations = [tag("a", description="old"), tag("b", colour="red"), tag("c", description=7)]
@@ -148,7 +148,7 @@ async def test_unknown_action_is_refused_before_any_write(harness: Harness) -> N
     assert "action" in describe(await refuse(harness))
 
 
-@pytest.mark.rules("P106", "P107", "P108", "A57", "A86")
+@pytest.mark.rules("P106", "P107", "P108", "A57")
 @pytest.mark.parametrize("is_torn", [False, True])
 async def test_format_2_is_refused_unless_it_is_torn_as_well(harness: Harness, is_torn: bool) -> None:
     commit = save_commit(harness)
@@ -189,7 +189,7 @@ async def test_plan_may_name_an_alias_another_spelling_or_no_destination(harness
         assert (await harness.drain(f"run-{number}")).ending == "run.applied"
 
 
-@pytest.mark.rules("G12", "H20")
+@pytest.mark.rules("G12")
 async def test_plan_with_a_password_is_refused_and_not_stored(harness: Harness) -> None:
     kind = replace(TAG, attributes={**TAG.attributes, "secret": Attribute(name="secret", kind="Password")})
     harness.scripted.schema = DestinationSchema(kinds={kind.kind: kind})
@@ -291,7 +291,7 @@ async def test_internal_error_refuses_the_run_and_propagates(harness: Harness) -
     assert ("TypeError" in refusal, "secret" in refusal, await harness.open_commands()) == (True, False, [])
 
 
-@pytest.mark.rules("P36", "P37", "H27")
+@pytest.mark.rules("H2")
 async def test_plan_that_is_older_than_an_applied_one_needs_allow_stale(harness: Harness) -> None:
     await harness.plan(tag("b"), run_id="newer")
     await harness.plan(tag("c"), run_id="unrelated", source="another-source")

@@ -57,7 +57,7 @@ async def test_marker_is_durable_before_the_request(harness: Harness) -> None:
     assert harness.appends == [["run.started"], [], ["operation.applied"], ["operation.applied", "run.applied"]]
 
 
-@pytest.mark.rules("P111", "P115", "P145", "P146", "P147", "P148", "P149", "A28")
+@pytest.mark.rules("P111", "P145", "P146", "P147", "P148", "P149", "A28")
 async def test_recorded_deletes_are_skipped_and_never_sent(harness: Harness) -> None:
     planned = await harness.plan(tag("a"), deleted_tag("x"), deleted_tag("y"), tag("b"), deleted_tag("z"))
     with capture_logs() as logs:

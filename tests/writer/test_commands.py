@@ -28,7 +28,7 @@ def set_later(event: asyncio.Event) -> Any:
     return action
 
 
-@pytest.mark.rules("G2", "G7", "A54")
+@pytest.mark.rules("G2", "G7")
 async def test_runs_execute_in_commit_order_and_a_failed_operation_runs_again_in_the_next(harness: Harness) -> None:
     (operation_id,) = await harness.plan(tag("a"))
     await harness.plan(tag("a"), run_id="run-2")
@@ -42,7 +42,7 @@ async def test_runs_execute_in_commit_order_and_a_failed_operation_runs_again_in
     assert harness.scripted.received == [operation_id] * 3
 
 
-@pytest.mark.rules("G7", "A54", "P36")
+@pytest.mark.rules("G7")
 @pytest.mark.parametrize("ending", ["run.applied", "run.interrupted"])
 async def test_commit_that_is_delivered_again_sends_nothing(harness: Harness, ending: str) -> None:
     (operation_id,) = await harness.plan(tag("a"))

@@ -82,7 +82,7 @@ async def get_refusal(lab: Pipeline, run: Path, policy: Policy = ALLOW) -> list[
     return [finding.code for finding in outcome.findings]
 
 
-@pytest.mark.rules("G3")
+@pytest.mark.rules("G3", "P111", "C35")
 async def test_delete_needs_permission_and_is_one_operation(lab: Pipeline) -> None:
     node_id = get_id(lab, "old")
     run = lab.hand_made(add("LabTag", "new"), remove(lab, "old", "eth0"), delete("LabHost", {"name": "spare"}))

@@ -60,7 +60,7 @@ def get_stale(outcome: RunOutcome) -> list[tuple[str, str]]:
 EDITED = [('"old" (observed) or "new" (desired)', '"by hand" (current)')]
 
 
-@pytest.mark.rules("H27", "H28")
+@pytest.mark.rules("H27", "H28", "H2", "P3", "P37")
 @pytest.mark.slow
 async def test_edited_field_is_refused_before_first_write(lab: Pipeline) -> None:
     run = await plan_two_updates(lab)
@@ -113,6 +113,7 @@ async def test_edited_peer_list_is_reported_by_name(lab: Pipeline) -> None:
     assert [found for _, found in get_stale(await lab.apply(run))] == ["[LabAddress 'a'] (current)"]
 
 
+@pytest.mark.rules("P38")
 async def test_deleted_node_is_stale(lab: Pipeline) -> None:
     run, node_id = await plan_two_updates(lab), get_id(lab, "a")
     lab.sandbox.store.delete(node_id, branch=lab.branch)
@@ -126,6 +127,7 @@ async def test_update_is_stale_if_its_new_key_was_taken(lab: Pipeline) -> None:
     assert get_stale(await lab.apply(run)) == [("no other object", f"node {get_id(lab, 'b')}")]
 
 
+@pytest.mark.rules("P36", "P37")
 @pytest.mark.parametrize(("note", "count"), [("new", 0), (None, 0), ("by hand", 1)])
 async def test_create_is_stale_if_its_key_has_other_values(lab: Pipeline, note: str | None, count: int) -> None:
     run = await plan(lab, host(note="new", mtu=9000))

@@ -78,7 +78,7 @@ def link(kind: str, name: str, reference: RelationshipReference, node: str | Non
     return create(kind, key, key, reference) if node is None else update(kind, key, key, reference, destination_id=node)
 
 
-@pytest.mark.rules("P1", "P36", "P37", "G1", "G11")
+@pytest.mark.rules("P36", "P37", "G1", "G11")
 async def test_plan_of_another_tool_cannot_overwrite_owned_value(sources: Sources) -> None:
     await sources.write("first", manufacturer("M", description="theirs"))
     node = await sources.find("M")
