@@ -18,6 +18,10 @@ DAILY = "What was applied and what failed on each of the last 30 days?"
 TOTALS = "How many operations has each source applied, and how many failed?"
 
 ANSWERS: dict[str, list[tuple[Any, ...]]] = {
+    "Failed syncs: which are in SQL, and which only in the metrics?": [
+        ("netbox", "failed", ANY, ANY, ANY, ANY),
+        ("cmdb", "interrupted", ANY, ANY, ANY, ANY),
+    ],
     "Which writes may or may not have taken effect?": [("cmdb", "create", "LabHost", "sw4", True, ANY, ANY)],
     "What did change CHG-1002 change?": [("LabHost", "sw1", "mtu", "1500", "9000")],
     "Who changed the MTU of sw1, why, and who approved it?": [
@@ -33,9 +37,9 @@ ANSWERS: dict[str, list[tuple[Any, ...]]] = {
 """The rows that each query returns in the scenario. ``jsonb`` is text, and ``ANY`` stands for what varies."""
 
 
-def test_all_ten_questions_are_checked() -> None:
+def test_all_questions_are_checked() -> None:
     assert QUERIES.keys() == {TOTALS, DAILY, *ANSWERS}
-    assert len(QUERIES) == 10
+    assert len(QUERIES) == 11
 
 
 async def test_totals_leave_out_an_unclear_write(reader: asyncpg.Connection) -> None:
