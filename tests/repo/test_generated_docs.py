@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
+import html
 import re
+from collections.abc import Iterator
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
+import typer
+from typer.core import TyperGroup
+from typer.main import get_command
 
-from ledger.cli.main import COMMANDS
+from ledger.cli.main import build_cli
 from ledger.core.exit_codes import ExitCode
 from scripts.docs import cli, errors
 from scripts.docs.__main__ import GENERATORS
+
+if TYPE_CHECKING:
+    from typer._click import Command
 
 
 @pytest.mark.parametrize("path", GENERATORS, ids=lambda path: path.name)
@@ -19,12 +28,47 @@ def test_generated_file_is_current(path: Path) -> None:
     assert path.read_text(encoding="utf-8").split("\n") == GENERATORS[path]().split("\n"), "Run `make docs`."
 
 
-def test_cli_reference_covers_every_command() -> None:
-    text = cli.render()
-    assert set(re.findall(r"^## `apply-ledger ([\w-]+)`$", text, re.MULTILINE)) == set(COMMANDS)
-    assert "### `apply-ledger checkpoint key`" in text
-    assert "--expected-checksum" in text
-    assert "--version" in text
+def walk_commands(command: Command, path: str) -> Iterator[tuple[str, Command]]:
+    if isinstance(command, TyperGroup):
+        context = typer.Context(command)
+        for name in command.list_commands(context):
+            subcommand = command.get_command(context, name)
+            assert subcommand is not None
+            yield f"{path} {name}", subcommand
+            yield from walk_commands(subcommand, f"{path} {name}")
+
+
+def test_cli_reference_describes_every_command_and_option() -> None:
+    _, *parts = re.split(r"^##+ `?(.+?)`?$", cli.render(), flags=re.MULTILINE)
+    sections = dict(zip(parts[::2], parts[1::2], strict=True))
+    shared, global_options = sections.pop("Shared options"), sections.pop("Global options")
+    program = get_command(build_cli())
+    commands = dict(walk_commands(program, "apply-ledger"))
+    assert sections.keys() == commands.keys()
+    assert "apply-ledger checkpoint key new" in sections
+    assert "Another name for `plan`" in sections["apply-ledger diff"]
+    sections["apply-ledger diff"] = sections["apply-ledger plan"]
+    sections["apply-ledger"], commands["apply-ledger"] = global_options, program
+
+    for path, command in commands.items():
+        context = typer.Context(command)
+        _, _, shared_names = sections[path].partition("[Shared options]")
+        for parameter in command.get_params(context):
+            record = parameter.get_help_record(context)
+            if record is None:
+                continue
+            name = max(parameter.opts, key=len)
+            if name in ("--verbose", "--help"):
+                text = global_options
+            elif f"`{name}`" in shared_names:
+                text = shared
+            else:
+                text = sections[path]
+            synopsis, description = record
+            assert f"* `{synopsis}`: {' '.join(description.split())}\n" in html.unescape(text), f"{path} {name}"
+
+    shared_options = re.findall(r"^\* `(?:-\w, )?(--[\w-]+)", shared, re.MULTILINE)
+    assert len(shared_options) == len(set(shared_options))
 
 
 @pytest.mark.rules("G11")
