@@ -69,12 +69,13 @@ jobs:
           ref: main # Repeating an old job must not bring back an old document.
       - run: pipx install "$PACKAGE"
       # This plans again, because Infrahub and main may have changed since the review. Deletes wait for a decision.
+      # If Infrahub refuses one write, --continue-on-error applies the others before the job fails.
       - name: Apply the merged document
         env:
           APPLY_LEDGER_TOKEN: ${{ secrets.LEDGER_APPLY_TOKEN }}
         run: |
           status=0
-          apply-ledger sync --document network --name network --yes --wait-timeout 3600 \
+          apply-ledger sync --document network --name network --yes --continue-on-error --wait-timeout 3600 \
             --reason "$GITHUB_REPOSITORY@$(git rev-parse HEAD)" || status=$?
           if [ "$status" = 7 ]; then
             echo "::warning::Some changes wait for a decision at $APPLY_LEDGER_SERVER"
