@@ -268,7 +268,7 @@ MUTANTS = (
     ),
     Mutant(
         "a withdrawal does not drop the hold of a dependant",
-        "producers/planner/triage/decisions.py",
+        "producers/planner/triage/earlier_changes.py",
         "if _is_waiting_dependant_with_hold(item)}",
         "if False}",
         "tests/held_changes/test_held_changes.py::test_hold_survives_a_failed_run_that_withdraws_what_it_needed",
@@ -443,7 +443,7 @@ MUTANTS = (
     ),
     Mutant(
         "a reassigned row id is not trusted until it is replaced",
-        "producers/planner/triage/decisions.py",
+        "producers/planner/triage/earlier_changes.py",
         "find_nodes_with_distrusted_ids(wanted.context)",
         "set()",
         "tests/held_changes/test_held_changes.py::test_rejected_rename_to_a_new_name_lasts_until_its_id_is_replaced",
@@ -891,7 +891,7 @@ MUTANTS = (
     ),
     Mutant(
         "a refused write is skipped",
-        "producers/planner/triage/decisions.py",
+        "producers/planner/triage/earlier_changes.py",
         "if repeat is not None and change.forbids(repeat):",
         "if False:",
         "tests/planner/test_rejections.py::test_only_the_rejected_change_of_an_object_is_skipped",

@@ -37,7 +37,7 @@ from producers.planner.model import PlanningContext
 from producers.planner.pipeline import DecidedPlan
 from producers.planner.request import PlanRequest, ProgressReporter
 from producers.planner.result import Plan
-from producers.planner.triage.decisions import group_by_run
+from producers.planner.triage.earlier_changes import group_by_run
 from producers.planner.triage.parts import PlanPart
 from producers.planner.triage.restores import check_for_restore
 from producers.run_directory import (

@@ -85,7 +85,7 @@ def test_second_question_does_not_release_other_changes_than_it_shows(cli: Comma
     cli.sync()
     cli.source(*make_tags("ab"))
     waiting = cli.sync("--prune", code=7)["held_run"]["run_id"]
-    with mock.patch("producers.planner.triage.decisions._find_duplicate", return_value=waiting):
+    with mock.patch("producers.planner.triage.earlier_changes._find_duplicate", return_value=waiting):
         cli.source(*make_tags("a"))
         result = answer(cli, "yy", *SYNC[:-1], "--prune")
     assert (result.returncode, "held changes to" in result.stderr, cli.mutations()) == (7, False, 5)

@@ -33,7 +33,7 @@ from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.report.coverage import record_remaining_differences
 from producers.planner.report.root_causes import Occurrence, group_occurrences
 from producers.planner.request import PlanRequest
-from producers.planner.triage.decisions import (
+from producers.planner.triage.earlier_changes import (
     EarlierChanges,
     collect_earlier_changes,
     count_rejected,

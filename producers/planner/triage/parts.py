@@ -19,7 +19,7 @@ from producers.planner.match.row_ids import claim_new_row_ids, find_nodes_with_d
 from producers.planner.model import PlanningContext
 from producers.planner.ownership.drift import collect_drift_policies
 from producers.planner.ownership.silence import silence_waiting_deletes
-from producers.planner.triage.decisions import EarlierChanges, find_withdrawals
+from producers.planner.triage.earlier_changes import EarlierChanges, find_withdrawals
 from producers.planner.triage.fingerprints import select_fingerprints
 from producers.planner.triage.proposals import QueueReport
 from producers.planner.triage.wanted import WantedPlan

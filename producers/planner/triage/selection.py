@@ -22,7 +22,7 @@ from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
 from ledger.plan.split import drop_unwritten_links, find_dependants, find_needed, skip_changes
 from producers.planner.model import ComputedPlan, Matches, PlanningContext
-from producers.planner.triage.decisions import EarlierChanges
+from producers.planner.triage.earlier_changes import EarlierChanges
 from producers.planner.triage.named_objects import find_named_objects, get_line_key
 
 

@@ -8,7 +8,7 @@ Suppose that the delete of site ams is waiting or proposed. The next pass finds 
 3. The pass *could not have asked* for the delete, because it lacks ``--prune`` or has an invalid row that may be that
    of ams. That proves nothing, so the earlier change stands.
 
-:meth:`WantedPlan.is_outdated` is that rule. ``decisions`` and ``proposals`` act on it.
+:meth:`WantedPlan.is_outdated` is that rule. ``earlier_changes`` and ``proposals`` act on it.
 """
 
 from __future__ import annotations
