@@ -2,13 +2,28 @@
 
 from __future__ import annotations
 
+import threading
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import Protocol
 
+from scripts.servers.sandbox.model.branch import BranchStore
 from scripts.servers.sandbox.model.errors import ResolverError, build_validation_error
 
-if TYPE_CHECKING:
-    from scripts.servers.sandbox.store.store import SandboxStore
+
+class BranchingStore(Protocol):
+    """What Proposed Changes need of the store that has their branches."""
+
+    lock: threading.RLock
+    branches: dict[str, BranchStore]
+
+    def now(self) -> str:
+        """Return the current time in Infrahub's format."""
+
+    def new_id(self) -> str:
+        """Return an unused id."""
+
+    def merge_branch(self, name: str, *, proposal_id: str | None = None) -> None:
+        """Merge a branch into the default one."""
 
 
 @dataclass(slots=True)
@@ -27,7 +42,7 @@ class ProposedChange:
 class ProposedChanges:
     """All Proposed Changes of a store, in ``items``, oldest first. Its methods raise ``ResolverError``."""
 
-    def __init__(self, store: SandboxStore) -> None:
+    def __init__(self, store: BranchingStore) -> None:
         self._store = store
         self.items: list[ProposedChange] = []
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import uuid
 from collections import Counter
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from ledger.core.attribute_kinds import ValueType
 from scripts.servers.sandbox.model.address_space import (
@@ -27,7 +27,7 @@ from scripts.servers.sandbox.model.lookup import (
     find_by_default_filter,
     get_by_id,
 )
-from scripts.servers.sandbox.model.model import KindModel, RelationshipEnd
+from scripts.servers.sandbox.model.model import KindModel, RelationshipEnd, SchemaModel
 from scripts.servers.sandbox.model.overlap import ReadSnapshot
 from scripts.servers.sandbox.model.records import Node
 from scripts.servers.sandbox.model.uniqueness import HfidConflictError, check_uniqueness
@@ -47,8 +47,26 @@ from scripts.servers.sandbox.store.peers import (
 )
 from scripts.servers.sandbox.store.removal import delete_node
 
-if TYPE_CHECKING:
-    from scripts.servers.sandbox.store.store import SandboxStore
+
+class ObjectStore(Protocol):
+    """What a mutation needs of the store beyond its own branch."""
+
+    model: SchemaModel
+    branches: dict[str, BranchStore]
+    used_ids: set[str]
+
+    @property
+    def default_branch(self) -> BranchStore:
+        """The ``main`` branch."""
+
+    def now(self) -> str:
+        """Return the current time in Infrahub's format."""
+
+    def new_id(self) -> str:
+        """Return an unused id."""
+
+    def next_sequence(self) -> int:
+        """Return the next creation sequence number."""
 
 
 class BranchWriter:
@@ -57,7 +75,7 @@ class BranchWriter:
     A mutation that raises ``ResolverError``, ``InvalidFieldsError`` or ``PlainServerError`` has changed nothing.
     """
 
-    def __init__(self, store: SandboxStore, branch: BranchStore, snapshot: ReadSnapshot | None = None) -> None:
+    def __init__(self, store: ObjectStore, branch: BranchStore, snapshot: ReadSnapshot | None = None) -> None:
         self._store = store
         self._branch = branch
         self._snapshot = snapshot or ReadSnapshot()
