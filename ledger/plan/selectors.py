@@ -244,8 +244,9 @@ class ObjectIndex(Generic[T]):
         entry = _Entry(item, kind, name, identity)
         self._entries.append(entry)
         self._by_last_part[_fold_last_part(name)].append(entry)
-        if object_id := object_id or identity.get("id"):
-            self._by_id[str(object_id)].append(entry)
+        known_id = object_id or identity.get("id")
+        if known_id:
+            self._by_id[str(known_id)].append(entry)
 
     def find(self, term: str) -> list[T]:
         """Return the items of all objects that a term fits. The caller decides whether several are too many."""

@@ -44,33 +44,54 @@ def list_fields(kind: Kind) -> list[str]:
     return [*attributes, *(link.name for link in list_writable_relationships(kind))]
 
 
+@dataclass(frozen=True, slots=True)
+class _Candidate:
+    """A kind with its rank. Only a higher ``score`` makes it a clear winner."""
+
+    likely: LikelyKind
+    score: tuple[int, bool]
+    tie_break: tuple[int, bool]
+
+
 def rank_kinds(table: Table, schema: Schema, known: Kind | None = None) -> list[LikelyKind]:
     """Return the kinds that have a use for a column, best first. A ``known`` kind is the only one."""
-    nouns = [table.name, *reversed(split_words(table.name))]
-    by_file = [kind for noun in nouns for kind in _list_kinds_called(noun, schema)][:1]
-    ranked = []
-    for kind in [known] if known else [kind for kind in schema.kinds if not is_built_in(kind)]:
+    named_by_file = _find_kind_named_by_file(table, schema)
+    kinds = [known] if known else [kind for kind in schema.kinds if not is_built_in(kind)]
+    candidates = []
+    for kind in kinds:
         key = _find_key_columns(table, kind, schema)
         fitting = [column for column in table.columns if column in key.values() or _has_use(kind, column, schema)]
-        signs = sum(map(_is_telling, fitting)) + (kind in by_file)
-        is_named_by_key = any(item and _list_kinds_called(item.name, schema)[:1] == [kind] for item in key.values())
-        has_key = bool(key) and None not in key.values()
+        signs = sum(1 for column in fitting if _is_telling(column))
+        if kind == named_by_file:
+            signs += 1
+        if not (known or fitting or signs):
+            continue
         added = {}
         for field, column in key.items():
             if column is not None and not schema.is_named_after(column, kind, field):
                 added[column.name] = field
-        if known or fitting or signs:
-            # Physical and virtual ports have the same fields, so there the header "Port" decides.
-            score = (signs, is_named_by_key and _is_on_host(kind, schema))
-            likely = LikelyKind(kind, added, has_key and (known is not None or signs >= _MIN_SIGNS))
-            ranked.append((score, len(fitting), _is_host(kind, schema), likely))
-    ranked.sort(key=lambda item: item[:-1], reverse=True)
+        has_key = bool(key) and None not in key.values()
+        likely = LikelyKind(kind, added, has_key and (known is not None or signs >= _MIN_SIGNS))
+        # Physical and virtual ports have the same fields, so there the header "Port" decides.
+        is_named_by_key = any(item and _list_kinds_called(item.name, schema)[:1] == [kind] for item in key.values())
+        score = (signs, is_named_by_key and _is_on_host(kind, schema))
+        candidates.append(_Candidate(likely, score, tie_break=(len(fitting), _is_host(kind, schema))))
+    candidates.sort(key=lambda candidate: (candidate.score, candidate.tie_break), reverse=True)
 
-    is_clear = len(ranked) < 2 or ranked[0][0] > ranked[1][0]
-    kinds = []
-    for position, (*_, likely) in enumerate(ranked):
-        kinds.append(replace(likely, is_supported=likely.is_supported and is_clear and position == 0))
-    return kinds
+    has_clear_winner = len(candidates) < 2 or candidates[0].score > candidates[1].score
+    ranked = []
+    for position, candidate in enumerate(candidates):
+        is_supported = candidate.likely.is_supported and has_clear_winner and position == 0
+        ranked.append(replace(candidate.likely, is_supported=is_supported))
+    return ranked
+
+
+def _find_kind_named_by_file(table: Table, schema: Schema) -> Kind | None:
+    for noun in [table.name, *reversed(split_words(table.name))]:
+        kinds = _list_kinds_called(noun, schema)
+        if kinds:
+            return kinds[0]
+    return None
 
 
 def _find_key_columns(table: Table, kind: Kind, schema: Schema) -> dict[str, Column | None]:

@@ -238,7 +238,11 @@ def build_report(
                 left_out[reason][name] += 1
             counter.count(name, item.row, item.records if reason is None else ())
 
-    read_columns = {path[0] for entry in config.schema_mapping for path in find_entry_paths(entry) if path}
+    read_columns = set()
+    for entry in config.schema_mapping:
+        for path in find_entry_paths(entry):
+            if path:
+                read_columns.add(path[0])
     return MappingReport(
         objects=objects,
         delivery=counter.delivery,
