@@ -55,7 +55,7 @@ async def add_server(
     server = ServerRecord(deployment_id=history.deployment_id, changes=len(history.changes))
     state = replace(state, server=server, destination_change=change.reason if change else None)
     if history.is_unaccepted:  # Open proposals are on the other server, so this plan neither awaits nor closes them.
-        state = replace(state, proposal=None, proposed=(), proposed_claims={})
+        state = replace(state, decisions=state.decisions.without_proposals())
     if not is_default_branch:  # A branch rightly has old update times, and nodes that were deleted after the fork.
         return state
 

@@ -2,7 +2,8 @@
 
 It never writes to the destination. Start with ``sync``, the entry point, which takes a ``request`` and returns a
 ``result``. ``pipeline`` decides the plan, and ``run`` saves it. ``model`` has the types that the stages pass on, and
-``problems`` has the rows and links that they skip. Each stage is a package:
+``problems`` has the rows and links that they skip. ``decisions`` answers what waits, is proposed or was rejected.
+Each stage is a package:
 
 ==============  ==============================================
 Stage           Question

@@ -8,11 +8,11 @@ from typing import Any
 from ledger.infrahub.nodes import FieldSelection
 from ledger.plan.changes import Change
 from ledger.plan.claims import FoundValues
+from producers.planner.decisions import Decisions
 from producers.planner.extract.records import ObjectRef
 from producers.planner.match.missing_nodes import depends_on_default_branch
 from producers.planner.model import PlanningContext
 from producers.planner.pipeline import DecidedPlan
-from producers.planner.request import LedgerState
 from producers.planner.result import MAX_EDITS, Footprint
 
 
@@ -26,7 +26,7 @@ def build_footprint(
     if any(depends_on_default_branch(problem) for problem in decided.problems):  # A pass watches only its own branch.
         return None
 
-    open_nodes = _list_requested_nodes(context.ledger)
+    open_nodes = _list_requested_nodes(context.ledger.decisions)
     safe_changes: list[Change] = []
     for part in decided.parts:
         for line in part.content.other_lines:
@@ -47,12 +47,10 @@ def build_footprint(
     return Footprint(fields=dict(fields), open_nodes=open_nodes, updates=updates)
 
 
-def _list_requested_nodes(ledger: LedgerState) -> set[str]:
+def _list_requested_nodes(decisions: Decisions) -> set[str]:
     """Return the nodes of the requests and proposals of all sources, even if this plan does not repeat them."""
-    nodes = {*ledger.proposed_claims, *ledger.requested_claims, *ledger.outgoing_keys}
-    for targets in ledger.waiting_targets.values():
-        nodes.update(targets)
-    for held in [*ledger.waiting, *ledger.proposed]:
+    nodes = decisions.find_nodes_requested_by_others() | decisions.find_waiting_targets()
+    for held in decisions.list_pending_changes():
         nodes.update(_list_nodes(held.change))
     return nodes
 

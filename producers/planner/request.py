@@ -5,26 +5,23 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence, Set
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar, TypeVarTuple
 
-from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import ApprovalPolicy
 from ledger.events.commit import Delivery
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader
-from ledger.lifecycle.approvals import Approval
-from ledger.lifecycle.held_changes import HeldChange, HeldClaim, RejectedMatch
-from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.retries import FailedWrite, RetryPolicy, UnstableWrite
 from ledger.ownership.former_values import ListFormerValues
 from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan.coverage import OnConflict
 from ledger.plan.holds import HOLD_CAUSES, HoldCause
 from ledger.plan.manifest import PruneMode, ServerRecord, SourceRevision
+from producers.planner.decisions import Decisions
 
 _Argument = TypeVar("_Argument")
 _Arguments = TypeVarTuple("_Arguments")
@@ -146,19 +143,7 @@ class LedgerState:
         server: The server that answers, as the manifest records it.
         destination_change: How the server or the log was replaced or restored, until the source has applied a repair.
         past_writes: None unless the destination is a default branch.
-        waiting: The source's changes that wait for a decision, oldest request first.
-        waiting_claims: Those of them that change only the owners of an object.
-        waiting_targets: The objects that each request writes or claims, even if that needs no decision, by run id.
-        partial_requests: The run ids of the requests that were planned with ``--only``.
-        rejected: Its changes that a person has rejected.
-        rejected_claims: Its releases that a person has rejected.
-        rejected_matches: Its rows whose reassigned ids a person has rejected, oldest request first.
-        transferred_rejections: The rejected runs that it has transferred. It obeys them, but does not withdraw them.
-        proposal: Its open Proposed Change.
-        proposed: The changes of that proposal, unless it is a revert.
-        proposed_claims: The nodes that other sources claim in their open proposals, each with its proposal.
-        requested_claims: The nodes that other sources have asked to update, each with one such source.
-        outgoing_keys: The nodes that other sources have asked to rename or delete, each with that request.
+        decisions: The changes that wait, are proposed or were rejected.
         has_pruning_schedule: Whether the source's scheduled passes prune, even if this one does not.
         deliver: How the plans of this pass will reach the destination.
         requires_proposal: Whether the destination has every plan proposed, whatever its commit asks for.
@@ -183,19 +168,7 @@ class LedgerState:
     server: ServerRecord | None = None
     destination_change: str | None = None
     past_writes: PastWrites | None = None
-    waiting: Sequence[HeldChange] = ()
-    waiting_claims: Sequence[HeldClaim] = ()
-    waiting_targets: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    partial_requests: Sequence[str] = ()
-    rejected: Sequence[HeldChange] = ()
-    rejected_claims: Sequence[HeldClaim] = ()
-    rejected_matches: Sequence[RejectedMatch] = ()
-    transferred_rejections: Set[str] = frozenset()
-    proposal: Proposal | None = None
-    proposed: Sequence[HeldChange] = ()
-    proposed_claims: Mapping[str, Proposal] = field(default_factory=dict)
-    requested_claims: Mapping[str, str] = field(default_factory=dict)
-    outgoing_keys: Mapping[str, Approval] = field(default_factory=dict)
+    decisions: Decisions = field(default_factory=Decisions)
     has_pruning_schedule: bool = False
     deliver: Delivery = "direct"
     requires_proposal: bool = False
@@ -203,19 +176,6 @@ class LedgerState:
     max_deletes: int | None = None
     scopes: Mapping[str, Sequence[str]] = field(default_factory=dict)
     require_scope: bool = False
-
-    def translate_decisions(self, schema: DestinationSchema) -> LedgerState:
-        """Return this state with the schema's names of kinds in what people have rejected, so that it still holds."""
-        renames = self.ownership.field_history.find_kind_renames(schema)
-        if not renames.names:
-            return self
-        changes = [replace(held, change=renames.translate_change(held.change)) for held in self.rejected]
-        claims = [replace(held, change=renames.translate_change(held.change)) for held in self.rejected_claims]
-        matches = [
-            replace(match, kind=renames.translate(match.kind), identity=renames.translate_identity(match.identity))
-            for match in self.rejected_matches
-        ]
-        return replace(self, rejected=changes, rejected_claims=claims, rejected_matches=matches)
 
 
 Explainer = Callable[[IncompleteExtractionError], Awaitable[IncompleteExtractionError]]

@@ -17,7 +17,6 @@ import structlog
 
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.text import escape_text
-from ledger.lifecycle.held_changes import split_rejections
 from ledger.plan.changes import build_records
 from ledger.plan.coverage import CoverageLine, Providers, UnchangedLine, count_by_action
 from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE, write_durably
@@ -168,13 +167,15 @@ class PlanningRun:
         self, mapping: CompiledMapping, destination: DestinationSide, providers: Providers
     ) -> PlanningContext:
         """Return the input of the pipeline. This blocks while it indexes the claims, so call it in a thread."""
+        ledger = self.request.ledger
+        decisions = ledger.decisions.translate(ledger.ownership.field_history, mapping.schema)
         return PlanningContext(
             source=self.name,
             mapping=mapping,
             destination=destination,
-            claims=ClaimIndex(self.name, self.request.ledger.ownership, mapping, destination),
+            claims=ClaimIndex(self.name, ledger.ownership, mapping, destination),
             options=self.request.options,
-            ledger=self.request.ledger.translate_decisions(mapping.schema),
+            ledger=replace(ledger, decisions=decisions),
             providers=providers,
             progress=self.reporter.report,
         )
@@ -279,12 +280,9 @@ class PlanningRun:
 
     def _omits_earlier_repair(self, decided: DecidedPlan) -> bool:
         """Return whether a write of an earlier repair stays rejected, or is proposed and may yet be rejected."""
-        ledger = self.request.ledger
-        forbidden, _ = split_rejections([*ledger.rejected, *ledger.rejected_claims])
         withdrawn = {item.target for part in decided.parts for item in part.withdraws}
-        for earlier in [*forbidden, *ledger.proposed]:
-            is_omitted = earlier.change.action != "delete" and earlier.target not in withdrawn
-            if earlier.is_repair and is_omitted:
+        for earlier in self.request.ledger.decisions.list_repairs_at_risk():
+            if earlier.change.action != "delete" and earlier.target not in withdrawn:
                 return True
         return False
 
@@ -295,7 +293,7 @@ class PlanningRun:
         """
         ledger = self.request.ledger
         targets = set()
-        for earlier in [*ledger.waiting, *ledger.proposed]:
+        for earlier in ledger.decisions.list_pending_changes():
             if earlier.approval.request.plan_checksum in ledger.remapped_plans:
                 targets.add(earlier.later_target)
         return any(change.target in targets for change in part.content.writes)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import fields
 
 from ledger.app.sync.shortcut import Shortcut
+from producers.planner.decisions import Decisions
 from producers.planner.match.missing_nodes import depends_on_default_branch
 from producers.planner.request import LedgerState, PlanRequest
 
@@ -39,6 +40,7 @@ INPUTS_BY_CHECK: dict[object, set[str]] = {
 
 WITHOUT_CHECK = {
     "ledger": "Its fields are listed one by one.",
+    "decisions": "Its fields are listed one by one.",
     "root": "The saved pass is in that directory.",
     "missed_nodes": "They only hold a new rename, and a pass that finds one has planned.",
     "find_read_times": "It only names who edited the row of a new change.",
@@ -49,7 +51,7 @@ WITHOUT_CHECK = {
 
 
 def test_shortcut_knows_every_input_of_the_planner() -> None:
-    inputs = {field.name for field in (*fields(PlanRequest), *fields(LedgerState))}
+    inputs = {field.name for field in (*fields(PlanRequest), *fields(LedgerState), *fields(Decisions))}
     known = set(WITHOUT_CHECK).union(*INPUTS_BY_CHECK.values())
 
     assert inputs == known, "See 'Add an input of the planner' in docs/development/architecture.md."

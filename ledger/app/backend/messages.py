@@ -32,6 +32,7 @@ from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.manifest import DriftPolicies
 from ledger.projections.ownership_table import StoredOwnership
+from producers.planner.decisions import Decisions
 from producers.planner.request import LedgerState
 from producers.planner.result import Plan
 
@@ -214,9 +215,12 @@ _CODECS = {
     "outgoing_keys": _Codec(list[tuple[Approval, list[str]]], _group_nodes, _map_nodes),
 }
 
-# The fields are derived from the class, so that a new one cannot be left behind. A producer of another version fails on
-# a missing or unknown field, instead of planning without it.
-_FIELD_TYPES = get_type_hints(LedgerState) | {name: codec.message_type for name, codec in _CODECS.items()}
+# The fields are derived from the classes, so that a new one cannot be left behind. A producer of another version fails
+# on a missing or unknown field, instead of planning without it.
+_DECISION_TYPES = get_type_hints(Decisions)
+_FIELD_TYPES = get_type_hints(LedgerState) | _DECISION_TYPES
+_FIELD_TYPES |= {name: codec.message_type for name, codec in _CODECS.items()}
+del _FIELD_TYPES["decisions"]  # Its fields travel beside the others.
 del _FIELD_TYPES["past_writes"], _FIELD_TYPES["list_former_values"]  # Functions become further requests.
 _StateFields = create_model("StateFields", __config__=ConfigDict(extra="forbid", defer_build=True), **_FIELD_TYPES)
 
@@ -231,7 +235,7 @@ class StateMessage(View):
     @classmethod
     def encode(cls, state: LedgerState) -> Self:
         """Return the message of a state."""
-        values = {name: getattr(state, name) for name in _FIELD_TYPES}
+        values = {name: getattr(state.decisions if name in _DECISION_TYPES else state, name) for name in _FIELD_TYPES}
         for name, codec in _CODECS.items():
             values[name] = codec.encode(values[name])
         past = state.past_writes
@@ -246,4 +250,5 @@ class StateMessage(View):
         values: dict[str, Any] = dict(self.state)
         for name, codec in _CODECS.items():
             values[name] = codec.decode(values[name])
-        return LedgerState(**values)
+        decisions = Decisions(**{name: values.pop(name) for name in _DECISION_TYPES})
+        return LedgerState(decisions=decisions, **values)

@@ -24,6 +24,7 @@ from ledger.ownership.rules import Ownership
 from ledger.plan.manifest import PlanManifest, SourceRevision
 from ledger.store.ledger import Ledger
 from ledger.store.syncs import SyncTarget
+from producers.planner.decisions import Decisions
 from producers.planner.request import LedgerState, Releases
 
 
@@ -130,16 +131,12 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
     rejected = await ledger.list_rejected_changes(row.id, source)
     rejected_claims = await ledger.list_rejected_claims(row.id, source)
     target = SyncTarget(source, row.url, row.branch)
-    return replace(
-        state,
+    decisions = Decisions(
         proposal=proposal,
         proposed=proposed,
-        remapped_plans=await ledger.find_plans_with_changed_mapping(requested_plans),
         proposed_claims=await ledger.find_proposed_claims(row.id, source),
         outgoing_keys=lifted_keys | await _find_outgoing_keys(ledger, row.id, source, others),
         requested_claims={change.target: change.approval.request.source for change in others if change.claims_node},
-        failed_writes=await ledger.list_failed_writes(row.id, source),
-        unstable_writes=await ledger.list_unstable_writes(row.id, target),
         # A revert waits under the name of the source, whose passes say nothing about it.
         waiting=[change for change in waiting if change.approval.request.reverts is None],
         waiting_claims=[claim for claim in waiting_claims if claim.approval.request.reverts is None],
@@ -149,6 +146,13 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
         rejected_claims=rejected_claims,
         rejected_matches=await ledger.list_rejected_matches(row.id, [*rejected, *rejected_claims]),
         transferred_rejections=_find_transferred_runs([*rejected, *rejected_claims], source, transfers),
+    )
+    return replace(
+        state,
+        decisions=decisions,
+        remapped_plans=await ledger.find_plans_with_changed_mapping(requested_plans),
+        failed_writes=await ledger.list_failed_writes(row.id, source),
+        unstable_writes=await ledger.list_unstable_writes(row.id, target),
     )
 
 

@@ -292,7 +292,7 @@ class _AuthorFinder:
     def _keep_expired_entries(self) -> None:
         """Give each change the authors from its request, which can outlast the log's entries and then be replaced."""
         requested = {}
-        for held in [*self._context.ledger.waiting, *self._context.ledger.proposed]:
+        for held in self._context.ledger.decisions.list_pending_changes():
             if held.change.line is not None and held.change.line.source_edits:
                 requested[held.change.fingerprint] = held.change.line.source_edits
         if not requested:

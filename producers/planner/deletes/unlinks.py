@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from ledger.infrahub.cascades import Link
 from ledger.infrahub.nodes import PeerPointer
-from ledger.lifecycle.held_changes import HeldChange, split_rejections
+from ledger.lifecycle.held_changes import HeldChange
 from ledger.plan.coverage import AFTER_RELEASE
 from ledger.plan.dispositions import Disposition
 from ledger.plan.ids import TargetId
@@ -273,9 +273,8 @@ class DroppedNodes:
     @cached_property
     def requests(self) -> Mapping[str, HeldChange]:
         """The deletes that wait, are proposed or were rejected, by each node in their cascades."""
-        ledger = self._context.ledger
         requests = {}
-        for held in [*ledger.waiting, *ledger.proposed, *ledger.rejected]:
+        for held in self._context.ledger.decisions.list_unapplied_changes():
             if self._matches.get_row(held.target) is None:
                 for member in held.change.cascade:
                     requests[member.id] = held
@@ -350,7 +349,7 @@ class _Fates:
                 needed_by[prerequisite].append(operation_id)
 
         unlinking = {unlink.node.id for unlink in self._unlinks}
-        forbidden, _ = split_rejections([*self._context.ledger.rejected, *self._context.ledger.rejected_claims])
+        forbidden = self._context.ledger.decisions.list_forbidden_changes()
         delays = {}
         for held in forbidden:
             spared = plan.removed.keys() & held.list_spared_nodes(unlinking)

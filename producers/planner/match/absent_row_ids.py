@@ -67,17 +67,17 @@ def _find_logged(context: PlanningContext) -> set[str]:
     """Return the nodes whose delete or release was committed. ``plan`` and ``apply`` leave no other trace."""
     ledger = context.ledger
     node_ids = set(context.claims.dropped)
-    for held in [*ledger.waiting, *ledger.rejected, *ledger.proposed]:
+    for held in ledger.decisions.list_unapplied_changes():
         node_ids.update(item.id for item in held.change.cascade)
     # The delete of a device is skipped while that of its port is rejected, which can last for good.
-    pending: list[str] = [held.target for held in ledger.rejected if held.change.action == "delete"]
+    pending: list[str] = [held.target for held in ledger.decisions.rejected if held.change.action == "delete"]
     while pending:
         if node := context.destination.nodes.get(pending.pop()):
             pending += set(node.parent_ids) - node_ids
             node_ids.update(node.parent_ids)
     for failed in ledger.failed_writes:
         node_ids.update(item.id for item in failed.operation.cascade or ())
-    node_ids.update(held.target for held in [*ledger.waiting_claims, *ledger.rejected_claims] if held.is_release)
+    node_ids.update(ledger.decisions.find_released_nodes())
     return node_ids
 
 

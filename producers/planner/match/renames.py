@@ -16,7 +16,6 @@ from collections import Counter
 from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass
 
-from ledger.lifecycle.held_changes import HeldItem
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.holds import Hold
 from ledger.plan.ids import NodeId, get_node_target
@@ -183,7 +182,7 @@ def _hold_reassigned_ids(
     former_addresses = find_former_addresses(context, matches)
     missed = find_missed_nodes(context)
     mass_rename = _explain_mass_rename(context, matches, by_id, missed)
-    waiting: list[HeldItem] = [*context.ledger.waiting, *context.ledger.waiting_claims]
+    waiting = context.ledger.decisions.list_waiting_items()
     undecided = {held.target for held in waiting if held.is_doubted_rename}
     writes: dict[SourceRecord, Hold] = {}
     deletes: dict[str, Hold] = {}

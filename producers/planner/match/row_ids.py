@@ -20,7 +20,7 @@ from collections.abc import Mapping, Sequence, Set
 from typing import NamedTuple
 
 from ledger.core.text import format_count
-from ledger.lifecycle.held_changes import HeldItem, RejectedMatch
+from ledger.lifecycle.held_changes import RejectedMatch
 from ledger.plan.changes import Change
 from ledger.plan.claims import ClaimChange
 from ledger.plan.ids import NodeId, get_node_target
@@ -218,8 +218,7 @@ def find_nodes_with_distrusted_ids(context: PlanningContext) -> set[str]:
     A new id is recorded with the row's claim, which can take many passes if its write fails or waits for a merge.
     """
     node_ids: set[str] = set()
-    rejected: list[HeldItem] = [*context.ledger.rejected, *context.ledger.rejected_claims]
-    for held in rejected:
+    for held in context.ledger.decisions.list_rejected_items():
         if not held.is_doubted_rename:
             continue
         still_stands = all(
@@ -271,7 +270,7 @@ class CorrectedIds:
         self._context = context
         self._rejected: dict[_RowId, list[RejectedMatch]] = defaultdict(list)
         if context.sync.track_renames:
-            for match in context.ledger.rejected_matches:
+            for match in context.ledger.decisions.rejected_matches:
                 self._rejected[_RowId.from_match(match)].append(match)
         self._successors = self._find_successors(rows)
         self._nodes: dict[_RowId, str] = {}

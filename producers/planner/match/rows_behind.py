@@ -83,8 +83,7 @@ class RowMemory:
         self._context = context
         # A value that waits or was rejected is in no recorded claim, but it is not new either.
         self._unapplied: dict[tuple[str, str], list[Claim]] = {}  # By node id and row key.
-        ledger = context.ledger
-        for held in [*ledger.waiting, *ledger.rejected, *ledger.proposed]:
+        for held in context.ledger.decisions.list_unapplied_changes():
             claim = held.change.claim.claim if held.change.claim else None
             if claim is None:
                 continue

@@ -57,7 +57,7 @@ def separate_twins(
     """
     filtered_twins = _find_filtered_twins(context, index, rows)
     has_namesakes = len({row.ref for row in rows}) < len(rows)
-    has_outgoing_keys = bool(context.ledger.outgoing_keys or context.claims.pending_renames)
+    has_outgoing_keys = bool(context.ledger.decisions.outgoing_keys or context.claims.pending_renames)
     if not (has_namesakes or filtered_twins or has_outgoing_keys):
         return rows, []
     return _Separator(context, index, rows, problems).separate(filtered_twins)
@@ -176,7 +176,7 @@ class _Separator:
     def _wait_for_outgoing_key(self, row: Row) -> None:
         context = self._context
         for node in context.destination.find(row.ref):
-            approval = context.ledger.outgoing_keys.get(node.id)
+            approval = context.ledger.decisions.outgoing_keys.get(node.id)
             if approval is not None:
                 change = f"{approval.request.source} has asked to rename or delete in run {approval.run_id}"
                 advice = "sync that source first" if approval.lifted else "approve or merge that run first"

@@ -107,7 +107,7 @@ def collect_mapped_fields(context: PlanningContext) -> dict[str, list[str]]:
 
 def keep_edits(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> dict[ObjectId, DesiredObject]:
     """Return only those objects of which something is left alone, without those differences."""
-    if not context.is_sync and not context.ledger.rejected:
+    if not context.is_sync and not context.ledger.decisions.rejected:
         return {}
     judge = DriftJudge(context, matches)
     reduced = {}

@@ -41,7 +41,7 @@ class KeptEdits:
         self._edits = edits
         self._values: dict[End, list[Difference]] = defaultdict(list)
         self._links: dict[End, list[_Relinking]] = defaultdict(list)
-        for held in context.ledger.rejected:
+        for held in context.ledger.decisions.rejected:
             for name in held.kept_fields:
                 self._add_field(held, name)
 
@@ -94,7 +94,7 @@ class KeptEdits:
 def skip_kept_deletions(context: PlanningContext, matches: Matches, problems: Problems) -> set[str]:
     """Skip the rows of the objects that are to stay deleted, and return the ids that their nodes had."""
     run_ids = {}
-    for held in context.ledger.rejected:
+    for held in context.ledger.decisions.rejected:
         if held.keeps_edit and held.change.action == "create":
             run_ids[ObjectRef.build(held.operation.kind, held.operation.identity)] = held.approval.run_id
     if not run_ids:

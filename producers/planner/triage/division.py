@@ -102,7 +102,7 @@ def triage_changes(
 ) -> Triage:
     """Divide ``content``, which has all changes of the ``computed`` plan with their needs."""
     wanted = WantedPlan(context, computed, record_remaining_differences(computed, content))
-    earlier = collect_earlier_changes(context.ledger)
+    earlier = collect_earlier_changes(context.ledger.decisions)
     queue = ProposalQueue(wanted, _find_outdated_proposed(wanted, selection), _find_valid_deferred(wanted))
 
     # Guards and rules judge the full plan first, so that skipping changes gets nothing past them. For example, the
@@ -176,7 +176,7 @@ def _summarise_grace(content: PlanContent) -> GraceSummary:
 
 def _find_outdated_proposed(wanted: WantedPlan, selection: Selection | None) -> list[HeldChange]:
     """Return the proposed changes because of which the pass closes the open proposal."""
-    proposed = wanted.context.ledger.proposed
+    proposed = wanted.context.ledger.decisions.proposed
     if selection is not None:  # --only closes no proposal over a change that it was not asked about.
         proposed = [item for item in proposed if selection.selects(item.change)]
     return _find_outdated(wanted, proposed)
@@ -185,7 +185,7 @@ def _find_outdated_proposed(wanted: WantedPlan, selection: Selection | None) -> 
 def _find_valid_deferred(wanted: WantedPlan) -> dict[str, list[HeldChange]]:
     """Return the changes of the deferred runs by run id, without the runs whose proposal the next pass would close."""
     changes_by_run = defaultdict(list)
-    for change in wanted.context.ledger.waiting:
+    for change in wanted.context.ledger.decisions.waiting:
         if change.approval.is_deferred:
             changes_by_run[change.approval.run_id].append(change)
     return {run_id: changes for run_id, changes in changes_by_run.items() if not _find_outdated(wanted, changes)}
@@ -321,7 +321,7 @@ def _find_rule_holds(
     postponed = [change for change in content.changes if change.target in standing.postponed]
     others = [change for change in content.changes if change.target not in waiting]
     holds = _match_rules(context, requested)
-    if standing.run_id in context.ledger.partial_requests:
+    if standing.run_id in context.ledger.decisions.partial_requests:
         # The others may be the rest of the same bulk change, which ``--only`` must not bring below ``more_than``.
         return holds + _match_rules(context, others, postponed + requested)
     return holds + _match_rules(context, others, postponed, requested)

@@ -1,4 +1,4 @@
-"""Earlier decisions: what a pass does about the changes that are waiting, or that a person has rejected (ADR 0036).
+"""Earlier changes: what a pass does about the changes that are waiting, or that a person has rejected (ADR 0036).
 
 Suppose that the delete of device sw1 was held in an earlier pass. For as long as the source asks for it, it stays held
 (:func:`find_lasting_holds`) or, if a person has rejected it, is skipped (:func:`find_rejected`). Once the row of sw1
@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence, Set
-from itertools import chain
 from typing import Literal, NamedTuple
 
 from ledger.lifecycle.approval_rules import get_exempt_kinds, is_exempt_delete
@@ -25,11 +24,11 @@ from ledger.lifecycle.held_changes import (
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
+from producers.planner.decisions import Decisions
 from producers.planner.match.renames import has_doubted_id
 from producers.planner.match.row_ids import CorrectedIds, find_nodes_with_distrusted_ids, find_nodes_with_reassigned_ids
 from producers.planner.match.skipped import find_skipped_nodes
 from producers.planner.model import PlanningContext
-from producers.planner.request import LedgerState
 from producers.planner.triage.wanted import WantedPlan
 
 _Fate = Literal["ended", "replaced", "kept"]
@@ -74,12 +73,12 @@ class Withdrawals(NamedTuple):
     duplicate_of: str | None = None
 
 
-def collect_earlier_changes(ledger: LedgerState) -> EarlierChanges:
+def collect_earlier_changes(decisions: Decisions) -> EarlierChanges:
     """Return all waiting and rejected changes of the source."""
-    forbidden, doubted_renames = split_rejections([*ledger.rejected, *ledger.rejected_claims])
-    unlinks = list_rejected_unlinks(ledger.rejected)
+    forbidden, doubted_renames = split_rejections(decisions.list_rejected_items())
+    unlinks = list_rejected_unlinks(decisions.rejected)
     return EarlierChanges(
-        ledger.waiting, ledger.waiting_claims, forbidden, doubted_renames, ledger.rejected_claims, unlinks
+        decisions.waiting, decisions.waiting_claims, forbidden, doubted_renames, decisions.rejected_claims, unlinks
     )
 
 
@@ -182,7 +181,7 @@ def find_withdrawals(
     for rename in renames:
         by_fate[_judge_doubted_rename(wanted, rename, unsettled)].append(rename)
     # What is kept needs no mention in a plan. A name that has given its claims away cannot tell what has ended.
-    transferred = wanted.context.ledger.transferred_rejections
+    transferred = wanted.context.ledger.decisions.transferred_rejections
     ended = [item for item in by_fate["ended"] if item.approval.run_id not in transferred]
     replaced = [item for item in by_fate["replaced"] if item.approval.run_id not in transferred]
 
@@ -311,7 +310,7 @@ def _find_duplicate(
 
 
 def _has_unrequested_first_claim(context: PlanningContext, held: PlanContent) -> bool:
-    requested = set(chain.from_iterable(context.ledger.waiting_targets.values()))
+    requested = context.ledger.decisions.find_waiting_targets()
     for change in held.changes:
         claim = change.claim.claim if change.claim else None
         is_first = claim is not None and claim.identity is not None and not context.claims.is_mapped(change.target)

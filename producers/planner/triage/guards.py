@@ -30,7 +30,7 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
         holds += [(change.target, hold) for change in content.changes if change.cascade or change.starts_grace_period]
     for delete in deletes:
         for member in delete.cascade or ():
-            if other := context.ledger.requested_claims.get(member.id):  # Its claim waits with its update.
+            if other := context.ledger.decisions.requested_claims.get(member.id):  # Its claim waits with its update.
                 reason = f"it deletes objects that {other} has asked to update"
                 holds.append((delete.target, Hold(cause="claimed_elsewhere", reason=reason)))
     if destination_change := context.ledger.destination_change:

@@ -21,7 +21,6 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from ledger.lifecycle.held_changes import HeldItem
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.claims import Claim, HeldLoss
@@ -158,7 +157,7 @@ def _get_current_value(node: NodeRecord, name: str) -> Any:
 def _iter_waiting_losses(context: PlanningContext, computed: ComputedPlan) -> Iterator[Loss]:
     """Yield the held losses that a plan repeats. Junk stays junk, even if most of its column has been repaired."""
     updates: dict[str, Draft] = {draft.node.id: draft for draft in computed.drafts if draft.node is not None}
-    for held in context.ledger.waiting:
+    for held in context.ledger.decisions.waiting:
         draft = updates.get(held.target)
         if draft is None or held.hold is None or held.hold.cause != "mass_delete" or held.change.action != "update":
             continue
@@ -216,8 +215,7 @@ def hold_mass_losses(
         for loss in losses.get(change.target, ()):
             lost_nodes[loss.kind, loss.field].add(loss.node_id)
     # A part of a lost column may have been postponed behind a request. It stays in doubt if the rest was rejected.
-    rejected: list[HeldItem] = [*context.ledger.rejected, *context.ledger.rejected_claims]
-    for item in rejected:
+    for item in context.ledger.decisions.list_rejected_items():
         for loss in losses.get(item.target, ()):
             if loss.field is not None and (loss.kind, loss.field) in lost_nodes:
                 lost_nodes[loss.kind, loss.field].add(loss.node_id)
@@ -271,10 +269,9 @@ def _find_earlier_drops(context: PlanningContext, computed: ComputedPlan, kind: 
 
 def _find_mapped_nodes(context: PlanningContext, kind: str) -> set[str]:
     """Return the nodes that the source has mapped so far, except those that it has only because of a rejection."""
-    rejected: set[str] = {item.id for held in context.ledger.rejected for item in held.change.cascade}
-    rejected.update(held.target for held in context.ledger.rejected_claims if held.is_release)
+    spared = context.ledger.decisions.find_spared_nodes()
     nodes = context.destination.nodes.values()
-    return {node.id for node in nodes if node.kind == kind and context.claims.is_mapped(node.id)} - rejected
+    return {node.id for node in nodes if node.kind == kind and context.claims.is_mapped(node.id)} - spared
 
 
 def _doubt_lost_values(context: PlanningContext, matches: Matches, lost_nodes: _LostNodes) -> Iterator[Hold]:

@@ -67,7 +67,7 @@ class ProposalQueue:
         self._is_proposing = ledger.deliver == "proposed_change"
         self._outdated = outdated
         # An outdated proposal is about to be closed, and a pass that writes directly does not wait for one.
-        self._proposal_ahead = ledger.proposal if self._is_proposing and not self._outdated else None
+        self._proposal_ahead = ledger.decisions.proposal if self._is_proposing and not self._outdated else None
         self._deferred = _list_deferred_runs(wanted, deferred)
         # The writer would refuse a run that has a rival, so no pass tries to propose it.
         self._next_run_id = next((run.run_id for run in self._deferred if run.rival is None), None)
@@ -79,7 +79,7 @@ class ProposalQueue:
             for change in run.changes:
                 reasons[change.target] = f"it is approved in run {run.run_id}"
         if proposal := self._proposal_ahead:
-            for change in self._context.ledger.proposed:
+            for change in self._context.ledger.decisions.proposed:
                 reasons[change.target] = f"it has a change in the open proposal of run {proposal.run_id}"
         return reasons
 
@@ -92,12 +92,13 @@ class ProposalQueue:
         if self._outdated:
             withdrawn, cause = self._outdated, "a fresh plan would drop, hold or alter"
         else:  # Only a pass that writes directly has any of these. ``find_queued`` keeps them out of the others.
-            withdrawn, cause = [change for change in ledger.proposed if change.target in written], "it replaces"
+            withdrawn = [change for change in ledger.decisions.proposed if change.target in written]
+            cause = "it replaces"
 
         warnings = []
-        if withdrawn and ledger.proposal is not None:
+        if withdrawn and ledger.decisions.proposal is not None:
             changes = format_count(len(withdrawn), "proposed change")
-            warnings.append(f"This plan closes {ledger.proposal.url}, because {cause} {changes}.")
+            warnings.append(f"This plan closes {ledger.decisions.proposal.url}, because {cause} {changes}.")
         for run in self._deferred:
             if run.rival is not None:
                 warnings.append(
@@ -106,7 +107,7 @@ class ProposalQueue:
                 )
 
         backlog = Backlog(
-            proposal=None if withdrawn else ledger.proposal,
+            proposal=None if withdrawn else ledger.decisions.proposal,
             approved_run=self._next_run_id,
             postponed=len(content.written_targets - written) if self._is_proposing else 0,
         )
@@ -129,7 +130,7 @@ def _list_deferred_runs(wanted: WantedPlan, changes_by_run: Mapping[str, Sequenc
     """Return those of some deferred runs that have no outdated claim, oldest first."""
     runs = []
     for run_id, changes in changes_by_run.items():
-        claims = [claim for claim in wanted.context.ledger.waiting_claims if claim.approval.run_id == run_id]
+        claims = [claim for claim in wanted.context.ledger.decisions.waiting_claims if claim.approval.run_id == run_id]
         plannable = [claim for claim in claims if wanted.could_plan_claim(claim)]
         # A pass asks about a doubted rename even if its row is skipped. Asking again would replace the approved run.
         renames = [claim for claim in claims if claim.is_doubted_rename and not wanted.could_plan_claim(claim)]
@@ -142,7 +143,7 @@ def _list_deferred_runs(wanted: WantedPlan, changes_by_run: Mapping[str, Sequenc
 def _find_rival(context: PlanningContext, operations: Sequence[PlannedOperation]) -> Proposal | None:
     """Return an open proposal in which another source claims an object that some operations delete."""
     for node_id in collect_removed(operations):
-        if rival := context.ledger.proposed_claims.get(node_id):
+        if rival := context.ledger.decisions.proposed_claims.get(node_id):
             return rival
     return None
 

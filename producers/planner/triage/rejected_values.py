@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
 
-from ledger.lifecycle.held_changes import HeldChange, split_rejections
+from ledger.lifecycle.held_changes import HeldChange
 from producers.planner.model import DesiredObject, Matches, PlanningContext
 from producers.planner.ownership.resolution import Resolution
 from producers.planner.writes.diff import list_changed_fields
@@ -25,8 +25,7 @@ def drop_rejected_values(context: PlanningContext, resolution: Resolution) -> Re
     out, if it has only rejected values or one that other objects may depend on, such as a new name.
     """
     rejections: dict[str, list[HeldChange]] = defaultdict(list)
-    forbidden, _ = split_rejections([*context.ledger.rejected, *context.ledger.rejected_claims])
-    for change in forbidden:
+    for change in context.ledger.decisions.list_forbidden_changes():
         if change.keeps_edit or change.follows_kept_edit:  # ``drift`` has taken out all that these keep.
             continue
         if change.operation.action == "update" and change.target in resolution.written:
@@ -52,7 +51,7 @@ def keep_claims_of_kept_edits(context: PlanningContext, resolution: Resolution) 
     as under ``on_drift: keep``, because the rest of them goes on changing.
     """
     claimed: dict[str, DesiredObject] = {}
-    for held in context.ledger.rejected:
+    for held in context.ledger.decisions.rejected:
         item = resolution.written.get(held.target)
         if item is None or item.node is None:
             continue

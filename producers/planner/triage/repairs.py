@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from ledger.lifecycle.held_changes import HeldItem
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.claims import FoundValues
 from ledger.plan.holds import Hold
@@ -32,7 +31,7 @@ def record_unrepaired_values(wanted: WantedPlan, queue: QueueReport) -> PlanCont
     if ledger.destination_change is None or not context.is_sync or _is_repair_on_its_way(context, queue):
         return content
     hold = Hold(cause="destination_changed", reason=ledger.destination_change)
-    rejected: list[HeldItem] = [*ledger.rejected, *ledger.rejected_claims]
+    rejected = ledger.decisions.list_rejected_items()
     exempt = {*collect_removed(content.deletes), *(held.target for held in rejected)}
     edits, mapped = EditFinder(context, wanted.computed.matches), collect_mapped_fields(context)
 
@@ -50,10 +49,9 @@ def record_unrepaired_values(wanted: WantedPlan, queue: QueueReport) -> PlanCont
 
 def _is_repair_on_its_way(context: PlanningContext, queue: QueueReport) -> bool:
     """Return whether an approved repair, which has these baselines, is proposed or waits for its turn."""
-    approvals = [held.approval for held in context.ledger.waiting if held.approval.run_id == queue.backlog.approved_run]
-    if queue.backlog.proposal is not None:
-        approvals += [held.approval for held in context.ledger.proposed]
-    return any(hold.cause == "destination_changed" for approval in approvals for hold in approval.request.holds)
+    decisions, backlog = context.ledger.decisions, queue.backlog
+    ahead = decisions.list_changes_ahead(backlog.approved_run, with_proposal=backlog.proposal is not None)
+    return any(hold.cause == "destination_changed" for held in ahead for hold in held.approval.request.holds)
 
 
 def _find_own_fields(context: PlanningContext, node: NodeRecord, mapped: Mapping[str, Sequence[str]]) -> set[str]:

@@ -14,7 +14,6 @@ from dataclasses import replace
 from functools import cached_property
 from itertools import chain
 
-from ledger.lifecycle.held_changes import HeldItem
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
@@ -139,13 +138,13 @@ class Selection:
 
         To withdraw a change also withdraws those that need it, and this pass would not ask for an unselected one again.
         """
-        dependants = [item for item in self._context.ledger.waiting if item.change.needs]
+        dependants = [item for item in self._context.ledger.decisions.waiting if item.change.needs]
         return {item.approval.run_id for item in dependants if not self.selects(item.change)}
 
     @cached_property
     def left_waiting(self) -> dict[TargetId, str]:
         """The run id of each change or claim in the runs that this pass leaves alone, by target."""
-        waiting: list[HeldItem] = [*self._context.ledger.waiting, *self._context.ledger.waiting_claims]
+        waiting = self._context.ledger.decisions.list_waiting_items()
         return {item.target: item.approval.run_id for item in waiting if item.approval.run_id in self._runs_to_keep}
 
     def select_earlier_changes(self, narrowed: PlanContent) -> EarlierChanges:
@@ -153,9 +152,9 @@ class Selection:
 
         These are the waiting writes that it selects or has, and the claims that it selects. It ends no rejection.
         """
-        ledger, targets = self._context.ledger, narrowed.targets
-        writes = [item for item in ledger.waiting if item.approval.run_id not in self._runs_to_keep]
-        claims = [item for item in ledger.waiting_claims if item.approval.run_id not in self._runs_to_keep]
+        decisions, targets = self._context.ledger.decisions, narrowed.targets
+        writes = [item for item in decisions.waiting if item.approval.run_id not in self._runs_to_keep]
+        claims = [item for item in decisions.waiting_claims if item.approval.run_id not in self._runs_to_keep]
         return EarlierChanges(
             [item for item in writes if item.target in targets or self.selects(item.change)],
             [item for item in claims if self.selects(item.change)],

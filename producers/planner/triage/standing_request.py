@@ -69,7 +69,7 @@ def find_standing_request(wanted: WantedPlan, content: PlanContent) -> StandingR
     ledger = wanted.context.ledger
     if ledger.destination_change is not None:  # Applying a repair ends its hold, so one plan must have all of it.
         return None
-    for items in _list_requests([*ledger.waiting, *ledger.waiting_claims]):
+    for items in _list_requests(ledger.decisions.list_waiting_items()):
         if not all(_is_still_valid(wanted, item) for item in items):
             continue
 
@@ -197,7 +197,7 @@ def _group_changes(
 
     # A request also has claims that need no decision. Once it is applied, they would replace those of a later plan.
     waiting = set(repeated)
-    objects_of_request = wanted.context.ledger.waiting_targets.get(run_id, ())
+    objects_of_request = wanted.context.ledger.decisions.waiting_targets.get(run_id, ())
     for target in held.intersection(objects_of_request):
         if target not in repeated:
             waiting.add(target)

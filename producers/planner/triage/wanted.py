@@ -128,7 +128,7 @@ class WantedPlan:
 
     def _is_delivered_alike(self, earlier: HeldChange, repeat: Change) -> bool:
         ledger, approval = self.context.ledger, earlier.approval
-        is_proposed = ledger.proposal is not None and ledger.proposal.run_id == approval.run_id
+        is_proposed = ledger.decisions.is_proposed(approval.run_id)
         if is_proposed or approval.is_deferred:
             # These go ahead of the source's other changes, so they must contain all that they need by now. A request
             # that still waits comes after the safe plan, which brings the rest.
@@ -223,7 +223,7 @@ class WantedPlan:
     def _earlier_writes(self) -> Mapping[str, Mapping[str, HeldChange]]:
         """The waiting and proposed changes by run id, and then by each object that they write or delete."""
         by_run: dict[str, dict[str, HeldChange]] = defaultdict(dict)
-        for earlier in [*self.context.ledger.waiting, *self.context.ledger.proposed]:
+        for earlier in self.context.ledger.decisions.list_pending_changes():
             for target in [earlier.target, *(member.id for member in earlier.change.cascade)]:
                 by_run[earlier.approval.run_id][target] = earlier
         return by_run

@@ -15,6 +15,7 @@ from ledger.plan.model import PlannedOperation
 from ledger.plan.read import load_plan_artifact
 from producers.config.model import LoadedConfiguration
 from producers.config_loader import load_configuration
+from producers.planner.decisions import Decisions
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.result import Plan
 from producers.planner.sync import make_plan
@@ -42,7 +43,9 @@ CLOCK = SteppingClock()
 
 
 def build_request(reader: Any, root: Path, *, ledger_position: int = 0, **options: Any) -> PlanRequest:
-    """Build a request from the fields of ``PlanOptions`` and ``LedgerState``."""
+    """Build a request from the fields of ``PlanOptions``, ``LedgerState`` and ``Decisions``."""
+    decided = {name: options.pop(name) for name in (field.name for field in fields(Decisions)) if name in options}
+    options.setdefault("decisions", Decisions(**decided))
     known = {name: options.pop(name) for name in (field.name for field in fields(LedgerState)) if name in options}
     return PlanRequest(reader, root, PlanOptions(**options), LedgerState(position=ledger_position, **known), CLOCK)
 

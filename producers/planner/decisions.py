@@ -1,0 +1,128 @@
+"""What earlier passes have asked people to decide, and what they have rejected."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence, Set
+from dataclasses import dataclass, field, replace
+
+from ledger.core.schema import DestinationSchema
+from ledger.lifecycle.approvals import Approval
+from ledger.lifecycle.held_changes import HeldChange, HeldClaim, HeldItem, RejectedMatch, split_rejections
+from ledger.lifecycle.proposals import Proposal
+from ledger.ownership.field_history import FieldHistory
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Decisions:
+    """The requests, rejections and proposals that a source's next plan must allow for.
+
+    Suppose that the delete of sw1 waits for an approver, an update of sw2 is in the open Proposed Change, and a person
+    has rejected the delete of sw3. The release of sw4 waits too. It writes nothing, so it is a *claim* and not a
+    *change*. An *item* is either of them::
+
+        list_waiting_items()      sw1, sw4
+        list_pending_changes()    sw1, sw2
+        list_unapplied_changes()  sw1, sw2, sw3
+        list_forbidden_changes()  sw3
+        find_released_nodes()     sw4
+
+    Attributes:
+        waiting: The source's changes that wait for a decision, oldest request first.
+        waiting_claims: Those of them that change only the owners of an object.
+        waiting_targets: The objects that each request writes or claims, even if that needs no decision, by run id.
+        partial_requests: The run ids of the requests that were planned with ``--only``.
+        rejected: Its changes that a person has rejected.
+        rejected_claims: Its releases that a person has rejected.
+        rejected_matches: Its rows whose reassigned ids a person has rejected, oldest request first.
+        transferred_rejections: The rejected runs that it has transferred. It obeys them, but does not withdraw them.
+        proposal: Its open Proposed Change.
+        proposed: The changes of that proposal, unless it is a revert.
+        proposed_claims: The nodes that other sources claim in their open proposals, each with its proposal.
+        requested_claims: The nodes that other sources have asked to update, each with one such source.
+        outgoing_keys: The nodes that other sources have asked to rename or delete, each with that request.
+    """
+
+    waiting: Sequence[HeldChange] = ()
+    waiting_claims: Sequence[HeldClaim] = ()
+    waiting_targets: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    partial_requests: Sequence[str] = ()
+    rejected: Sequence[HeldChange] = ()
+    rejected_claims: Sequence[HeldClaim] = ()
+    rejected_matches: Sequence[RejectedMatch] = ()
+    transferred_rejections: Set[str] = frozenset()
+    proposal: Proposal | None = None
+    proposed: Sequence[HeldChange] = ()
+    proposed_claims: Mapping[str, Proposal] = field(default_factory=dict)
+    requested_claims: Mapping[str, str] = field(default_factory=dict)
+    outgoing_keys: Mapping[str, Approval] = field(default_factory=dict)
+
+    def list_waiting_items(self) -> list[HeldItem]:
+        """Return all that waits for a decision: the changes, and then the claims."""
+        return [*self.waiting, *self.waiting_claims]
+
+    def list_rejected_items(self) -> list[HeldItem]:
+        """Return all that a person has rejected: the changes, and then the claims."""
+        return [*self.rejected, *self.rejected_claims]
+
+    def list_pending_changes(self) -> list[HeldChange]:
+        """Return the changes that may yet be applied: the waiting ones, and then the proposed ones."""
+        return [*self.waiting, *self.proposed]
+
+    def list_unapplied_changes(self) -> list[HeldChange]:
+        """Return the changes that were asked for and not applied: the pending ones, and then the rejected ones."""
+        return [*self.waiting, *self.proposed, *self.rejected]
+
+    def list_forbidden_changes(self) -> list[HeldChange]:
+        """Return the rejected changes that a plan must not repeat. See ``split_rejections`` for the others."""
+        forbidden, _ = split_rejections(self.list_rejected_items())
+        return forbidden
+
+    def list_repairs_at_risk(self) -> list[HeldChange]:
+        """Return the changes of earlier repairs that are forbidden, or are proposed and may yet be rejected."""
+        return [held for held in [*self.list_forbidden_changes(), *self.proposed] if held.is_repair]
+
+    def list_changes_ahead(self, approved_run: str | None, *, with_proposal: bool) -> list[HeldChange]:
+        """Return the changes of an approved run that waits for its turn, and then those of the proposal, if asked."""
+        changes = [held for held in self.waiting if held.approval.run_id == approved_run]
+        if with_proposal:
+            changes += self.proposed
+        return changes
+
+    def find_released_nodes(self) -> set[str]:
+        """Return the nodes whose release waits or was rejected."""
+        return {held.target for held in [*self.waiting_claims, *self.rejected_claims] if held.is_release}
+
+    def find_spared_nodes(self) -> set[str]:
+        """Return the nodes that the source still has only because their delete or release was rejected."""
+        nodes: set[str] = {member.id for held in self.rejected for member in held.change.cascade}
+        nodes.update(held.target for held in self.rejected_claims if held.is_release)
+        return nodes
+
+    def find_waiting_targets(self) -> set[str]:
+        """Return the objects that any waiting request of the source writes or claims."""
+        return {target for targets in self.waiting_targets.values() for target in targets}
+
+    def find_nodes_requested_by_others(self) -> set[str]:
+        """Return the nodes that other sources have asked to claim, update, rename or delete."""
+        return {*self.proposed_claims, *self.requested_claims, *self.outgoing_keys}
+
+    def is_proposed(self, run_id: str) -> bool:
+        """Return whether a run is that of the open proposal."""
+        return self.proposal is not None and self.proposal.run_id == run_id
+
+    def without_proposals(self) -> Decisions:
+        """Return these decisions without the open proposals of any source."""
+        return replace(self, proposal=None, proposed=(), proposed_claims={})
+
+    def translate(self, history: FieldHistory, schema: DestinationSchema) -> Decisions:
+        """Return these decisions with the schema's names of kinds in the rejections, so that those still hold."""
+        renames = history.find_kind_renames(schema)
+        if not renames.names:
+            return self
+        changes = [replace(held, change=renames.translate_change(held.change)) for held in self.rejected]
+        claims = [replace(held, change=renames.translate_change(held.change)) for held in self.rejected_claims]
+        matches = [
+            replace(match, kind=renames.translate(match.kind), identity=renames.translate_identity(match.identity))
+            for match in self.rejected_matches
+        ]
+        return replace(self, rejected=changes, rejected_claims=claims, rejected_matches=matches)
