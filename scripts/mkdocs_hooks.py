@@ -17,9 +17,11 @@ _UNSEARCHED = ("development/", "CONTRIBUTING.md", "reference/python-api.md")
 
 
 def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Files) -> str:
-    """Mark a developers' page as excluded from the search."""
+    """Leave the developers' pages out of the search, and rank the symptoms above other matches."""
     if page.file.src_uri.startswith(_UNSEARCHED):
         page.meta["search"] = {"exclude": True}
+    elif page.file.src_uri == "how-to/troubleshooting.md":
+        page.meta["search"] = {"boost": 2}
     return markdown
 
 
