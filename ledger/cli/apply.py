@@ -262,10 +262,11 @@ def apply(
 ) -> int:
     """Commit a reviewed plan and wait for the result. If no worker serves the destination, this process writes it.
 
-    Repeating it resumes a failed or interrupted run, unless the run was stopped or reverted, its sync is paused, or its
-    source has had a later pass or commit.
+    If the run failed or was interrupted, repeat `apply` to continue it. `apply` only prints the earlier result if
+    somebody has since stopped or reverted the run, paused its schedule, or synced the same source again.
 
-    A script must pass --expected-checksum with RUN. --name and --run-id work without it, as in infrahub-sync.
+    In a script, `apply RUN` needs --expected-checksum, to ensure that the reviewed plan is applied. The form `apply
+    --name NAME --run-id RUN_ID` needs no checksum.
     """
     source_name = None if name is None else get_source_name(get_settings(context), name)
     saved = _select_run(run, source_name, run_id)
@@ -317,7 +318,7 @@ def resume(
 ) -> int:
     """Continue a stopped, failed, interrupted or refused run from its first unfinished operation.
 
-    The run keeps its destination. It also keeps the policy of its commit, except where an option overrides it.
+    The run keeps its destination and its original options, such as --allow-deletes. To change an option, give it here.
     """
     if wait_timeout is not None and not wait:
         raise build_unused_option_error("--wait-timeout", "with --no-wait")
@@ -363,10 +364,14 @@ def approve(
     output: OutputOption = OutputFormat.TABLE,
     verbose: VerboseOption = False,
 ) -> int:
-    """Approve a waiting plan, or lift a rejection. Without a worker, this process applies the plan if it can.
+    """Approve a waiting plan, or lift a rejection.
 
-    If an approval rule holds the plan, set APPLY_LEDGER_APPROVER_TOKEN or APPLY_LEDGER_APPROVER_TOKEN_FILE to an
-    approver's token. Otherwise anyone who may commit can decide.
+    A worker then applies the plan. If none is running, `approve` does so itself, which needs Infrahub's token and the
+    plan's files on this host. Without those, the plan stays queued.
+
+    If the plan waits because of your `require_approval` setting, put an approver's token in
+    APPLY_LEDGER_APPROVER_TOKEN, or its path in APPLY_LEDGER_APPROVER_TOKEN_FILE. A plan that merely looks like an
+    accident needs no approver.
     """
     if wait_timeout is not None and not wait:
         raise build_unused_option_error("--wait-timeout", "with --no-wait")
@@ -425,10 +430,14 @@ def reject(
     expected_checksum: ChecksumOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """Reject a waiting plan, or some of its changes. They stay rejected while the source asks for them.
+    """Reject a waiting plan, or some of its changes.
 
-    If an approval rule holds the plan, set APPLY_LEDGER_APPROVER_TOKEN or APPLY_LEDGER_APPROVER_TOKEN_FILE to an
-    approver's token. Otherwise anyone who may commit can decide.
+    If you reject the delete of sw1, later syncs neither delete sw1 nor ask again. The rejection ends when sw1 returns
+    to the source.
+
+    If the plan waits because of your `require_approval` setting, put an approver's token in
+    APPLY_LEDGER_APPROVER_TOKEN, or its path in APPLY_LEDGER_APPROVER_TOKEN_FILE. A plan that merely looks like an
+    accident needs no approver.
     """
     approval = call_daily(
         context,

@@ -160,7 +160,10 @@ def export(
 
 
 def rebuild(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> int:
-    """Recompute all projections from the events and replace the live ones. Exit with code 1 if any differed."""
+    """Recompute the ledger's derived tables, such as the list of runs, from the audit log.
+
+    Exit code 1 means that a table differed from the log, and has been repaired.
+    """
     results = call_app(context, audit.rebuild_projections)
     rows = [asdict(result) for result in results]
     write_rows(rows, output, stream="rebuild", columns=("binding", "position", "rows", "equal"))
@@ -183,7 +186,7 @@ def publish_checkpoints(
     ] = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """Sign the latest event of each log and write it to a file.
+    """Write a signed checkpoint file for each destination, with the hash of its latest event.
 
     Store the files where the database's owner cannot change them. Otherwise they prove nothing.
     """
@@ -230,8 +233,8 @@ def _describe_checkpoint(checkpoint: Checkpoint) -> dict[str, Any]:
 def create_key(context: typer.Context, name: KeyName, output: OutputOption = OutputFormat.TABLE) -> None:
     """Create a key pair.
 
-    Every private key signs each checkpoint. To rotate a key, create the new one, give it to the auditors, then retire
-    the old one.
+    To rotate keys, create a new pair, send your auditors its public key (`checkpoint key public`), and retire the old
+    pair. Until then, both keys sign each checkpoint.
     """
     folder = _get_key_folder(context)
     _write_keys(folder, [folder.create(name)], output)

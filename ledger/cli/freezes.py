@@ -26,7 +26,8 @@ def freeze(
 ) -> None:
     """Halt all writes to a destination, after the operation in flight.
 
-    Until `unfreeze`, new commits, approvals and resumes are refused with exit code 8, and no scheduled pass starts.
+    Until you run `unfreeze`, no scheduled sync starts, and `sync`, `apply`, `commit`, `approve` and `resume` exit with
+    8.
     """
     result = call_daily(context, lambda backend: backend.freeze(reason=reason, target=Target(url, branch)), actor=actor)
     write_result(result.model_dump(mode="json"), output, stream="freeze")
@@ -49,7 +50,7 @@ def unfreeze(
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """End a freeze, and list the runs from before it. They go on with the usual checks."""
+    """End a freeze, and list the unfinished runs, which now continue by themselves."""
     target = Target(url, branch)
     result = call_daily(
         context, lambda backend: backend.unfreeze(reason=reason, target=target, only_mine=only_mine), actor=actor

@@ -138,11 +138,9 @@ def history(
 
     At a terminal, the table has the latest changes, newest first. A pipe or a file gets all of them, oldest first.
 
-    An object includes its components, such as ports. Its table and its JSON formats also have the attempts that wrote
-    nothing. WHEN is an event position, or an ISO 8601 date or time (UTC by default).
+    `history sw1` also covers the ports of sw1. It includes attempts that wrote nothing, except in CSV and HTML output.
 
-    Old and new values come from the stored plans. An old value is marked as unchecked unless the writer has seen it.
-    Infrahub is asked only whether an open branch has been merged.
+    WHEN is an event's number in the log, or an ISO 8601 date or time (UTC by default).
     """
     check_export_options(context, export, url, branch)
     if terms:
@@ -172,8 +170,10 @@ def blame(
 ) -> None:
     """Show who last set each field of one object, when and why, and which source owns it.
 
-    If several sources have a value for a field, a second table shows what each says and whose value won. A field is in
-    doubt if a later write has an unknown outcome.
+    If several sources have a value for a field, a second table shows what each says and whose value won.
+
+    The column "in doubt" lists writes that Infrahub never confirmed, as after a timeout. Infrahub may have that value
+    instead.
     """
     bound = None if at is None else parse_bound(at, option="--at", upper=True)
     check_export_options(context, export, url, branch)

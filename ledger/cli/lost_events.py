@@ -34,8 +34,8 @@ def accept_loss(
 ) -> int:
     """Accept that a failover or a restore has lost events, so that writing can go on.
 
-    The log records who accepted it, and why. All earlier plans for the destination are then refused, and the next
-    pass of each source is held.
+    The log records your name and reason. Plans from before the loss can no longer be applied, so sync each source
+    again. Each source's first plan then waits for `approve`.
     """
     if not yes:
         require_terminal("the loss", "add --yes to continue without asking")

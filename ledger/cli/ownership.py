@@ -52,9 +52,10 @@ def release(
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Release the claims of a retired source, so that the others decide its fields.
+    """Make a retired source give up the objects and fields that it owns.
 
-    This does not change Infrahub. But the next sync of another source can then replace the values, or erase them.
+    This command changes nothing in Infrahub. But other sources that map the same fields can then overwrite or erase the
+    values.
     """
     confirm = _build_prompt(yes=yes)
     result = call_app(
@@ -77,7 +78,7 @@ def transfer(
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Give the claims of a renamed or replaced source to another one. Infrahub is not changed."""
+    """Hand all objects and fields that one source owns to another, as after a rename. Infrahub is not changed."""
     confirm = _build_prompt(yes=yes)
     result = call_app(
         context,
@@ -135,10 +136,7 @@ def conflicts(
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """List the fields on which a source disagrees with the owner, as of the last applied runs.
-
-    They come from the ledger. Infrahub is asked only whether an open branch has been merged.
-    """
+    """List the fields on which a source disagrees with the owner, as of the last applied runs."""
     found = call_daily(context, lambda backend: backend.find_conflicts(url=url, branch=branch, resolved=resolved))
     if output is not OutputFormat.TABLE:
         write_rows([item.model_dump() for item in found], output, stream="conflicts")
@@ -199,8 +197,10 @@ def resolve(
 ) -> int:
     """Choose the value to use in a conflict, for these objects only.
 
-    The source's next pass writes the value, and starts now if it is scheduled. The other value is left alone until its
-    source changes it. Precedence, scopes and approval rules still apply.
+    After `resolve sw1 --use assets`, the next sync of the source `assets` writes its value to Infrahub. If `assets` has
+    a schedule, that sync starts at once. The conflict reopens if the losing source changes its value.
+
+    Your choice does not override the settings `precedence`, `scopes` and `require_approval`.
     """
     if not yes:
         require_terminal("the choice", "add --yes to continue without asking")
@@ -245,8 +245,8 @@ def drift(
 ) -> None:
     """Read the destination and list what differs from the values that the ledger last wrote.
 
-    The list names the Infrahub account that made each edit, where Infrahub tells. It includes deleted objects.
-    Further lists have the edits that a person chose to keep, and the unconfirmed values, which no source states.
+    Besides manual edits and deleted objects, `drift` lists "unconfirmed" values, which no source supplies any more. An
+    example is the serial number of sw1 after its row left a sheet. Check such values by hand.
     """
     found = call_daily(context, lambda backend: backend.check_drift(target, kind))
     if output is not OutputFormat.TABLE:

@@ -315,7 +315,7 @@ def plan(
 ) -> int:
     """Compare a source with its destination and save the changes as a plan. The destination is only read.
 
-    If the settings declare the sync, its entry gives the defaults, as for `sync`.
+    If apply-ledger.toml schedules this sync, its [[sync]] table gives the defaults for options such as --branch.
     """
     if from_plan is not None:
         allow_only(context, "--from-plan", "--name", "--detail")

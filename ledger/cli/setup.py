@@ -113,9 +113,6 @@ def init(
 
     Read-only tokens are enough: set NETBOX_URL and NETBOX_TOKEN (or NAUTOBOT_URL and NAUTOBOT_TOKEN), INFRAHUB_ADDRESS
     and INFRAHUB_API_TOKEN. An existing file is changed only by --update.
-
-    For a file, it maps the columns that clearly fit the schema, and has the others as comments. If most rows match
-    objects that Infrahub has, or most of those objects match a row, the file only updates, and creates nothing.
     """
     options = InitOptions(
         source=source or "netbox",
@@ -435,8 +432,10 @@ def _print_next_steps(result: InitResult, options: InitOptions) -> None:
 def doctor(context: typer.Context, selection: SourceOptions, output: OutputOption = OutputFormat.TABLE) -> int:
     """Check the destinations, syncs, receivers, ledger and Kafka. Nothing is written, and no secret is shown.
 
-    With NAME or --config-file, check only that sync and the ledger, and read both ends to report the objects and
-    columns that the mapping leaves out. If the settings declare no sync, config.yml is checked like that too.
+    `doctor NAME` checks only that sync and the ledger. It also reads the source and Infrahub, and reports the objects
+    and columns that the mapping leaves out. If apply-ledger.toml has no [[sync]], a plain `doctor` adds that report for
+    config.yml.
+
     The exit code is 1 if a check fails.
     """
     source = _select_source(context, selection)

@@ -90,12 +90,15 @@ def sync(
 ) -> int:
     """Plan, show the summary, ask for confirmation, and apply. If nothing is new, nothing is written or committed.
 
-    If the settings declare the sync, its entry gives the defaults for the destination, the branch, --propose and
-    --continue-on-error. It also gives --prune, once the ledger records that the source's deletes need approval.
+    If apply-ledger.toml schedules this sync, its [[sync]] table gives the defaults for --url, --branch, --propose and
+    --continue-on-error. Its `prune = true` is used only if a worker has loaded the schedule and the deletes need
+    approval. In all other cases, deleting needs --prune.
 
-    It first waits for the queued and running runs of its source.
-    A second question accepts held changes that need no approver. With --yes they wait, and the exit code is 7.
-    With --continue-on-error, it is 5 while a failed write remains a problem.
+    Changes that look like an accident, such as deleting most devices, need a separate confirmation. --yes does not give
+    it: those changes wait for `approve`, and the exit code is 7.
+
+    If Infrahub refuses a write, --continue-on-error applies the rest. Each sync then exits with 5 until that write
+    succeeds or is no longer needed.
     """
     from ledger.app.sync.passes import (  # The planner is slow to import, and the help does not need it.
         Prompts,
