@@ -260,13 +260,14 @@ def apply(
     output: OutputOption = OutputFormat.TABLE,
     verbose: VerboseOption = False,
 ) -> int:
-    """Commit a reviewed plan and wait for the result. If no worker serves the destination, this process writes it.
+    """Write the changes of a reviewed plan to Infrahub, and wait for the result.
 
-    If the run failed or was interrupted, repeat `apply` to continue it. `apply` only prints the earlier result if
-    somebody has since stopped or reverted the run, paused its schedule, or synced the same source again.
+    If a run has failed or was interrupted, repeat the same `apply` to continue it. `apply` says so if the run can no
+    longer continue, as after a revert.
 
-    In a script, `apply RUN` needs --expected-checksum, to ensure that the reviewed plan is applied. The form `apply
-    --name NAME --run-id RUN_ID` needs no checksum.
+    In a script, use `apply RUN --expected-checksum CHECKSUM`, which refuses any plan but the one that you reviewed. The
+    options --name and --run-id exist for scripts that were written for infrahub-sync, and do not require that
+    protection.
     """
     source_name = None if name is None else get_source_name(get_settings(context), name)
     saved = _select_run(run, source_name, run_id)
@@ -369,9 +370,8 @@ def approve(
     A worker then applies the plan. If none is running, `approve` does so itself, which needs Infrahub's token and the
     plan's files on this host. Without those, the plan stays queued.
 
-    If the plan waits because of your `require_approval` setting, put an approver's token in
-    APPLY_LEDGER_APPROVER_TOKEN, or its path in APPLY_LEDGER_APPROVER_TOKEN_FILE. A plan that merely looks like an
-    accident needs no approver.
+    If your `require_approval` setting covers the plan, only an approver may decide. Put the approver's token in
+    APPLY_LEDGER_APPROVER_TOKEN, or the path of a file with that token in APPLY_LEDGER_APPROVER_TOKEN_FILE.
     """
     if wait_timeout is not None and not wait:
         raise build_unused_option_error("--wait-timeout", "with --no-wait")
@@ -435,9 +435,8 @@ def reject(
     If you reject the delete of sw1, later syncs neither delete sw1 nor ask again. The rejection ends when sw1 returns
     to the source.
 
-    If the plan waits because of your `require_approval` setting, put an approver's token in
-    APPLY_LEDGER_APPROVER_TOKEN, or its path in APPLY_LEDGER_APPROVER_TOKEN_FILE. A plan that merely looks like an
-    accident needs no approver.
+    If your `require_approval` setting covers the plan, only an approver may decide. Put the approver's token in
+    APPLY_LEDGER_APPROVER_TOKEN, or the path of a file with that token in APPLY_LEDGER_APPROVER_TOKEN_FILE.
     """
     approval = call_daily(
         context,

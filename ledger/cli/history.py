@@ -170,10 +170,8 @@ def blame(
 ) -> None:
     """Show who last set each field of one object, when and why, and which source owns it.
 
-    If several sources have a value for a field, a second table shows what each says and whose value won.
-
-    The column "in doubt" lists writes that Infrahub never confirmed, as after a timeout. Infrahub may have that value
-    instead.
+    If a write to a field timed out, the ledger may not know whether Infrahub saved the new value. `blame` shows that
+    value in the column "in doubt". Look in Infrahub to see which value the field has.
     """
     bound = None if at is None else parse_bound(at, option="--at", upper=True)
     check_export_options(context, export, url, branch)

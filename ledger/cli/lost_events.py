@@ -32,10 +32,10 @@ def accept_loss(
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Accept that a failover or a restore has lost events, so that writing can go on.
+    """Let syncs continue after a failover or restore of the ledger's database has lost the latest events.
 
-    The log records your name and reason. Plans from before the loss can no longer be applied, so sync each source
-    again. Each source's first plan then waits for `approve`.
+    After `accept-loss`, sync each source again, because older plans are refused. The ledger may have forgotten recent
+    writes, so each source's first plan could create duplicates. That plan waits until you review it and run `approve`.
     """
     if not yes:
         require_terminal("the loss", "add --yes to continue without asking")

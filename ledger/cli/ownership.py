@@ -195,7 +195,7 @@ def resolve(
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Choose the value to use in a conflict, for these objects only.
+    """Choose which source is right when two disagree about an object, such as the serial number of sw1.
 
     After `resolve sw1 --use assets`, the next sync of the source `assets` writes its value to Infrahub. If `assets` has
     a schedule, that sync starts at once. The conflict reopens if the losing source changes its value.

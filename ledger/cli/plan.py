@@ -473,7 +473,8 @@ def snapshot(
 ) -> None:
     """Print the objects of a destination as a document of upserts.
 
-    To restore it, run `sync --document FILE --name restore`, and then `ownership release restore`.
+    To restore a snapshot, run `sync --document FILE --name backup`. The new source `backup` then owns the restored
+    objects, so your other syncs cannot change them. Run `ownership release backup` to end that ownership.
     """
     from ledger.app.planning.plans import create_snapshot
 

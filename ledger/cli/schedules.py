@@ -52,7 +52,7 @@ class SyncsGroup(TyperGroup):
 
 syncs = typer.Typer(
     cls=SyncsGroup,
-    help="Trigger, pause, unpause or forget the schedule of a sync. `status` shows their state.",
+    help="Start a scheduled sync now, pause or unpause its schedule, or remove a retired sync from `status`.",
     invoke_without_command=True,
 )
 

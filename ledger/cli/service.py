@@ -90,10 +90,7 @@ def work(
     metrics_port: MetricsPortOption = None,
     metrics_host: MetricsHostOption = "127.0.0.1",
 ) -> None:
-    """Run scheduled syncs and apply committed plans until SIGTERM.
-
-    Any number of workers may run on any hosts. They share the destinations, each of which has one writer at a time.
-    """
+    """Run scheduled syncs and apply committed plans until SIGTERM."""
     from ledger.app.worker.service import ServiceOptions, run_service
 
     options = ServiceOptions(

@@ -432,9 +432,8 @@ def _print_next_steps(result: InitResult, options: InitOptions) -> None:
 def doctor(context: typer.Context, selection: SourceOptions, output: OutputOption = OutputFormat.TABLE) -> int:
     """Check the destinations, syncs, receivers, ledger and Kafka. Nothing is written, and no secret is shown.
 
-    `doctor NAME` checks only that sync and the ledger. It also reads the source and Infrahub, and reports the objects
-    and columns that the mapping leaves out. If apply-ledger.toml has no [[sync]], a plain `doctor` adds that report for
-    config.yml.
+    To test one sync, such as `netbox`, run `doctor netbox`. The report then also lists the objects and columns that the
+    sync's mapping leaves out.
 
     The exit code is 1 if a check fails.
     """

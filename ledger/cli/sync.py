@@ -90,15 +90,13 @@ def sync(
 ) -> int:
     """Plan, show the summary, ask for confirmation, and apply. If nothing is new, nothing is written or committed.
 
-    If apply-ledger.toml schedules this sync, its [[sync]] table gives the defaults for --url, --branch, --propose and
-    --continue-on-error. Its `prune = true` is used only if a worker has loaded the schedule and the deletes need
-    approval. In all other cases, deleting needs --prune.
+    If this sync has a [[sync]] table in apply-ledger.toml, that table gives the defaults for --url, --branch, --propose
+    and --continue-on-error.
+
+    To delete objects that have left the source, add --prune.
 
     Changes that look like an accident, such as deleting most devices, need a separate confirmation. --yes does not give
     it: those changes wait for `approve`, and the exit code is 7.
-
-    If Infrahub refuses a write, --continue-on-error applies the rest. Each sync then exits with 5 until that write
-    succeeds or is no longer needed.
     """
     from ledger.app.sync.passes import (  # The planner is slow to import, and the help does not need it.
         Prompts,
