@@ -265,9 +265,8 @@ def apply(
     If a run has failed or was interrupted, repeat the same `apply` to continue it. `apply` says so if the run can no
     longer continue, as after a revert.
 
-    In a script, use `apply RUN --expected-checksum CHECKSUM`, which refuses any plan but the one that you reviewed. The
-    options --name and --run-id exist for scripts that were written for infrahub-sync, and do not require that
-    protection.
+    In a script, use `apply RUN --expected-checksum CHECKSUM`, which refuses any plan but the one that you reviewed.
+    With --run-id instead of RUN, the checksum is optional, but is still checked if you give it.
     """
     source_name = None if name is None else get_source_name(get_settings(context), name)
     saved = _select_run(run, source_name, run_id)

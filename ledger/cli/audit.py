@@ -53,7 +53,10 @@ def verify(
     ] = False,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Check the log, and the tables that commands and pages read. Exit with code 9 if anything was altered."""
+    """Check that nobody has altered the audit log, and that the ledger's tables, such as the list of runs, match it.
+
+    The exit code is 9 if anything was altered.
+    """
     allow_only(context, "--export", "--key", "--checkpoint", "--log-only", "--accept-unsigned")
     require_with(context, "--accept-unsigned", "--export")
     if folder is None:
@@ -143,7 +146,10 @@ def export(
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """Export the events and plans of one destination. With a signing key, verify them and sign the export.
+    """Export the audit log and the plans of one Infrahub branch to a folder.
+
+    If this host has a signing key (see `checkpoint key new`), the command also verifies the log and signs the export.
+    Without a key, it does neither.
 
     `verify --export DIR` checks the files offline. DuckDB and other Parquet tools can query them.
     """
@@ -231,11 +237,7 @@ def _describe_checkpoint(checkpoint: Checkpoint) -> dict[str, Any]:
 
 @key_commands.command("new")
 def create_key(context: typer.Context, name: KeyName, output: OutputOption = OutputFormat.TABLE) -> None:
-    """Create a key pair.
-
-    To rotate keys, create a new pair, send your auditors its public key (`checkpoint key public`), and retire the old
-    pair. Until then, both keys sign each checkpoint.
-    """
+    """Create a key pair."""
     folder = _get_key_folder(context)
     _write_keys(folder, [folder.create(name)], output)
     stderr.print(f"Give this public key to your auditors. Keep {folder.path / name}.key secret.")

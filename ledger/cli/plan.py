@@ -313,10 +313,7 @@ def plan(
     output: OutputOption = OutputFormat.TABLE,
     verbose: VerboseOption = False,
 ) -> int:
-    """Compare a source with its destination and save the changes as a plan. The destination is only read.
-
-    If apply-ledger.toml schedules this sync, its [[sync]] table gives the defaults for options such as --branch.
-    """
+    """Compare a source with its destination and save the changes as a plan. The destination is only read."""
     if from_plan is not None:
         allow_only(context, "--from-plan", "--name", "--detail")
         name = selection.get_name()
