@@ -27,8 +27,8 @@ has. Subtract it from `time()` to alert on a sync that has stopped working.
 
 ## Metrics
 
-All workers read these values from the same ledger, so aggregate them with `max`, not `sum`. Only
-`apply_ledger_component_up` differs between workers.
+All workers read these values from the same ledger, so aggregate them with `max`, not `sum`. The exceptions are
+`apply_ledger_component_up`, `apply_ledger_database_up` and `apply_ledger_scrape_complete`, which describe one worker.
 
 `apply_ledger_operations` and `apply_ledger_runs` can go down, as when a failed run is resumed and succeeds. Use `delta`
 on them, not `rate`. Writes for a Proposed Change are counted under the default branch's label.
