@@ -19,7 +19,8 @@ markdown_extensions:
   - toc: {permalink: true}
 
 plugins:
-  - search
+  - search:
+      separator: '[\s\-/_,:;=()\[\]"]+|\.(?!\d)' # So that "healthz" finds /healthz, and "duration" finds a metric.
   - mkdocstrings:
       handlers:
         python:
