@@ -16,6 +16,7 @@ from producers.planner.result import Plan
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.documents import DocumentLab
 from tests.support.harness.lab import Inventory
+from tests.support.plans.planning import CLOCK
 
 
 class RevertLab(DocumentLab):
@@ -45,7 +46,7 @@ class RevertLab(DocumentLab):
             row = await ledger.get_binding_by_id(self.pipeline.binding_id)
             assert row is not None
             return await save_revert_plan(
-                ledger, RevertedRun(run_id, row, row), PlanRequest(reader, self.pipeline.root)
+                ledger, RevertedRun(run_id, row, row), PlanRequest(reader, self.pipeline.root, clock=CLOCK)
             )
 
     async def revert(self, run: Plan | Path) -> Plan:

@@ -207,6 +207,22 @@ async def test_recreated_object_lists_what_is_lost_and_stays_unclaimed(lab: Reve
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_dropped_earlier", [False, True])
+async def test_recreated_object_without_a_row_makes_room_for_a_rename(lab: RevertLab, is_dropped_earlier: bool) -> None:
+    options: dict[str, Any] = {"config": {"track_renames": True}, "allow_rowcount_drop": True}
+    await lab.load("a", {"Host": {"old": {"id": 1}, "new": {"id": 2}}}, **options)
+    successor_id = lab.find("new").id
+    remaining: Inventory = {"Host": {"new": {"id": 2}}}
+    if is_dropped_earlier:
+        await lab.load("a", remaining, **options)
+    await lab.revert(await lab.load("a", remaining, prune=True, **options))
+
+    await lab.load("a", {"Host": {"old": {"id": 2}}}, prune=True, **options)
+
+    assert lab.find("old").id == successor_id
+
+
+@pytest.mark.slow
 async def test_key_that_was_taken_since_is_not_overwritten(lab: RevertLab) -> None:
     await lab.run(upsert("Host", h={"note": "old"}), upsert("Port", e0={"host": "h"}))
     run = await lab.run(destroy("Host"))
