@@ -57,7 +57,7 @@ class LogCursor(BaseModel):
     version: str
 
 
-class _Entry(BaseModel):
+class _ChangeLogEntry(BaseModel):
     time: AwareDatetime
     changed_object_type: str
     changed_object_id: int | str
@@ -65,7 +65,7 @@ class _Entry(BaseModel):
 
 class _Page(BaseModel):
     count: int
-    results: list[_Entry]
+    results: list[_ChangeLogEntry]
 
 
 class _FullPage(BaseModel):
@@ -164,7 +164,7 @@ class ChangeLog:
         endpoint = PagedEndpoint(self._client, self._settings, self._api.path, params, ["results"])
         with _translate_errors():
             for row in self._api.read(endpoint):
-                entry = _Entry.model_validate(row)
+                entry = _ChangeLogEntry.model_validate(row)
                 changes[entry.changed_object_type].add(str(entry.changed_object_id))
         return dict(changes)
 
