@@ -31,7 +31,9 @@ All workers read these values from the same ledger, so aggregate them with `max`
 `apply_ledger_component_up`, `apply_ledger_database_up` and `apply_ledger_scrape_complete`, which describe one worker.
 
 `apply_ledger_operations` and `apply_ledger_runs` can go down, as when a failed run is resumed and succeeds. Use `delta`
-on them, not `rate`. Writes for a Proposed Change are counted under the default branch's label.
+on them, not `rate`.
+
+Writes for a Proposed Change are counted with the default branch, as in `branch="main"`.
 
 | metric | type | labels | meaning |
 | --- | --- | --- | --- |
