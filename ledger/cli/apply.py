@@ -266,7 +266,7 @@ def apply(
     longer continue, as after a revert.
 
     In a script, use `apply RUN --expected-checksum CHECKSUM`, which refuses any plan but the one that you reviewed.
-    Scripts from infrahub-sync name the run with --run-id, and may leave the checksum out.
+    With --run-id, which infrahub-sync uses, the checksum is optional, and is checked if you give it.
     """
     source_name = None if name is None else get_source_name(get_settings(context), name)
     saved = _select_run(run, source_name, run_id)
