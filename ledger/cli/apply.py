@@ -231,7 +231,7 @@ def apply(
             "--run-id",
             metavar="RUN_ID",
             callback=expand_run,
-            help="The plan to apply, instead of RUN.",
+            help="Like RUN, but needs no checksum.",
             rich_help_panel=SOURCE_SECTION,
         ),
     ] = None,
@@ -265,8 +265,7 @@ def apply(
     If a run has failed or was interrupted, repeat the same `apply` to continue it. `apply` says so if the run can no
     longer continue, as after a revert.
 
-    In a script, use `apply RUN --expected-checksum CHECKSUM`, which refuses any plan but the one that you reviewed.
-    With --run-id, which infrahub-sync uses, the checksum is optional, and is checked if you give it.
+    --expected-checksum refuses any plan but the one that you reviewed. In a script, `apply RUN` requires it.
     """
     source_name = None if name is None else get_source_name(get_settings(context), name)
     saved = _select_run(run, source_name, run_id)
