@@ -108,7 +108,7 @@ groups:
           summary: A write to {{ $labels.url }} [{{ $labels.branch }}] is in doubt.
           description: >-
             `apply-ledger runs` lists its run. Look at the object, then resume the run or sync its source again
-            (docs/how-to/troubleshooting.md#a-run-failed-or-stopped).
+            (docs/how-to/troubleshooting.md#a-run-failed-or-stopped-what-the-states-mean).
 
       - alert: ApplyLedgerRunNotApplied
         expr: max by (url, branch, status) (delta(apply_ledger_runs{status=~"failed|interrupted|refused"}[15m])) > 0
