@@ -15,7 +15,7 @@ from scripts.paths import ROOT
 PAGE = (ROOT / "docs/reference/sql.md").read_text(encoding="utf-8")
 QUERIES = dict(re.findall(r"^### ([^\n]+\?)\n.*?```sql\n(.*?)```", PAGE, re.MULTILINE | re.DOTALL))
 DAILY = "What was applied and what failed on each of the last 30 days?"
-TOTALS = "How many operations has each source applied, and how many failed?"
+TOTALS = "Success rate: how many operations has each source applied, and how many failed?"
 
 ANSWERS: dict[str, list[tuple[Any, ...]]] = {
     "Failed syncs: which are in SQL, and which only in the metrics?": [
