@@ -231,7 +231,7 @@ def apply(
             "--run-id",
             metavar="RUN_ID",
             callback=expand_run,
-            help="Like RUN, but needs no checksum.",
+            help="Like RUN, but the checksum is optional.",
             rich_help_panel=SOURCE_SECTION,
         ),
     ] = None,

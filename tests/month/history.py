@@ -223,6 +223,8 @@ class History:
         # By source: the objects of its last pass, and those that are missing since a mass loss.
         self._exported: dict[str, set[Identity]] = defaultdict(set)
         self._mass_lost: dict[str, set[Identity]] = defaultdict(set)
+        # By source: the columns that one of its exports has lacked.
+        self._missed_columns: dict[str, set[str]] = defaultdict(set)
         # By node id and field. An owner is listed only for as long as it is beyond doubt.
         self._owners: dict[tuple[str, str], str] = {}
         self._edits: dict[tuple[str, str], Edit] = {}
@@ -275,6 +277,8 @@ class History:
     def note_rows(self, source: str, nodes: Nodes) -> None:
         """Note what a source serves to a pass."""
         self.supplies.note_nodes(nodes)
+        if column := self.model.sources[source].missing_column:
+            self._missed_columns[source].add(column)
         if source == ASSETS:
             self._note_sheet_rows(nodes)
         else:
@@ -282,6 +286,10 @@ class History:
         for node, cells in self._iter_possible_rows(source, nodes):
             self.supplies.note_row(source, node, cells)
         self.supplies.note_gaps(source, {node.id: cells for node, cells in self._iter_certain_rows(source, nodes)})
+
+    def find_returned_columns(self, source: str) -> set[str]:
+        """Return the columns that an export of a source has lacked, and that it has again."""
+        return self._missed_columns[source] - {self.model.sources[source].missing_column}
 
     def _note_sheet_rows(self, nodes: Nodes) -> None:
         self.sheet.note_rows(nodes)

@@ -118,17 +118,18 @@ class _Unapproved:
         lacks_only_prune = self.change.change.hold_cause == "unconfirmed_delete" and not self.change.is_rejected
         if lacks_only_prune and history.model.sources[writes.source].prune:  # To turn it on is the confirmation.
             return False
-        if self._waits_only_for_a_missing_column() and not history.model.sources[writes.source].has_gap:
+        if self._waits_only_for_columns(history.find_returned_columns(writes.source)):
             return False  # To repair the export withdraws the request.
         return _has_run(self.change, writes, history)
 
-    def _waits_only_for_a_missing_column(self) -> bool:
-        """Return whether an update, such as a rename, waits for the mass loss of a field that it does not write."""
+    def _waits_only_for_columns(self, columns: set[str]) -> bool:
+        """Return whether an update, such as a rename, waits only for the loss of columns that it does not write."""
         change = self.change.change
         if self.change.is_rejected or change.action != "update":
             return False
         holds = self.change.approval.request.holds
-        return all(hold.cause == "mass_delete" and hold.field and hold.field not in change.observed for hold in holds)
+        unwritten = columns - change.observed.keys()
+        return bool(holds) and all(hold.cause == "mass_delete" and hold.field in unwritten for hold in holds)
 
 
 class Explanations:

@@ -90,6 +90,7 @@ class Month:
     _leaving: dict[str, set[str]] = field(default_factory=dict)  # By source, for ``Scene.leaving``.
     _seen_nodes: set[str] = field(default_factory=set)
     _unrepaired: set[str] = field(default_factory=set)  # The sources whose claims wait with the repair of a restore.
+    _recreated: set[str] = field(default_factory=set)  # The ids of the nodes that reverts have brought back.
     _faults_before_step: int = 0
 
     async def run(self, stories: Sequence[Story]) -> None:
@@ -248,8 +249,14 @@ class Month:
             await self.review(source)
 
     def _free_taken_keys(self, source: str) -> None:
-        """Follow the advice on a retired object whose name another has taken, and which links by that name keep."""
-        blocked = {line.destination_id for line in self.reports[source].coverage if line.blocker}
+        """Follow the advice on a retired object whose name another has taken.
+
+        Two known limits keep such an object: links by that name, and a revert that could not restore its row id.
+        """
+        report = self.reports[source]
+        blocked = {line.destination_id for line in report.coverage if line.blocker}
+        for problem in report.status.problems:
+            blocked.update(node_id for node_id in self._recreated if node_id in problem.message)
         names = {(item.kind, item.name) for item in self.model.export(source)}
         for node in self.servers.read_nodes().values():
             is_retired = self.model.find(node.identity) is None
@@ -381,6 +388,7 @@ class Month:
         self.log_changes(before, reversal.revert.after)
         require(AFTER_A_REVERT, self.history, reversal)
         self.history.note_revert(reversal)
+        self._recreated.update(node.id for node in reversal.revert.created)
         await self.person.unpause(run.source)
 
     async def _apply_revert(self, source: str, run_id: str) -> None:

@@ -110,13 +110,9 @@ def free_new_keys(
 
 def _can_displace(context: PlanningContext, node: NodeRecord, reserved: Container[str]) -> bool:
     """Return whether a node without a row may be deleted. ``reserved`` nodes may belong to skipped rows."""
-    # Its name is still in the source, so only its row id or an earlier pass can show that its row is gone.
-    had_row_id = node.id in context.claims.issuers
-    state = context.claims.get(node.id)
-    was_dropped = state is not None and state.orphan_of == context.source
-    is_gone = had_row_id or was_dropped
+    had_row_id = node.id in context.claims.issuers  # Only a row id can show that its row is gone.
     may_be_needed = node.id in reserved or context.claims.is_used_by_others(node.id)
-    return is_gone and context.records_deletes and not may_be_needed
+    return had_row_id and context.records_deletes and not may_be_needed
 
 
 def skip_row_behind(row: Row, skipped: SourceRecord, problems: Problems) -> None:
