@@ -254,7 +254,7 @@ class Month:
         Two known limits keep such an object: links by that name, and a revert that could not restore its row id.
         """
         report = self.reports[source]
-        blocked = {line.destination_id for line in report.coverage if line.blocker}
+        blocked: set[str | None] = {line.destination_id for line in report.coverage if line.blocker}
         for problem in report.status.problems:
             blocked.update(node_id for node_id in self._recreated if node_id in problem.message)
         names = {(item.kind, item.name) for item in self.model.export(source)}
