@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 
 from ledger.app.backend import get_backend
@@ -16,7 +17,7 @@ from ledger.app.runs.local_writer import update_run_directory
 from ledger.app.runs.submit import DryRunResult, Receipt, prepare_commit, validate_reason
 from ledger.app.settings import DestinationSettings
 from ledger.core import telemetry
-from ledger.core.errors import ApplyLedgerError, NotFoundError, UnavailableError
+from ledger.core.errors import ApplyLedgerError, NotFoundError, RefusalError, UnavailableError
 from ledger.events.commit import PlanCommit, Policy
 from ledger.events.run_state import RunState
 from ledger.lifecycle.run import Run, RunSummary
@@ -44,12 +45,13 @@ async def commit_plan(
         expected_checksum: The checksum of the reviewed plan (G1). None accepts the plan as it is.
         reason: Why the plan is applied.
         policy: How the writer handles deletes, unknown outcomes, crashes and a stale plan. Unless it sets
-            ``deliver``, the ``[[sync]]`` entry of the plan's source decides that.
+            ``deliver``, the plan's first commit decides that, or else the ``[[sync]]`` entry of its source.
         target: Where to write. The address defaults to ``INFRAHUB_ADDRESS``, then to the plan's.
 
     Raises:
         DestinationFrozenError: The destination is frozen. Nothing was committed.
-        RefusalError: The plan is altered, is not the reviewed one, or is for another destination.
+        RefusalError: The plan is altered, is not the reviewed one, or is for another destination. Or the commit
+            repeats a run with another delivery, or an unfinished run on another branch.
         ApplyLedgerError: The plan is missing, its destination is not declared, or the commit could not be sent.
     """
     validate_reason(context, reason)
@@ -70,9 +72,42 @@ async def _prepare(
     commit, destination = await asyncio.to_thread(
         prepare_commit, context, run, expected_checksum=expected_checksum, reason=reason, policy=policy, target=target
     )
+    earlier_runs = await get_backend(context).list_earlier_runs(commit.binding, commit.run_id, commit.plan_checksum)
+    repeated = next((item for item in earlier_runs if item.branch == commit.binding.branch), None)
+    if repeated is None:
+        _refuse_other_branch(commit, earlier_runs)
     if "deliver" not in policy.model_fields_set:
-        policy = policy.model_copy(update={"deliver": await choose_delivery(context, commit)})
+        deliver = choose_delivery(context, commit) if repeated is None else repeated.policy.deliver
+        policy = policy.model_copy(update={"deliver": deliver})
+    elif repeated is not None:
+        _refuse_other_delivery(policy, repeated)
     return commit.model_copy(update={"policy": policy}), destination
+
+
+def _refuse_other_branch(commit: PlanCommit, earlier_runs: Sequence[Run]) -> None:
+    """Refuse what looks like a retry, but would leave the run half done and start the plan again on another branch."""
+    branch = commit.binding.branch
+    for run in earlier_runs:
+        if run.state in (RunState.FAILED, RunState.INTERRUPTED, RunState.STOPPED):
+            raise RefusalError(
+                f"Run {run.run_id} is unfinished on branch {run.branch!r}, so it cannot be repeated on {branch!r}.",
+                checked=f"the branch of run {run.run_id}",
+                expected=run.branch,
+                found=branch,
+                next_action=f"finish it with `apply-ledger resume {run.run_id}`, or make a new plan for {branch!r}",
+            )
+
+
+def _refuse_other_delivery(policy: Policy, repeated: Run) -> None:
+    if policy.deliver != repeated.policy.deliver:
+        how = "to write directly" if repeated.policy.deliver == "direct" else "as a Proposed Change"
+        raise RefusalError(
+            f"Run {repeated.run_id} was committed {how}, and repeating it cannot change that.",
+            checked=f"the delivery of run {repeated.run_id}",
+            expected=repeated.policy.deliver,
+            found=policy.deliver,
+            next_action="leave out --propose and --no-propose to keep that, or make a new plan",
+        )
 
 
 def _record_damage(context: Context, run: str) -> None:

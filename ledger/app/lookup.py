@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -14,7 +15,7 @@ from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, UsageError
 from ledger.core.text import escape_text, with_close_match
 from ledger.lifecycle.proposals import BRANCH_PREFIX
-from ledger.plan.files import MANIFEST_FILE, PLAN_DIRECTORY, require_run_id, unreadable_error
+from ledger.plan.files import MANIFEST_FILE, PLAN_DIRECTORY, has_whole_run_id, require_run_id, unreadable_error
 from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
 from ledger.review.context import PlanOrigin
 from producers.errors import RunDirectoryError
@@ -36,8 +37,8 @@ _NAME_PART = re.compile(r"[A-Za-z0-9._-]{1,128}")
 class RunIndex(Protocol):
     """A ledger, or a way to ask one."""
 
-    async def list_run_ids(self, ending: str, source: str | None) -> Sequence[str]:
-        """Return the IDs of a few committed runs that end so, the shortest first."""
+    async def list_run_ids(self, ending: str, source: str | None, checksum: str | None = None) -> Sequence[str]:
+        """Return the IDs of a few committed runs that end so in upper or lower case. One that equals it comes first."""
 
 
 class _HasBinding(Protocol):
@@ -53,39 +54,90 @@ def parse_run_id(name: str) -> str:
     return require_run_id(name.rsplit("/", 1)[-1])
 
 
-async def find_run(name: str, root: Path | None, index: RunIndex | None) -> str:
+async def find_run(
+    name: str,
+    root: Path | None,
+    index: RunIndex | None,
+    *,
+    checksum: str | None = None,
+    on_exact_match: Callable[[str], None] | None = None,
+) -> str:
     """Return ``<sync-name>/<ending>`` or ``<ending>`` with the whole ID of the one run that ends so.
 
-    A whole ID wins over longer ones. A name that fits no run is returned as it is, so that the use case can say where
-    it has looked.
+    Whoever commits a run chooses its ID. If ``20261229T2300-45904bb3`` waits for approval, somebody can commit another
+    run as ``45904bb3`` or ``45904BB3``. So an ID does not win over the longer ones that end in it, and case does not
+    tell runs apart (ADR 0111). Only a text of the generated form is never taken for an ending.
+
+    A name that fits no run is returned as it is, so that the use case can say where it has looked.
 
     Args:
         name: What the user has typed.
         root: The folder of the saved plans, if they count.
         index: The committed runs, if there is a ledger.
+        checksum: The checksum that the caller will enforce. An exact ID then wins over the runs of other plans.
+        on_exact_match: Lets an exact ID win over all other runs, and receives a warning if there are any.
 
     Raises:
         UsageError: Several runs have this ending.
+        NotFoundError: Only another sync has a run with this ID.
     """
     sync, separator, ending = name.rpartition("/")
-    if not _NAME_PART.fullmatch(ending) or (separator and not _NAME_PART.fullmatch(sync)):
+    is_plain = _NAME_PART.fullmatch(ending) and (not separator or _NAME_PART.fullmatch(sync))
+    if not is_plain or is_unmistakable(name, root):
         return name
     run_ids = set() if root is None else _list_saved_run_ids(root, ending, sync)
-    if index is not None and ending not in run_ids:
+    if index is not None:
         run_ids.update(await index.list_run_ids(ending, sync or None))
-    if not run_ids or ending in run_ids:
-        return name
+
+    if has_whole_run_id(name):
+        run_ids &= {ending}
+    if checksum is not None and ending in run_ids:
+        # The same plan can have been committed twice, for another branch or with other options.
+        same_plan = () if index is None else await index.list_run_ids(ending, sync or None, checksum)
+        run_ids = {ending, *same_plan}
     if len(run_ids) > 1:
-        examples = ", ".join(sorted(run_ids, reverse=True)[:MAX_SUGGESTIONS])
-        raise UsageError(
-            f"Several runs have an ID that ends with {ending!r}, such as {escape_text(examples)}.",
-            next_action="give a longer ending, or the whole ID",
+        examples = escape_text(", ".join(sorted(run_ids, reverse=True)[:MAX_SUGGESTIONS]))
+        message = f"Several runs have an ID that ends with {ending!r}, such as {examples}."
+        if on_exact_match is None or ending not in run_ids:
+            raise UsageError(message, next_action=_advise_on_ambiguity(ending, run_ids))
+        on_exact_match(f"{message} This command takes the one whose whole ID is {ending!r}.")
+        return name
+
+    run_id = next(iter(run_ids), "")
+    if run_id.endswith(ending):
+        return sync + separator + run_id
+    # The use cases look a committed run up by its ID alone, and would find that of the other sync.
+    if sync and index is not None and ending in await index.list_run_ids(ending, None):
+        raise NotFoundError(
+            f"Run {ending} does not belong to {sync!r}, but to another source.",
+            next_action="list the committed runs with `apply-ledger runs`",
         )
-    return sync + separator + run_ids.pop()
+    return name
+
+
+def is_unmistakable(name: str, root: Path | None) -> bool:
+    """Return whether a run's name needs no lookup: its ID is of the generated form, and any sync has saved it."""
+    if not has_whole_run_id(name):
+        return False
+    return "/" not in name or (root is not None and os.path.isdir(root / name))
 
 
 def _list_saved_run_ids(root: Path, ending: str, sync: str) -> set[str]:
-    return {path.parent.name for path in root.glob(f"{sync or '*'}/*{ending}/{PLAN_DIRECTORY}")}
+    run_ids = set()
+    for path in root.glob(f"{sync or '*'}/*"):
+        if path.name.lower().endswith(ending.lower()) and os.path.exists(path / PLAN_DIRECTORY):
+            run_ids.add(path.name)
+    return run_ids
+
+
+def _advise_on_ambiguity(ending: str, run_ids: Collection[str]) -> str:
+    advice = "give a longer ending, or the whole ID"
+    if ending in run_ids:
+        advice += (
+            f"; for the run whose whole ID is {ending!r}, put <sync-name>/ in front, use the dashboard,"
+            " or give `approve`, `apply` or `commit` its --expected-checksum"
+        )
+    return advice
 
 
 def find_run_directory(root: Path, name: str) -> Path:
@@ -132,6 +184,15 @@ def _build_not_found_error(root: Path, name: str) -> NotFoundError:
 def read_manifest(run_dir: Path) -> PlanManifest:
     """Return the manifest of a saved plan without verifying the plan. Raise ``OSError`` if there is none."""
     return parse_manifest(decode_manifest((run_dir / MANIFEST_FILE).read_bytes()))
+
+
+def list_saved_checksums(root: Path, run_id: str) -> set[str]:
+    """Return the checksums that the readable plans with this ID state, whichever sync has saved them."""
+    checksums = set()
+    for run_dir in root.glob(f"*/{run_id}"):
+        with suppress(ApplyLedgerError, OSError):
+            checksums.add(read_manifest(run_dir).plan_checksum)
+    return checksums
 
 
 def read_plan_origin(run_dir: Path) -> PlanOrigin:
@@ -221,10 +282,21 @@ async def find_run_binding(ledger: Ledger, run_id: str) -> BindingRow:
 
 
 async def find_run_bindings(ledger: Ledger, run_id: str) -> list[BindingRow]:
-    """Return the bindings of a run in the order of its commits, or raise ``NotFoundError``.
+    """Return the result of :func:`list_run_bindings`, or raise ``NotFoundError`` if it is empty."""
+    if rows := await list_run_bindings(ledger, run_id):
+        return rows
+    committed = [run.run_id for run in await ledger.list_runs(limit=_MAX_CANDIDATES)]
+    raise NotFoundError(
+        f"Run {with_close_match(run_id, committed)} has not been committed to this ledger.",
+        next_action="list the committed runs with `apply-ledger runs`",
+    )
 
-    There are several if a plan was committed again with ``allow_destination_change``. A delivered run belongs to the
-    default branch, so its own branch is left out.
+
+async def list_run_bindings(ledger: Ledger, run_id: str) -> list[BindingRow]:
+    """Return the bindings of a run in the order of its commits.
+
+    There are several if a plan was committed again with ``allow_destination_change``, or if somebody has used its ID
+    for another plan. A delivered run belongs to the default branch, so its own branch is left out.
     """
     rows = await ledger.list_bindings(await ledger.list_run_binding_ids(run_id))
     times = {}
@@ -232,13 +304,7 @@ async def find_run_bindings(ledger: Ledger, run_id: str) -> list[BindingRow]:
         commit = await ledger.get_run_commit(row.id, run_id)
         if commit is not None and await ledger.find_delivery(commit) is None:
             times[row.id] = commit.committed_at
-    if times:
-        return sorted((row for row in rows if row.id in times), key=lambda row: times[row.id])
-    committed = [run.run_id for run in await ledger.list_runs(limit=_MAX_CANDIDATES)]
-    raise NotFoundError(
-        f"Run {with_close_match(run_id, committed)} has not been committed to this ledger.",
-        next_action="list the committed runs with `apply-ledger runs`",
-    )
+    return sorted((row for row in rows if row.id in times), key=lambda row: times[row.id])
 
 
 def parse_url_option(url: str) -> str:

@@ -13,7 +13,7 @@ import secrets
 from collections.abc import Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field, replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from enum import Enum, StrEnum
 from typing import TYPE_CHECKING
 
@@ -21,7 +21,7 @@ from pydantic import SecretStr, TypeAdapter, ValidationError
 
 from ledger.core.errors import ForbiddenError, NotFoundError, UsageError
 from ledger.core.principal import Principal
-from ledger.database.errors import LedgerPermissionError
+from ledger.database.errors import LedgerPermissionError, StoreError
 from ledger.events.commit import SourceName
 from ledger.store.ledger import Ledger
 
@@ -33,6 +33,9 @@ if TYPE_CHECKING:
 PREFIX = "alt_"
 TOKEN_PATTERN = re.compile(r"alt_([0-9a-f]{16})_([A-Za-z0-9_-]{43})", re.ASCII)
 """The fixed prefix lets secret scanners recognize a leaked token."""
+
+EXPIRY_NOTICE = timedelta(days=14)
+"""How long before its expiry ``doctor`` warns about a token."""
 
 
 class Role(StrEnum):
@@ -170,12 +173,13 @@ async def create_token(
     """Create a token that expires after ``days``, or never. Its text cannot be retrieved later.
 
     With ``sources``, it can act only for those. ``actor`` is recorded as its creator, beside the database login.
+    A name may have a second token with the same rights, so that it can be rotated without a gap.
 
     Raises:
         UsageError: The name or a source is invalid.
         ConfigurationError: A source is only the name of a schedule.
-        ApplyLedgerError: An active token has this name, or the role is approver and the database login is not the
-            administrator's.
+        ApplyLedgerError: The name has two active tokens, or one with another role or other sources. Or the role is
+            approver, and the database login is not the administrator's.
     """
     if not is_valid_name(name):
         raise UsageError("A token name must be 1 to 128 bytes of printable text.", next_action="choose another name")
@@ -205,7 +209,19 @@ async def create_token(
             sources=sorted(set(sources)) or None,
             actor=actor,
         )
+        await _report_predecessor(context, ledger, token.token_id)
     return replace(token, expires_at=expires_at)
+
+
+async def _report_predecessor(context: Context, ledger: Ledger, token_id: str) -> None:
+    with suppress(StoreError):  # The new token must be shown in any case.
+        created = await ledger.get_token(token_id)
+        for other in await ledger.list_tokens():
+            if created is not None and created.is_interchangeable(other):
+                context.reporter.info(
+                    f"The earlier token of this name stays valid. Once it is replaced, run"
+                    f" `apply-ledger token revoke {other.token_id}`."
+                )
 
 
 async def revoke_token(context: Context, id_or_name: str, *, actor: str | None = None) -> list[StoredToken]:
@@ -232,3 +248,19 @@ async def list_tokens(context: Context) -> list[StoredToken]:
     """Return all created tokens, and the sign-ins that are current or that somebody revoked, oldest first."""
     ledger = await context.get_existing_ledger()
     return await ledger.list_tokens()
+
+
+async def list_expiring_tokens(ledger: Ledger) -> list[StoredToken]:
+    """Return the active tokens that expire within ``EXPIRY_NOTICE`` and have no successor. Sign-ins always expire."""
+    deadline = await ledger.read_time() + EXPIRY_NOTICE
+    tokens = await ledger.list_tokens()
+    expiring = []
+    for token in tokens:
+        expires_at = token.expires_at
+        if not token.active or token.subject is not None or expires_at is None or expires_at > deadline:
+            continue
+        others = [other for other in tokens if token.is_interchangeable(other)]
+        has_successor = any(other.expires_at is None or other.expires_at > expires_at for other in others)
+        if not has_successor:
+            expiring.append(token)
+    return expiring

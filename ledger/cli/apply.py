@@ -19,7 +19,7 @@ from ledger.app.destinations import Target
 from ledger.app.lookup import find_run_directory, get_replan_command, read_plan_origin
 from ledger.app.planning.selection import find_sync_file, get_source_name
 from ledger.app.runs.execution import WaitOptions, describe_missing_worker, format_apply_command
-from ledger.app.runs.submit import DryRunResult, Receipt
+from ledger.app.runs.submit import DryRunResult, Receipt, parse_whole_checksum
 from ledger.app.settings import Settings
 from ledger.cli.invocation import call_app, call_daily, create_stop_event, get_settings
 from ledger.cli.options import (
@@ -34,13 +34,14 @@ from ledger.cli.options import (
     ProposeOption,
     ReasonOption,
     RunArgument,
+    UnexpandedRunArgument,
     VerboseOption,
     WaitTimeoutOption,
     ask,
     build_unused_option_error,
-    expand_run,
     parse_delivery,
     require_terminal,
+    select_run,
     with_option_groups,
 )
 from ledger.cli.output import OutputFormat, print_next, print_warning, stderr, write_result
@@ -194,7 +195,7 @@ TargetOptions = Annotated[Target, OptionGroup(_build_target)]
 def commit(
     context: typer.Context,
     *,
-    run: RunArgument,
+    run: UnexpandedRunArgument,
     expected_checksum: ChecksumOption = None,
     reason: ReasonOption = "",
     actor: ActorOption = None,
@@ -207,6 +208,7 @@ def commit(
     A script must pass --expected-checksum.
     """
     _require_checksum_in_scripts(expected_checksum)
+    run = select_run(context, run, prefer_exact=expected_checksum is not None)
     submit = partial(
         commit_plan, run=run, expected_checksum=expected_checksum, reason=reason, policy=policy, target=target
     )
@@ -218,7 +220,7 @@ def commit(
 def apply(
     context: typer.Context,
     *,
-    run: Annotated[str | None, typer.Argument(metavar="RUN", callback=expand_run, help=RUN_HELP)] = None,
+    run: Annotated[str | None, typer.Argument(metavar="RUN", help=RUN_HELP)] = None,
     name: Annotated[
         str | None,
         typer.Option(
@@ -230,7 +232,6 @@ def apply(
         typer.Option(
             "--run-id",
             metavar="RUN_ID",
-            callback=expand_run,
             help="Like RUN, but the checksum is optional.",
             rich_help_panel=SOURCE_SECTION,
         ),
@@ -268,7 +269,7 @@ def apply(
     --expected-checksum refuses any plan but the one that you reviewed. In a script, `apply RUN` requires it.
     """
     source_name = None if name is None else get_source_name(get_settings(context), name)
-    saved = _select_run(run, source_name, run_id)
+    saved = select_run(context, _join_run_name(run, source_name, run_id), prefer_exact=expected_checksum is not None)
     if directory is not None and (name is None or target.config_file is not None):
         raise build_unused_option_error("--directory", "without --name" if name is None else "with --config-file")
     if wait_timeout is not None and dry_run:
@@ -335,13 +336,14 @@ def resume(
 @with_option_groups
 def stop(
     context: typer.Context,
-    run: RunArgument,
+    run: UnexpandedRunArgument,
     target: DestinationOptions,
     reason: ReasonOption = "",
     actor: ActorOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Stop a run after the current operation. Nothing is rolled back, and `resume` continues the run."""
+    run = select_run(context, run, prefer_exact=True)
     receipt = call_daily(context, lambda backend: backend.stop(run, reason=reason, target=target), actor=actor)
     _print_receipt(
         get_settings(context), receipt, f"Run {receipt.run_id} will stop after the current operation.", output
@@ -352,7 +354,7 @@ def stop(
 def approve(
     context: typer.Context,
     *,
-    run: RunArgument,
+    run: UnexpandedRunArgument,
     reason: ReasonOption,
     actor: ActorOption = None,
     target: DestinationOptions,
@@ -373,6 +375,8 @@ def approve(
     """
     if wait_timeout is not None and not wait:
         raise build_unused_option_error("--wait-timeout", "with --no-wait")
+    checksum = None if expected_checksum is None else parse_whole_checksum(expected_checksum)
+    run = select_run(context, run, checksum=checksum)
 
     async def submit(app: Context) -> int:
         backend = get_daily_backend(app)
@@ -413,7 +417,7 @@ def _confirm_lift(rejection: Decision, *, yes: bool) -> bool:
 def reject(
     context: typer.Context,
     *,
-    run: RunArgument,
+    run: UnexpandedRunArgument,
     reason: ReasonOption,
     only: Annotated[
         list[str] | None,
@@ -436,6 +440,7 @@ def reject(
     If your `require_approval` setting covers the plan, only an approver may decide. Put the approver's token in
     APPLY_LEDGER_APPROVER_TOKEN, or the path of a file with that token in APPLY_LEDGER_APPROVER_TOKEN_FILE.
     """
+    run = select_run(context, run, prefer_exact=True)
     approval = call_daily(
         context,
         lambda backend: backend.reject(
@@ -480,7 +485,7 @@ def _require_checksum_in_scripts(checksum: str | None) -> None:
         )
 
 
-def _select_run(run: str | None, name: str | None, run_id: str | None) -> str:
+def _join_run_name(run: str | None, name: str | None, run_id: str | None) -> str:
     if run is not None and name is None and run_id is None:
         return run
     if run is None and run_id is not None:

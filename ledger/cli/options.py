@@ -14,10 +14,9 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
 import typer
 
-from ledger.cli.invocation import call_app
+from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.output import OutputFormat, stderr
 from ledger.core.errors import UsageError
-from ledger.plan.files import has_whole_run_id
 
 if TYPE_CHECKING:
     from ledger.events.commit import Delivery
@@ -87,11 +86,19 @@ def _combine_verbose(context: typer.Context, verbose: bool) -> bool:
 
 def expand_run(context: typer.Context, name: str | None) -> str | None:
     """Replace the ending of a run's ID in a parameter by the whole ID."""
-    if name is None or context.obj is None or has_whole_run_id(name):
+    if name is None or context.obj is None:
         return name
-    from ledger.app.backend import find_named_run  # Slow to import, and `status` does not need it.
+    return select_run(context, name)
 
-    return call_app(context, lambda app: find_named_run(app, name))
+
+def select_run(context: typer.Context, name: str, *, checksum: str | None = None, prefer_exact: bool = False) -> str:
+    """Return a run's name with its whole ID. ``find_run`` explains when an exact ID wins over longer ones."""
+    from ledger.app.backend import find_named_run  # These are slow to import, and `status` does not need them.
+    from ledger.app.lookup import is_unmistakable
+
+    if is_unmistakable(name, get_settings(context).cache_dir):
+        return name
+    return call_app(context, lambda app: find_named_run(app, name, checksum=checksum, prefer_exact=prefer_exact))
 
 
 VerboseOption = Annotated[
@@ -100,6 +107,8 @@ VerboseOption = Annotated[
 OutputOption = Annotated[OutputFormat, typer.Option("--output", "-o", help="Format of the data on stdout.")]
 RUN_HELP = "The run's ID or a unique ending of it, with or without <sync-name>/ in front."
 RunArgument = Annotated[str, typer.Argument(metavar="RUN", callback=expand_run, help=RUN_HELP)]
+UnexpandedRunArgument = Annotated[str, typer.Argument(metavar="RUN", help=RUN_HELP)]
+"""The argument of a command that calls :func:`select_run` itself."""
 UrlOption = Annotated[str | None, typer.Option("--url", metavar="URL", help="Only the destination with this URL.")]
 BranchOption = Annotated[
     str | None, typer.Option("--branch", metavar="BRANCH", help="Only the destination with this branch.")

@@ -37,7 +37,7 @@ from ledger.review.summary import format_problem
 
 STREAM_VERSION = 1
 PIPE_WIDTH = 250
-NO_WRAP_COLUMNS = frozenset({"run", "run_id", "operation_id", "kind", "position", "state"})
+NO_WRAP_COLUMNS = frozenset({"run", "run_id", "operation_id", "token_id", "kind", "position", "state"})
 HEADINGS = {
     "skipped": "left alone",
     "writer_epoch": "epoch",

@@ -350,7 +350,10 @@ def create_token(
     ] = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """Create a token for the HTTP API and print it. Only its digest is stored."""
+    """Create a token for the HTTP API and print it. Only its digest is stored.
+
+    To rotate a token, create a second one with the same name, role and sources. Then revoke the first by its ID.
+    """
     if len(roles) > 1:
         raise UsageError(
             "A token has one role, but --role is given several times.",
@@ -422,7 +425,8 @@ def _describe_actor(actor: str | None, login: str | None) -> str:
 
 @token_commands.command("revoke", short_help="Revoke a token.")
 def revoke_token(
-    context: typer.Context, id_or_name: Annotated[str, typer.Argument(help="The token's ID or name.", metavar="TOKEN")]
+    context: typer.Context,
+    id_or_name: Annotated[str, typer.Argument(help="A token's ID, or a name for all of its tokens.", metavar="TOKEN")],
 ) -> None:
     """Revoke a token immediately. It stays in the list, because events refer to it."""
     for token in call_app(context, lambda app: tokens.revoke_token(app, id_or_name, actor=get_current_user())):

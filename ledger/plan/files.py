@@ -56,8 +56,8 @@ def generate_run_id(now: datetime) -> str:
 
 
 def has_whole_run_id(name: str) -> bool:
-    """Return whether a run's name has an id as :func:`generate_run_id` makes them, and so is no ending of another."""
-    return re.fullmatch(r"(.*/)?\d{8}T\d{4}-[0-9a-f]{8}", name) is not None
+    """Return whether a run's name has an id of the form that :func:`generate_run_id` makes."""
+    return re.fullmatch(r"(.*/)?[0-9]{8}T[0-9]{4}-[0-9a-f]{8}", name) is not None
 
 
 def require_run_id(run_id: str) -> str:

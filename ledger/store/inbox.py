@@ -230,9 +230,10 @@ class InboxQueries(BindingQueries):
         """Return the bindings to which a run was committed."""
         return [row["binding_id"] for row in await self._session.fetch_all("bindings_of_run", run_id)]
 
-    async def list_run_ids(self, ending: str, source: str | None) -> list[str]:
-        """Return the IDs of up to five committed runs that end so, the shortest and then the newest first."""
-        return [row["run_id"] for row in await self._session.fetch_all("run_ids_with_ending", ending, source)]
+    async def list_run_ids(self, ending: str, source: str | None, checksum: str | None = None) -> list[str]:
+        """Return the IDs of up to five committed runs that end so in upper or lower case, an equal one first."""
+        rows = await self._session.fetch_all("run_ids_with_ending", ending, source, checksum)
+        return [row["run_id"] for row in rows]
 
     async def get_run_commit(self, binding_id: int, run_id: str) -> PlanCommit | None:
         """Return the commit of a run, or None. Raise ``UnreadableValueError`` if it is malformed."""

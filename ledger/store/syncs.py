@@ -82,7 +82,7 @@ class PassSummary(Omissions):
         has_failed_write: Whether it leaves a write failed. None if that is not known, as before its run has ended.
         pass_id: The same in all summaries that one pass records.
         is_outdated: Whether a later pass has recorded no summary of its own, but has waited for queued runs, or has
-            left differences because of ``--only``.
+            left differences because of ``--only``. Also set if a freeze has since refused a pass or a commit.
         runs: The runs that it has committed or waited for.
         duration: The seconds that it took. Until it has ended, those of the previous pass.
         is_document: Whether its source is a document.
@@ -396,6 +396,14 @@ class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
             "record_pass", *target, is_idle, error, document, list(warnings), encoded_summary
         )
 
+    async def mark_outdated(self, target: SyncTarget, *, is_document: bool | None = None) -> None:
+        """Record that a source may have changed since its last pass. All else that the pass has recorded stays."""
+        last = await self.read_last_pass(target)
+        summary = last.summary.model_copy(update={"is_outdated": True})
+        if is_document is not None:
+            summary = summary.model_copy(update={"is_document": is_document})
+        await self.record_pass(target, error=last.error, warnings=last.warnings, summary=summary)
+
     async def read_last_pass(self, target: SyncTarget) -> LastPass:
         """Return what the last pass of a source has recorded, which is empty if there was none."""
         row = await self._session.fetch_optional("last_pass", *target)
@@ -550,7 +558,10 @@ def _has_everything_arrived(
     """Return whether there is evidence that Infrahub has all valid changes that the source last asked for."""
     if status.last_success is None or summary.skipped_writes or summary.needs_next_pass or runs.has_unexplained_skips:
         return False
-    if summary.is_outdated:
+    # A team that only uses `plan` and `apply` has no pass that would replace the summary.
+    latest = runs.latest_whole
+    has_later_commit = latest is not None and status.last_check is not None and latest.committed_at > status.last_check
+    if summary.is_outdated and not has_later_commit:
         return False
     if runs.held is not None and not _is_settled(runs.held):
         return False

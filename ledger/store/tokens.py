@@ -48,12 +48,17 @@ class StoredToken:
         proof: Proof = "token" if self.subject is None else "sign_in"
         return Principal(name=self.name, proof=proof, via=self.parent_id or self.token_id, subject=self.subject)
 
+    def is_interchangeable(self, other: StoredToken) -> bool:
+        """Return whether another active token has the same name and role, and so also the same sources."""
+        is_other_token = other.token_id != self.token_id and other.subject is None
+        return is_other_token and other.active and (other.name, other.roles) == (self.name, self.roles)
+
     @property
     def state(self) -> Literal["active", "revoked", "expired"]:
         """Whether the token is valid, or else why it is not."""
         if self.active:
             return "active"
-        # To free the name of an expired token, the database marks it as revoked at its expiry.
+        # To free the name of an expired token, versions up to 0.8.0 marked it as revoked at its expiry.
         return "expired" if self.revoked_at in (None, self.expires_at) else "revoked"
 
 
@@ -77,7 +82,8 @@ class TokenQueries:
 
         Args:
             token_id: The public part of the token, 16 hex digits.
-            name: A label of 1 to 128 bytes, shared at most by an approver's token and one other active token.
+            name: A label of 1 to 128 bytes. Two active tokens may share it if they have the same role and sources.
+                Approvers' tokens are counted apart from all others.
             role: The role that the token grants.
             digest: The SHA-256 of the token.
             seconds: A lifetime of at most ten years, or None.
@@ -85,7 +91,7 @@ class TokenQueries:
             actor: The name of the person who creates it.
 
         Raises:
-            CommandRefusedError: An active token has this name.
+            CommandRefusedError: The name has two active tokens, or one with other rights.
             StoreError: The lifetime is invalid.
         """
         expires_at: datetime | None = await self._session.fetch_value(

@@ -64,7 +64,16 @@ from ledger.store.runs import Operation, OperationFilter, RunFilter
 from ledger.store.syncs import SyncStatus
 from ledger.store.workers import LiveWorker
 from ledger.web import producers
-from ledger.web.auth import CAN_AUDIT, CAN_DECIDE, CAN_OPERATE, CAN_READ, CAN_TRIGGER, CurrentCaller, authenticate_api
+from ledger.web.auth import (
+    CAN_AUDIT,
+    CAN_DECIDE,
+    CAN_OPERATE,
+    CAN_READ,
+    CAN_TRIGGER,
+    ApiRoute,
+    CurrentCaller,
+    authenticate_api,
+)
 from ledger.web.pagination import (
     UtcDatetime,
     build_page,
@@ -187,6 +196,7 @@ class RunIdsQuery(ApiQuery):
 
     ending: str = Field(default="", pattern=r"^[A-Za-z0-9._-]{0,128}$")
     source: SourceName | None = None
+    checksum: str | None = Field(default=None, pattern=r"^[0-9a-f]{64}$", description="Only the runs of this plan.")
 
 
 class OperationsQuery(Pagination):
@@ -245,7 +255,7 @@ async def list_runs(service: Service, caller: CurrentCaller, query: Annotated[Ru
 @_runs.get("/run-ids")
 async def list_run_ids(service: Service, query: Annotated[RunIdsQuery, Query()]) -> list[str]:
     """Return up to five IDs of runs that have an ending. The commands use this to accept a short ID."""
-    return await service.ledger.list_run_ids(query.ending, query.source)
+    return await service.ledger.list_run_ids(query.ending, query.source, query.checksum)
 
 
 @_runs.get("/bindings/{binding_id}/runs")
@@ -522,7 +532,7 @@ def _parse_identity(text: str) -> dict[str, Any]:
 # Events, refused messages and verification. Events contain the destination's error messages, so they need an auditor.
 
 
-_audit = APIRouter(tags=["audit"], dependencies=[CAN_AUDIT])
+_audit = APIRouter(tags=["audit"], dependencies=[CAN_AUDIT], route_class=ApiRoute)
 
 
 class EventView(View):
@@ -651,7 +661,7 @@ def _serialize_event(event: StoredEvent) -> str:
 # Commands. All of them are safe to retry.
 
 
-_commands = APIRouter(tags=["commands"])
+_commands = APIRouter(tags=["commands"], route_class=ApiRoute)
 
 IdempotencyKey = Annotated[
     str | None,

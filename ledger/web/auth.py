@@ -12,9 +12,11 @@ import hmac
 import secrets
 import time
 from collections import Counter
+from collections.abc import Callable, Coroutine
 from typing import Annotated, Any
 
-from fastapi import Depends, Form, HTTPException, Request
+from fastapi import Depends, Form, HTTPException, Request, Response
+from fastapi.routing import APIRoute
 from fastapi.security import HTTPAuthorizationCredentials, HTTPBearer
 
 from ledger.app.settings import ApiSettings
@@ -203,6 +205,42 @@ async def reject_cross_site_writes(request: Request) -> None:
             "Cross-site requests may not submit data to this server.",
             next_action="use the dashboard or an API client; behind a proxy, forward the Host header unchanged",
         )
+
+
+class _AuthenticatingRoute(APIRoute):
+    """A route that identifies the caller before it reads the body.
+
+    FastAPI parses a body before it calls the dependencies, which would let anybody keep the event loop busy. The
+    dependencies check the caller again, because a token can be revoked while a slow body arrives.
+    """
+
+    async def _authenticate(self, request: Request) -> None:
+        raise NotImplementedError
+
+    def get_route_handler(self) -> Callable[[Request], Coroutine[Any, Any, Response]]:
+        handle = super().get_route_handler()
+
+        async def authenticate_and_handle(request: Request) -> Response:
+            if request.method != "GET":
+                await reject_cross_site_writes(request)
+                await self._authenticate(request)
+            return await handle(request)
+
+        return authenticate_and_handle
+
+
+class ApiRoute(_AuthenticatingRoute):
+    """The route class of every router of the API that takes a body."""
+
+    async def _authenticate(self, request: Request) -> None:
+        await authenticate_api(request, await HTTPBearer(auto_error=False)(request))
+
+
+class PageRoute(_AuthenticatingRoute):
+    """The route class of every router of the dashboard that takes a form."""
+
+    async def _authenticate(self, request: Request) -> None:
+        await authenticate_page(request)
 
 
 async def _check_csrf_token(request: Request, csrf_token: Annotated[str, Form()] = "") -> None:

@@ -41,7 +41,7 @@ from ledger.app.runs.local_writer import RunWaiter
 from ledger.app.runs.submit import match_run_binding
 from ledger.app.runs.uploads import accept_upload, check_upload
 from ledger.app.settings import DestinationSettings
-from ledger.app.tokens import Permission
+from ledger.app.tokens import Permission, list_expiring_tokens
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.database.log import UNREGISTERED_ID
@@ -277,9 +277,21 @@ async def _read_access(
         destination = await _find_destination(call, binding)
         if await call.service.ledger.find_worker(destination.binding) is None:
             unserved.append(binding)
-    may_commit = call.caller.has(Permission.OPERATE)
-    access = Access(version=VERSION, name=call.caller.principal.name, may_commit=may_commit, unserved=unserved)
+    expiries = {token.token_id: token.expires_at for token in await list_expiring_tokens(call.service.ledger)}
+    access = Access(
+        version=VERSION,
+        name=call.caller.principal.name,
+        may_commit=call.caller.has(Permission.OPERATE),
+        unserved=unserved,
+        expires_soon=expiries.get(call.caller.token_id or ""),
+    )
     return await call.answer(access)
+
+
+@_queries.post("/earlier-runs")
+async def _list_earlier_runs(call: Call, binding: DestinationBinding, run_id: _RunId, checksum: _Text) -> Response:
+    binding = call.context.settings.resolve_alias(binding)
+    return await call.answer(await call.backend.list_earlier_runs(binding, run_id, checksum))
 
 
 # Following a run

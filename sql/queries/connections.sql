@@ -17,6 +17,7 @@ select current_setting('fsync') as fsync, current_setting('full_page_writes') as
 -- The settings of a new session. JIT compiling takes about 200 ms, which is longer than our queries run.
 select pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', false),
        pg_catalog.set_config('synchronous_commit', 'on', false),
+       pg_catalog.set_config('default_transaction_isolation', 'read committed', false),
        pg_catalog.set_config('jit', 'off', false),
        pg_catalog.set_config('statement_timeout', $1, false),
        pg_catalog.set_config('lock_timeout', $2, false),

@@ -46,11 +46,13 @@ select body from ledger.inbox where binding_id = $1 and run_id = $2 and kind = '
 select binding_id from ledger.inbox where run_id = $1 and kind = 'commit' order by binding_id;
 
 -- name: run_ids_with_ending
--- The committed runs whose ID ends with $1, of the source $2 or of any. An ID that equals $1 comes first.
+-- The committed runs whose ID ends with $1 in any case, of the source $2 and the plan $3 unless those are null. An ID
+-- that equals $1 comes first, so that the limit cannot hide it.
 select run_id from ledger.inbox
-where kind = 'commit' and right(run_id, length($1)) = $1 and ($2::text is null or source = $2)
+where kind = 'commit' and lower(right(run_id, length($1)) collate "C") = lower($1 collate "C")
+  and ($2::text is null or source = $2) and ($3::text is null or plan_checksum = $3)
 group by run_id
-order by length(run_id), run_id desc
+order by run_id <> $1, length(run_id), run_id desc
 limit 5;
 
 -- name: interrupted_runs

@@ -165,6 +165,19 @@ def test_repeated_apply_resumes_nothing_during_a_freeze(cli: CommandLine, planne
 
 
 @pytest.mark.slow
+def test_repeated_apply_is_refused_with_another_delivery_or_branch(cli: CommandLine, planned: dict[str, Any]) -> None:
+    lose_next_response(cli)
+    apply, other_branch = ("apply", *reviewed(planned)), f"{cli.branch}-other"
+    cli.sandbox.store.create_branch(other_branch)
+    cli.expect(5, *apply)
+
+    assert "committed to write directly" in cli.expect(3, *apply, "--propose")
+    assert "is unfinished on branch" in cli.expect(3, *apply, "--branch", other_branch, ALLOW)
+    assert (cli.mutations(), cli.sandbox.store.count("BuiltinTag", branch=other_branch)) == (1, 0)
+    assert cli.read(0, *apply, "--no-propose")["applied"] == 2
+
+
+@pytest.mark.slow
 def test_apply_resumes_the_failed_run_of_a_pass(cli: CommandLine) -> None:
     cli.source(*make_tags("ab"))
     cli.sandbox.faults.add(FaultRule(branch=cli.branch, answer=FaultAnswer.DROP, write=False))

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from ledger.infrahub import server
 from ledger.infrahub.gateway import InfrahubGateway
+from ledger.store.ledger import Ledger
 from tests.service.workers import run_worker
 from tests.support.harness.cli import (
     CONFIGURATION,
@@ -18,6 +20,7 @@ from tests.support.harness.cli import (
 )
 from tests.support.permissions import parse_permission, read_documented_role
 from tests.support.servers.logged_source import LoggedServer
+from tests.support.servers.postgres import run_in_thread
 from tests.support.servers.rest_source import serve_rows
 
 CHECK_SYNC = ("doctor", "--config-file", "config.yml")
@@ -257,3 +260,28 @@ def test_service_that_signs_no_checkpoints_is_a_warning(cli: CommandLine) -> Non
     assert "There is no signing key" in cli.expect(0, "doctor")
     cli.expect(0, "checkpoint", "key", "new", "service")
     assert "A worker signs them with 'service'" in cli.expect(0, "doctor")
+
+
+@pytest.mark.slow
+def test_token_that_expires_soon_is_reported_until_it_has_a_successor(
+    cli: CommandLine, private_cli_database: Path
+) -> None:
+    def list_warnings() -> list[str]:
+        return [item["message"] for item in cli.read(0, "doctor") if item["subject"] == "Tokens"]
+
+    async def sign_in(dsn: str) -> None:
+        async with await Ledger.open(dsn) as ledger:
+            await ledger.sign_in("0" * 16, digest=bytes(32), name="ci", subject="s", roles=["reader"], seconds=3600)
+
+    cli.data_dir = private_cli_database
+    cli.declare()
+    cli.expect(0, "token", "create", "later", "--role", "reader", "--expires-in", "15")
+    cli.expect(0, "token", "create", "ci", "--role", "approver")
+    run_in_thread(sign_in(cli.get_dsns().admin))
+    old = cli.read(0, "token", "create", "ci", "--role", "reader", "--expires-in", "13")["token_id"]
+    [warning] = list_warnings()
+    assert old in warning
+
+    assert f"token revoke {old}" in cli.expect(0, "token", "create", "ci", "--role", "reader", "--expires-in", "90")
+    assert list_warnings() == []
+    assert cli.expect(0, "token", "revoke", old).count("Revoked") == 1

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -65,6 +66,30 @@ def test_freeze_halts_all_writes_and_is_recorded_like_a_pause(own: CommandLine) 
     for reason in ("FREEZE-1", "FREEZE-OVER", "PAUSE-1", "PAUSE-OVER"):
         assert reason in halts
     assert read_halts(own, "--from", "7") == ""
+
+
+@pytest.mark.parametrize("command", ["sync", "sync --document", "apply"])
+def test_source_is_not_in_sync_until_its_refused_change_has_arrived(own: CommandLine, command: str) -> None:
+    def prepare(names: str) -> tuple[str, ...]:
+        own.source(*make_tags(names))
+        if command == "sync --document":
+            entry = {"@type": "upsert", "object": "BuiltinTag", "value": {name: {"name": name} for name in names}}
+            (own.folder / "git.json").write_text(json.dumps(entry))
+            return ("sync", "--document", "git.json", "--name", "git", "--yes")
+        return SYNC if command == "sync" else ("apply", *reviewed(own.plan()))
+
+    def read_state() -> str:
+        return str(own.read(0, "syncs", "git" if command == "sync --document" else "tags")["state"])
+
+    own.expect(0, *prepare("a"))
+    own.expect(0, "freeze", "--reason", "Weekend")
+    assert read_state() == "in_sync"
+    change = prepare("ab")
+    own.expect(8, *change)
+    own.expect(0, "unfreeze", "--reason", "Monday")
+    assert read_state() == "pending"
+    own.expect(0, *change)
+    assert read_state() == "in_sync"
 
 
 def test_only_mine_keeps_a_freeze_that_somebody_else_has_set_or_repeated(own: CommandLine) -> None:

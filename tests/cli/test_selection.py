@@ -182,6 +182,15 @@ def test_suggested_commands_keep_a_declined_proposal(proposing: CommandLine) -> 
     assert proposing.sandbox.store.count("BuiltinTag", branch="main") == 2
 
 
+@pytest.mark.slow
+def test_repeated_commit_stays_a_proposal_and_cannot_be_made_direct(proposing: CommandLine) -> None:
+    proposing.declare()
+    commit = ("commit", *reviewed(proposing.plan()))
+    proposing.expect(0, *commit, "--propose")
+    assert "committed as a Proposed Change" in proposing.expect(3, *commit, "--no-propose")
+    assert "policy" not in proposing.expect(0, *commit)
+
+
 def count_deletes(cli: CommandLine, *options: str) -> tuple[int, bool]:
     """Plan, and return the number of deletes and whether the command has advised --prune."""
     result = cli.run("plan", NAME, "--output", "json", *options)

@@ -203,9 +203,9 @@ def test_audit_report_is_downloaded(team: RemoteTeam) -> None:
 @pytest.mark.parametrize("role", ["operator", "approver"])
 def test_token_of_one_source_cannot_act_on_the_runs_of_another(service: Service, team: RemoteTeam, role: str) -> None:
     token = service.host.read(0, "token", "create", f"other {role}", "--role", role, "--source", "other")["token"]
-    commands = [f"approve {team.waiting} --reason x", f"reject other/{team.waiting} --reason x --only z"]
+    commands = [f"approve {team.waiting} --reason x", f"reject first/{team.waiting} --reason x --only z"]
     if role == "operator":
-        commands += [f"stop {team.waiting}", f"resume other/{team.failed}", f"revert {team.applied}"]
+        commands += [f"stop {team.waiting}", f"resume second/{team.failed}", f"revert {team.applied}"]
         commands += [f"syncs {action} first" for action in ("trigger", "pause", "unpause")]
     before = team.cli.read(0, "runs"), sorted(team.cli.folder.glob("runs/*/*"))
     for command in commands:
@@ -301,3 +301,22 @@ def test_client_of_another_version_is_told_both_versions(
     headers = {"Authorization": f"Bearer {service.tokens[Role.OPERATOR]}"}
     old = httpx.post(f"{service.url}/api/v1/producer/state", json={}, headers=headers, trust_env=False)
     assert f"0.4.0 or older, which does not fit its server's version {VERSION}" in old.json()["message"]
+
+
+@pytest.mark.parametrize("command", ["sync", "commit"])
+def test_source_is_not_in_sync_after_a_freeze_has_refused_it(service: Service, tmp_path: Path, command: str) -> None:
+    cli = service.add_team(tmp_path)
+    cli.source(*make_tags("a"), name=cli.branch)
+    cli.sync()
+    cli.source(*make_tags("ab"), name=cli.branch)
+    window = ("--branch", cli.branch, "--reason", "Weekend")
+    cli.expect(0, "freeze", *window)
+    cli.expect(8, *(SYNC if command == "sync" else ("commit", *reviewed(cli.plan()))))
+    cli.expect(0, "unfreeze", *window)
+    assert cli.read(0, "syncs", cli.branch)["state"] == "pending"
+
+
+def test_doctor_warns_a_team_whose_token_expires_soon(service: Service, team: RemoteTeam) -> None:
+    token = service.host.read(0, "token", "create", "brief", "--role", "operator", "--expires-in", "2")["token"]
+    assert "The token of brief expires on" in team.cli.run("doctor", APPLY_LEDGER_TOKEN=token).stdout
+    assert "expires on" not in team.cli.run("doctor").stdout

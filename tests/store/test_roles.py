@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import uuid
 from contextlib import AsyncExitStack
 from typing import Any
@@ -10,10 +11,11 @@ import asyncpg
 import pytest
 
 from ledger.core.binding import DestinationBinding
-from ledger.database.errors import LedgerPermissionError
+from ledger.database.errors import CommandRefusedError, LedgerPermissionError
 from ledger.database.log import Lease, encode_events
 from ledger.database.migrate import migrate
 from ledger.store.ledger import Ledger
+from ledger.store.tokens import TokenRole
 from tests.store.sql import DENIED, SUCCESS, rolled_back, try_statement
 from tests.support.ledgers.store import applied, assert_chain_intact, connection_to, make_commit
 from tests.support.servers.postgres import ROLES, PostgresServer
@@ -217,6 +219,48 @@ async def test_token_keeps_who_revoked_it_first(admin: Any, ledger: Ledger) -> N
     async with rolled_back(admin):
         forgery = "update ledger.api_token set revoked_actor = 'eve' where revoked_actor = 'ada'"
         assert await try_statement(admin, forgery) == "LG011"
+
+
+async def _create_token(ledger: Ledger, name: str, role: TokenRole = "operator", *sources: str) -> str:
+    token_id = uuid.uuid4().hex[:16]
+    digest = token_id.encode() * 2
+    for _ in range(2):  # As after a lost response.
+        await ledger.create_token(token_id, name=name, role=role, digest=digest, seconds=None, sources=sources or None)
+    return token_id
+
+
+async def test_name_has_at_most_two_tokens_with_the_same_rights(ledger: Ledger) -> None:
+    name = uuid.uuid4().hex
+    first = await _create_token(ledger, name, "operator", "a", "b")
+    with pytest.raises(CommandRefusedError, match="another role"):
+        await _create_token(ledger, name, "reader", "a", "b")
+    for sources in ("", "a", "abc"):
+        with pytest.raises(CommandRefusedError, match="other sources"):
+            await _create_token(ledger, name, "operator", *sources)
+    await _create_token(ledger, name, "operator", "b", "a")
+    with pytest.raises(CommandRefusedError, match="two active tokens"):
+        await _create_token(ledger, name, "operator", "a", "b")
+    await ledger.revoke_token(first)
+    await _create_token(ledger, name, "operator", "a", "b")
+
+
+async def test_concurrent_creation_cannot_give_a_name_other_rights(admin: Any, dsns: dict[str, str]) -> None:
+    name = uuid.uuid4().hex
+
+    def create(role: str) -> str:
+        token_id = uuid.uuid4().hex[:16]
+        return f"select ledger.create_api_token('{token_id}', '{name}', '{role}', sha256('{token_id}'), null)"
+
+    async with connection_to(dsns["writer"]) as rival:
+        async with rival.transaction(isolation="repeatable_read"):  # Its snapshot could lack the other token.
+            assert await try_statement(rival, create("operator")) == "LG021"
+        async with admin.transaction():
+            await admin.execute(create("reader"))
+            attempt = asyncio.create_task(try_statement(rival, create("operator")))
+            is_blocked = f"select pg_blocking_pids({rival.get_server_pid()}) <> '{{}}'"
+            while not (attempt.done() or await admin.fetchval(is_blocked)):
+                pass
+        assert await attempt == "LG030"
 
 
 async def test_only_an_administrator_creates_an_approver(ledger: Ledger) -> None:

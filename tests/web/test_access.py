@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
+from collections.abc import AsyncIterator
 from typing import Any, NoReturn
 
 import pytest
 import structlog
-from fastapi.routing import APIRoute
+from fastapi.routing import APIRoute, iter_route_contexts
 
 from ledger.app.settings import ApiSettings, Settings
 from ledger.app.tokens import Caller, Role, generate_token, verify_token
@@ -15,6 +16,8 @@ from ledger.core.principal import Principal
 from ledger.store.ledger import Ledger
 from ledger.web import dashboard
 from ledger.web.application import MAX_BODY_BYTES, SECURITY_HEADERS
+from ledger.web.auth import LoginThrottle
+from ledger.web.dashboard.login import MAX_LOGIN_BYTES
 from tests.support.web.api import BASE, Served, served
 from tests.support.web.visitors import visitor
 from tests.web.conftest import SHARED_LOOP, WritableSite
@@ -281,6 +284,27 @@ async def test_oversized_or_deeply_nested_body_is_rejected(writable: WritableSit
         large = await client.post(f"{BASE}/commits", content=b" " * (MAX_BODY_BYTES + 1), headers=headers)
         nested = await client.post(f"{BASE}/commits", content=b"[" * 100_000, headers=headers)
     assert (large.status_code, nested.status_code) == (413, 400)
+
+
+@pytest.mark.parametrize("media_type", ["application/json", "application/x-www-form-urlencoded"])
+async def test_body_of_an_anonymous_request_is_not_read(
+    site: Served, monkeypatch: pytest.MonkeyPatch, media_type: str
+) -> None:
+    monkeypatch.setattr(LoginThrottle, "record_failure", lambda *_: None)  # Other tests share the server.
+    read_paths = []
+
+    async def send_body(path: str) -> AsyncIterator[bytes]:
+        read_paths.append(path)
+        yield b"{}"
+
+    routes = iter_route_contexts(site.app.routes)
+    paths = [str(route.path) for route in routes if "POST" in (route.methods or ())]
+    assert {"/logout", f"{BASE}/commits", f"{BASE}/producer/state"} < set(paths)
+    async with site.client(None) as client:
+        for path in paths:
+            await client.post(_fill(path), content=send_body(path), headers={"Content-Type": media_type})
+        large = await client.post("/login", content=b" " * (MAX_LOGIN_BYTES + 1), headers={"Content-Type": media_type})
+    assert (read_paths, large.status_code) == (["/login"], 413)
 
 
 async def test_read_only_server_rejects_commands(site: Served) -> None:

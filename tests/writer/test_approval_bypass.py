@@ -165,7 +165,7 @@ async def test_nobody_approves_what_they_committed_or_resumed(site: Site) -> Non
     await site.assert_unwritten("plan.refused")
     await site.resume(by="ada")
     await site.assert_unwritten()
-    for token in (site.token, await site.create_token("Ada")):
+    for token in (site.token, await site.create_token("grace"), await site.create_token("Ada")):
         with pytest.raises(errors.DecisionForbiddenError, match="own commit"):
             await site.decide(commit, token=token)
     await site.decide(commit, "rejected")

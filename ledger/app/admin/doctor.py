@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shlex
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from importlib import metadata
@@ -22,6 +23,7 @@ from ledger.app.init.scaffold import report_on_mapping
 from ledger.app.planning.inputs import ResolvedSource, Source, get_scheduled_source, resolve_source
 from ledger.app.policy import read_recorded_policy
 from ledger.app.settings import DestinationSettings, NotificationSettings, SyncSettings
+from ledger.app.tokens import list_expiring_tokens
 from ledger.app.worker.notifications import create_client
 from ledger.audit.keys import KeyFolder
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, SafeText, format_sentence
@@ -122,6 +124,7 @@ def _list_subjects(context: Context, source: Source | None, is_selected: bool) -
         subjects.append(("Server", _check_ledger_server(context, source)))
     if settings.server is None or settings.dsn is not None:
         subjects.append(("Ledger", _check_ledger(context)))
+        subjects.append(("Tokens", _check_tokens(context)))
         subjects.append(("Names of sources", _check_source_names(context, source)))
         subjects += [(f"Policy of {item.binding}", _check_policy(context, item)) for item in settings.destination]
         subjects.append(("Checkpoints", _check_checkpoints(context)))
@@ -399,6 +402,11 @@ async def _check_ledger_server(context: Context, source: Source | None) -> Resul
         yield _ok(f"The token of {access.name} can commit plans, which a worker must apply.")
     else:
         yield _warn(f"The token of {access.name} can only read and plan.", "To commit plans, use an operator's token.")
+    if access.expires_soon is not None:
+        yield _warn(
+            f"The token of {access.name} expires on {access.expires_soon:%Y-%m-%d}.",
+            "Ask the ledger's administrator for its successor, and switch to that.",
+        )
     for binding in access.unserved:
         yield _warn(f"No worker serves {binding}.", "Ask the ledger's administrator to start one.")
 
@@ -436,6 +444,20 @@ async def _check_ledger(context: Context) -> Results:
             f"The login {login.name} can only read and plan.",
             format_sentence(GET_WRITE_ACCESS),
         )
+
+
+async def _check_tokens(context: Context) -> Results:
+    ledger = await _find_ledger(context)
+    if ledger is None:
+        return
+    with suppress(LedgerPermissionError):  # Not every login may list tokens.
+        for token in await list_expiring_tokens(ledger):
+            options = [f"--role={role}" for role in token.roles] + [f"--source={name}" for name in token.sources or ()]
+            command = shlex.join(["apply-ledger", "token", "create", token.name, *options])
+            yield _warn(
+                f"The token {token.token_id} of {token.name!r} expires on {token.expires_at:%Y-%m-%d}.",
+                f"Create its successor with `{command} --expires-in DAYS`, and switch to that.",
+            )
 
 
 async def _check_source_names(context: Context, source: Source | None) -> Results:

@@ -23,8 +23,16 @@ def get_backend(context: Context) -> Backend:
     return RemoteBackend(context)
 
 
-async def find_named_run(context: Context, name: str) -> str:
+async def find_named_run(
+    context: Context, name: str, *, checksum: str | None = None, prefer_exact: bool = False
+) -> str:
     """Return what ``find_run`` finds among this host's plans and the ledger's runs. This creates no ledger."""
     settings = context.settings
     has_ledger = settings.server is not None or ledger_exists(settings)
-    return await find_run(name, settings.cache_dir, get_backend(context) if has_ledger else None)
+    return await find_run(
+        name,
+        settings.cache_dir,
+        get_backend(context) if has_ledger else None,
+        checksum=checksum,
+        on_exact_match=context.reporter.warning if prefer_exact else None,
+    )

@@ -173,7 +173,7 @@ class ApiClient:
         diagnosis = self._route.diagnose_error_page(self._url, status)
         if diagnosis is not None and status == httpx.codes.PROXY_AUTHENTICATION_REQUIRED:
             return ConfigurationError(format_sentence(diagnosis.reason), next_action=diagnosis.advice)
-        if response.is_server_error:  # A proxy has answered.
+        if response.is_server_error or status == httpx.codes.TOO_MANY_REQUESTS:  # A proxy has answered.
             return self._build_outage_error(f"HTTP {status}", _OUTAGE_ADVICE)
         return self._build_address_error(f"HTTP {status}")
 

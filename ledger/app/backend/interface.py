@@ -163,8 +163,11 @@ class Backend(Protocol):
     async def get_run(self, run: str) -> Run:
         """Return a committed run, or the latest one of a plan that has several. Raise ``NotFoundError`` if none."""
 
-    async def list_run_ids(self, ending: str, source: str | None) -> Sequence[str]:
-        """Return the IDs of a few committed runs that end so, the shortest first."""
+    async def list_run_ids(self, ending: str, source: str | None, checksum: str | None = None) -> Sequence[str]:
+        """Return the IDs of a few committed runs that end so in upper or lower case. One that equals it comes first."""
+
+    async def list_earlier_runs(self, binding: DestinationBinding, run_id: str, checksum: str) -> Sequence[Run]:
+        """Return the runs that a plan already has under this ID, on any branch of the binding's server."""
 
     # The rest of a pass
 

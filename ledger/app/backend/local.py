@@ -12,9 +12,9 @@ from pydantic import ValidationError
 from consumers.writer.admission.staleness import check_ledger_id, check_staleness
 from ledger.app.backend.interface import PassRecord, SourceStatus, StateQuery
 from ledger.app.backend.state import read_state
-from ledger.app.context import Context
+from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import Target
-from ledger.app.lookup import find_run_binding
+from ledger.app.lookup import find_run_binding, list_run_bindings
 from ledger.app.policy import deletes_need_approval
 from ledger.app.runs.decisions import approve_plan, describe_outdated_request
 from ledger.app.runs.execution import get_run, load_run, write_or_follow
@@ -117,7 +117,12 @@ class LocalBackend:
         row = await ledger.get_binding(binding)
         if row is None:
             return ReviewContext(stale=await check_ledger_id(ledger, manifest))
-        committed = await ledger.get_run_commit(row.id, manifest.run_id) is not None
+        commit = await ledger.get_run_commit(row.id, manifest.run_id)
+        committed = commit is not None and commit.plan_checksum == manifest.plan_checksum
+        if commit is not None and not committed:  # Its request must not pass for that of the plan under review.
+            self.context.reporter.warning(
+                f"Another plan than this one has been committed as run {manifest.run_id}. Plan again for a new ID."
+            )
         stale = await find_staleness(ledger, row.id, manifest)
         review = ReviewContext(stale=stale, committed=committed, position=row.head_position)
         approval = await ledger.get_approval(row.id, manifest.run_id) if committed else None
@@ -209,9 +214,20 @@ class LocalBackend:
     async def get_run(self, run: str) -> Run:
         return await get_run(self.context, run)
 
-    async def list_run_ids(self, ending: str, source: str | None) -> Sequence[str]:
+    async def list_run_ids(self, ending: str, source: str | None, checksum: str | None = None) -> Sequence[str]:
         ledger = await self.context.get_existing_ledger()
-        return await ledger.list_run_ids(ending, source)
+        return await ledger.list_run_ids(ending, source, checksum)
+
+    async def list_earlier_runs(self, binding: DestinationBinding, run_id: str, checksum: str) -> Sequence[Run]:
+        if not ledger_exists(self.context.settings):
+            return []
+        ledger = await self.context.get_ledger()
+        runs = []
+        for row in await list_run_bindings(ledger, run_id):
+            run = await ledger.get_run(row.id, run_id) if row.url == binding.url else None
+            if run is not None and run.plan_checksum == checksum:
+                runs.append(run)
+        return runs
 
     async def adds_to_baseline(self, binding: DestinationBinding, source: str, manifest: PlanManifest) -> bool:
         ledger = await self.context.get_ledger()
@@ -248,11 +264,10 @@ class LocalBackend:
             statuses = [status for status in await ledger.list_syncs() if status.state == "in_sync"]
             if target not in [SyncTarget(status.source, status.url, status.branch) for status in statuses]:
                 return
-        last = await ledger.read_last_pass(target)
         if record.is_waiting:
-            outdated = last.summary.model_copy(update={"is_outdated": True})
-            await ledger.record_pass(target, error=last.error, warnings=last.warnings, summary=outdated)
+            await ledger.mark_outdated(target, is_document=record.is_document)
             return
+        last = await ledger.read_last_pass(target)
         problems, problems_at = None, last.summary.problems_at
         if record.problems is not None:
             problems_at = await ledger.read_time()

@@ -8,6 +8,7 @@ keeps the ownership of each object as the text that the database has.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime
 from itertools import groupby
 from pathlib import Path
 from typing import Any, Generic, Literal, NamedTuple, Self, TypeVar, get_type_hints
@@ -74,6 +75,7 @@ class Access(View):
     name: str
     may_commit: bool
     unserved: list[DestinationBinding] = Field(description="The caller's destinations that have no worker.")
+    expires_soon: datetime | None = Field(default=None, description="The token's expiry, if `doctor` warns of it.")
 
 
 class RunProgress(View):

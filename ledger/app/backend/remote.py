@@ -171,8 +171,11 @@ class RemoteBackend:
         bindings = await self._client.get("bindings", list[BindingView], run=run_id)
         return await self._client.get(f"bindings/{bindings[-1].id}/runs/{run_id}", Run)
 
-    async def list_run_ids(self, ending: str, source: str | None) -> Sequence[str]:
-        return await self._client.get("run-ids", list[str], ending=ending, source=source)
+    async def list_run_ids(self, ending: str, source: str | None, checksum: str | None = None) -> Sequence[str]:
+        return await self._client.get("run-ids", list[str], ending=ending, source=source, checksum=checksum)
+
+    async def list_earlier_runs(self, binding: DestinationBinding, run_id: str, checksum: str) -> Sequence[Run]:
+        return await self._call("earlier-runs", list[Run], binding=binding, run_id=run_id, checksum=checksum)
 
     async def adds_to_baseline(self, binding: DestinationBinding, source: str, manifest: PlanManifest) -> bool:
         return await self._call("baseline", bool, binding=binding, source=source, manifest=manifest)

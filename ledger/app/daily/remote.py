@@ -31,6 +31,8 @@ from ledger.app.reports.conflicts import ConflictView
 from ledger.app.reports.drift import DriftView
 from ledger.app.reports.history import HistoryReader
 from ledger.app.runs.decisions import (
+    require_named_destination,
+    require_one_plan,
     select_approver_token,
     select_checksum,
     validate_decision_reason,
@@ -170,9 +172,13 @@ class RemoteDailyBackend:
         client = ApiClient(self._context, select_approver_token(self._context, token))
         path = await _find_run_path(client, run, target)
         found = await client.get(path, Run)
+        if expected_checksum is None:
+            require_one_plan(self._context, found.run_id, await _list_checksums(client, found))
         if found.proposal is not None and found.proposal.is_open:  # A person may have just closed it.
             await _select_bindings(client, found.url, found.branch, refresh=True)
             found = await client.get(path, Run)
+        if found.approval is not None:
+            require_named_destination(found.approval, DestinationBinding(url=found.url, branch=found.branch), target)
         rejection = found.approval.rejection if found.approval else None
         body = {
             "reason": reason,
@@ -310,6 +316,16 @@ async def _find_run_path(client: ApiClient, run: str, target: Target) -> str:
         [binding] = await _select_bindings(client, target.url, target.branch, run=run_id, one=True)
         binding_id = binding.id
     return f"bindings/{binding_id}/runs/{run_id}"
+
+
+async def _list_checksums(client: ApiClient, run: Run) -> list[str]:
+    """Return the checksums of a run, and of the runs with its ID on other destinations."""
+    checksums = [run.plan_checksum]
+    for binding in await _select_bindings(client, None, None, run=run.run_id):
+        if binding.id != run.binding_id:
+            namesake = await client.get(f"bindings/{binding.id}/runs/{run.run_id}", Run)
+            checksums.append(namesake.plan_checksum)
+    return checksums
 
 
 async def _find_nodes(client: ApiClient, bindings: Sequence[BindingView], selector: ObjectSelector) -> list[Node]:

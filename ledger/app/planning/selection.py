@@ -22,7 +22,6 @@ another server.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -39,7 +38,7 @@ from ledger.app.planning.inputs import (
 )
 from ledger.app.settings import DestinationSettings, Settings, SyncSettings
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, UsageError
+from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.text import with_close_match
 from ledger.events.commit import Delivery, PlanCommit
 from producers.config.generated import DEFAULT_CONFIG_FILE
@@ -320,8 +319,8 @@ async def _deletes_need_approval(context: Context, binding: DestinationBinding, 
     return await get_backend(context).deletes_need_approval(binding, source)
 
 
-async def choose_delivery(context: Context, commit: PlanCommit) -> Delivery:
-    """Return how to deliver a saved plan whose committer has not said so: as its sync would, or as it was committed."""
+def choose_delivery(context: Context, commit: PlanCommit) -> Delivery:
+    """Return how to deliver a new run whose committer has not said so: as its sync would."""
     settings, binding = context.settings, commit.binding
     if all(entry.deliver == "direct" for entry in settings.sync):
         return "direct"
@@ -332,10 +331,6 @@ async def choose_delivery(context: Context, commit: PlanCommit) -> Delivery:
     for entry in _narrow_to_branch(settings, entries, binding.branch):
         if _get_delivery(settings, entry, binding.branch) == "direct":
             continue
-        with suppress(NotFoundError, ConfigurationError):  # It is new to the ledger, or there is no ledger yet.
-            earlier = await get_backend(context).get_run(commit.run_id)
-            if (earlier.url, earlier.branch) == (binding.url, binding.branch):
-                return earlier.policy.deliver
         context.reporter.info(f"Using the settings of sync '{entry.name}': {binding}, with --propose.")
         return "proposed_change"
     return "direct"

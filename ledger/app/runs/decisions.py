@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Sequence
+import shlex
+from collections.abc import Callable, Collection, Sequence
 from datetime import UTC, datetime
 
 from pydantic import SecretStr
@@ -11,19 +11,18 @@ from pydantic import SecretStr
 from consumers.writer.narrowing import narrow_rejected
 from ledger.app.context import Context
 from ledger.app.destinations import Target
-from ledger.app.lookup import (
-    parse_run_id,
-)
+from ledger.app.lookup import list_run_bindings, list_saved_checksums, parse_run_id
 from ledger.app.runs.branches import try_noticing_endings
 from ledger.app.runs.submit import (
     naming_freeze,
     naming_successor,
-    parse_checksum,
+    parse_whole_checksum,
     refuse_if_superseded,
     select_run_binding,
     validate_reason,
 )
 from ledger.app.tokens import parse_token_id
+from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConflictError, UsageError
 from ledger.core.principal import Principal
 from ledger.core.text import format_duration, shorten_text
@@ -60,12 +59,12 @@ async def approve_plan(
         token: An approver's token, which is needed if an approval rule applies. For a local caller, it defaults to the
             setting ``approver_token``.
         expected_checksum: The checksum of the reviewed plan. Defaults to that of the run.
-        target: Selects the destination, if the run has several.
+        target: Selects the destination, if the run has several or was committed with ``allow_destination_change``.
         confirm_lift: Is given the run's rejection, which may be newer than the caller's review, and returns whether to
             lift it. If not, which is the default, the approval is refused.
 
     Raises:
-        UsageError: The reason is empty or too long.
+        UsageError: The reason is empty or too long, or several plans have this ID and no checksum is given.
         ForbiddenError: The decision needs an approver's token, or the token's owner committed the plan.
         ConflictError: The run's state does not allow the decision, or it has another checksum.
         DestinationFrozenError: The destination is frozen. The request goes on waiting.
@@ -74,9 +73,13 @@ async def approve_plan(
     ledger = await context.get_ledger()
     run_id = parse_run_id(run)
     row = await select_run_binding(context, run_id, target)
+    if expected_checksum is None:
+        commits = [await ledger.get_run_commit(item.id, run_id) for item in await list_run_bindings(ledger, run_id)]
+        require_one_plan(context, run_id, [commit.plan_checksum for commit in commits if commit is not None])
     if any(proposal.run_id == run_id for proposal in await ledger.list_open_proposals(row.url)):
         await try_noticing_endings(context, row.url)  # A person may have just closed it, which is a rejection.
     approval = await _get_approval(ledger, row, run_id)
+    require_named_destination(approval, row.binding, target)
     if warning := await describe_outdated_request(ledger, row.id, approval):
         context.reporter.warning(warning)
     is_lift = approval.rejection is not None and confirm_lift(approval.rejection)
@@ -152,15 +155,36 @@ async def _get_approval(ledger: Ledger, row: BindingRow, run_id: str) -> Approva
 
 def select_checksum(planned: str, expected: str | None) -> str:
     """Return the checksum to decide on, which defaults to the plan's. Raise ``UsageError`` for a malformed one."""
-    if expected is None:
-        return planned
-    checksum = parse_checksum(expected)
-    if not re.fullmatch(r"[0-9a-f]{64}", checksum):
+    return planned if expected is None else parse_whole_checksum(expected)
+
+
+def require_one_plan(context: Context, run_id: str, committed: Collection[str]) -> None:
+    """Raise ``UsageError`` if a run's ID stands for several plans, so that the caller may have reviewed another one.
+
+    Args:
+        context: The installation, whose saved plans count unless the caller is on another host.
+        run_id: The run to approve without a checksum.
+        committed: The checksums of that ID's commits, on all destinations.
+    """
+    checksums = set(committed)
+    if not context.is_on_behalf:
+        checksums |= list_saved_checksums(context.settings.cache_dir, run_id)
+    if len(checksums) > 1:
         raise UsageError(
-            "The expected checksum does not consist of 64 hexadecimal digits.",
-            next_action="copy all of it from `apply-ledger show RUN`",
+            f"Different plans have been saved or committed as run {run_id}.",
+            next_action="add --expected-checksum with the checksum of the plan that you have reviewed",
         )
-    return checksum
+
+
+def require_named_destination(approval: Approval, binding: DestinationBinding, target: Target) -> None:
+    """Raise ``UsageError`` if a run may go elsewhere than its plan says, and the caller has not named that place."""
+    is_named = target.binding_id is not None or bool(target.url and target.branch)
+    if approval.request.policy.allow_destination_change and not is_named:
+        options = shlex.join(["--url", binding.url, "--branch", binding.branch])
+        raise UsageError(
+            f"Run {approval.run_id} writes to {binding}, which may not be the destination that its plan shows.",
+            next_action=f"if you mean that destination, add {options}",
+        )
 
 
 def _get_decider(context: Context, token: SecretStr | None) -> SecretStr | Principal:

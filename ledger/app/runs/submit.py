@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from uuid import UUID
@@ -27,13 +27,20 @@ from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.core.errors import ConfigurationError, ConflictError, Finding, NotFoundError, RefusalError, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.models import View
-from ledger.database.errors import GET_WRITE_ACCESS, CommandRefusedError, DestinationFrozenError, LedgerPermissionError
+from ledger.database.errors import (
+    GET_WRITE_ACCESS,
+    CommandRefusedError,
+    DestinationFrozenError,
+    LedgerPermissionError,
+    StoreError,
+)
 from ledger.database.log import BindingRow
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.events.run_state import RunState
 from ledger.plan.errors import DeletesNotAllowedError, get_refusal_exit_code
 from ledger.store import inbox
 from ledger.store.ledger import Ledger
+from ledger.store.syncs import SyncTarget
 from producers.commit import build_commit
 from producers.config.settings import BRANCH_VARIABLE
 
@@ -201,7 +208,19 @@ async def refuse_if_frozen(ledger: Ledger, commit: PlanCommit) -> None:
     """Raise ``DestinationFrozenError`` if the inbox would, but before the plan is uploaded or the commit published."""
     row = await ledger.get_binding(commit.binding)
     if row is not None and await ledger.get_run_commit(row.id, commit.run_id) is None:
-        await ledger.require_unfrozen(row.id)
+        async with _recording_refusal(ledger, commit):
+            await ledger.require_unfrozen(row.id)
+
+
+@asynccontextmanager
+async def _recording_refusal(ledger: Ledger, commit: PlanCommit) -> AsyncIterator[None]:
+    """Record that a source is no longer in sync, if a freeze refuses its commit in the block. Nothing is queued."""
+    try:
+        yield
+    except DestinationFrozenError:
+        with suppress(StoreError):  # Do not hide the freeze.
+            await ledger.mark_outdated(SyncTarget(commit.source, commit.binding.url, commit.binding.branch))
+        raise
 
 
 async def refuse_if_superseded(ledger: Ledger, binding_id: int, run_id: str) -> None:
@@ -256,6 +275,17 @@ def parse_checksum(text: str) -> str:
             next_action="pass --expected-checksum with the value from `apply-ledger show RUN`",
         )
     return "".join(text.split()).lower()
+
+
+def parse_whole_checksum(text: str) -> str:
+    """Normalise a pasted checksum, and raise ``UsageError`` if it is malformed."""
+    checksum = parse_checksum(text)
+    if not re.fullmatch(r"[0-9a-f]{64}", checksum):
+        raise UsageError(
+            "The expected checksum does not consist of 64 hexadecimal digits.",
+            next_action="copy all of it from `apply-ledger show RUN`",
+        )
+    return checksum
 
 
 async def select_run_binding(context: Context, run_id: str, target: Target) -> BindingRow:
@@ -388,7 +418,8 @@ async def send_commit(context: Context, commit: PlanCommit, destination: Destina
     if row is None:
         binding_id = await ledger.register_binding(commit.binding)
         row = await _get_binding(ledger, binding_id)
-    stored = await ledger.submit_commit(row.id, commit)
+    async with _recording_refusal(ledger, commit):
+        stored = await ledger.submit_commit(row.id, commit)
     await context.witness.check(ledger, commit.binding)  # This saves a receipt that covers the commit.
     return await build_receipt(ledger, row, commit.run_id, stored)
 
@@ -408,7 +439,7 @@ async def _repeat_or_resume(
             return await ledger.submit_resume(
                 row.id, run_id=commit.run_id, principal=commit.principal, reason=commit.reason, policy=commit.policy
             )
-    asks_for_other_policy = commit.policy not in (earlier.policy, Policy())
+    asks_for_other_policy = commit.policy not in (earlier.policy, Policy(deliver=earlier.policy.deliver))
     if asks_for_other_policy:
         context.reporter.warning("The run keeps the policy of its first commit. Use `resume` to change it.")
     return stored

@@ -56,7 +56,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import SCHEDULER
-from ledger.database.errors import StoreError
+from ledger.database.errors import DestinationFrozenError, StoreError
 from ledger.events.commit import Policy
 from ledger.events.run_state import RunState
 from ledger.infrahub.errors import UnknownBranchError
@@ -361,8 +361,7 @@ class Pass:
         shortcut = Shortcut(self.context, self.source, self.options, self.policy, retry_policy, may_release)
         async with self._recording_failure():
             check_source(self.context, self.source, self.options)
-        if self._has_ledger:
-            await self._backend.require_unfrozen(self._binding)
+        await self._require_unfrozen()
         must_commit = await self._wait_for_earlier_runs()
         async with self._recording_failure():
             found = None if must_commit else await shortcut.check()
@@ -381,6 +380,16 @@ class Pass:
             await remove_old_branches(self.context, self.source.destination)
         await self._report_other_requests(report.last.held_run)
         return report.build_result()
+
+    async def _require_unfrozen(self) -> None:
+        if not self._has_ledger:
+            return
+        try:
+            await self._backend.require_unfrozen(self._binding)
+        except DestinationFrozenError:
+            if self.schedule is None:  # A schedule catches up by itself, but nobody may start this pass again.
+                await record_outdated(self.context, self.source)
+            raise
 
     async def _wait_for_earlier_runs(self) -> bool:
         """Wait for the queued runs of the source. Return whether another may be ahead of this pass in Kafka.

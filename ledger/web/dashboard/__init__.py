@@ -9,7 +9,7 @@ To add a page:
    Keep filters in query parameters so that links can be shared.
 2. Extend ``base.html``. Display untrusted text with the ``name`` or ``prose`` macro, and never mark it safe.
 3. Pass values of fields in a ``Maskable`` model, so that ``render`` masks their secrets.
-4. Protect each form with ``CSRF_CHECK``.
+4. Protect each form with ``CSRF_CHECK``, and give its router the route class ``PageRoute``.
 
 Any ``ApplyLedgerError`` that a route raises is rendered as an error page.
 """
@@ -24,5 +24,6 @@ from ledger.web.dashboard.rendering import load_frame
 
 router = APIRouter()
 router.include_router(login.router)
+router.include_router(login.logout_router)
 for _pages in (home, runs, reviews, commands, objects, conflicts, history, freezes):
     router.include_router(_pages.router, dependencies=[Depends(authenticate_page), Depends(load_frame)])

@@ -18,13 +18,13 @@ from ledger.app.runs.submit import IdempotencyConflictError
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy
 from ledger.lifecycle.run import Run
-from ledger.web.auth import CAN_OPERATE, CSRF_CHECK, get_caller
+from ledger.web.auth import CAN_OPERATE, CSRF_CHECK, PageRoute, get_caller
 from ledger.web.dashboard.rendering import build_run_url, href, render
 from ledger.web.parameters import RUN_PATH, BindingId, CommitRequest, ResumeRequest, RunId, StopRequest
 from ledger.web.problems import build_problem, build_validation_error, get_http_status
 from ledger.web.service import Service, WebService
 
-router = APIRouter(dependencies=[CAN_OPERATE])
+router = APIRouter(dependencies=[CAN_OPERATE], route_class=PageRoute)
 
 RequestT = TypeVar("RequestT", bound=BaseModel)
 CommandKey = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,64}$")]

@@ -15,14 +15,14 @@ from ledger.app.admin.resolve import SelectedValue, preview_choices, resolve_con
 from ledger.app.reports.supply import ValueStatus, list_supplies, list_values, read_supply
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import format_count
-from ledger.web.auth import CAN_DECIDE, CAN_READ, CSRF_CHECK, get_caller
+from ledger.web.auth import CAN_DECIDE, CAN_READ, CSRF_CHECK, PageRoute, get_caller
 from ledger.web.dashboard.commands import render_form
 from ledger.web.dashboard.rendering import PageQuery, SearchText, render
 from ledger.web.parameters import MAX_BIGINT, BindingId, KindName, SourceName
 from ledger.web.problems import build_validation_error
 from ledger.web.service import Service, WebService
 
-router = APIRouter(dependencies=[CAN_READ])
+router = APIRouter(dependencies=[CAN_READ], route_class=PageRoute)
 
 FIRST_CONFLICTS = 10
 VALUES_PER_PAGE = 50

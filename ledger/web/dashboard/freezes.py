@@ -12,12 +12,12 @@ from ledger.app.admin.freezes import freeze_destination, list_queued_runs, unfre
 from ledger.app.destinations import Target
 from ledger.core.errors import ApplyLedgerError
 from ledger.database.log import BindingRow
-from ledger.web.auth import CAN_DECIDE, CSRF_CHECK, CurrentCaller
+from ledger.web.auth import CAN_DECIDE, CSRF_CHECK, CurrentCaller, PageRoute
 from ledger.web.dashboard.commands import render_form
 from ledger.web.parameters import MAX_BIGINT, BindingId
 from ledger.web.service import Service, WebService
 
-router = APIRouter(dependencies=[CAN_DECIDE])
+router = APIRouter(dependencies=[CAN_DECIDE], route_class=PageRoute)
 
 
 class FreezeForm(BaseModel):

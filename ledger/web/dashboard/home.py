@@ -21,12 +21,12 @@ from ledger.plan.errors import OwnershipConflictError
 from ledger.store.ledger import Ledger
 from ledger.store.runs import RunFilter
 from ledger.store.syncs import SyncFailure, SyncStatus
-from ledger.web.auth import CAN_AUDIT, CAN_OPERATE, CAN_READ, CSRF_CHECK, CurrentCaller, get_caller
+from ledger.web.auth import CAN_AUDIT, CAN_OPERATE, CAN_READ, CSRF_CHECK, CurrentCaller, PageRoute, get_caller
 from ledger.web.dashboard.rendering import PageQuery, href, is_refresh, render, sanitize_local_url
 from ledger.web.parameters import MAX_BIGINT, SyncName
 from ledger.web.service import Service, WebService
 
-router = APIRouter(dependencies=[CAN_READ])
+router = APIRouter(dependencies=[CAN_READ], route_class=PageRoute)
 
 LATEST_RUNS = 10
 LATEST_REFUSED_MESSAGES = 20

@@ -8,23 +8,38 @@ from typing import Annotated
 
 import structlog
 from fastapi import APIRouter, Depends, Form, Query, Request
+from fastapi.routing import APIRoute
+from starlette.middleware.body_limit import RequestBodyLimitMiddleware
 from starlette.responses import RedirectResponse, Response
+from starlette.types import Receive, Scope, Send
 
 from ledger.app.tokens import advise_role, generate_token
 from ledger.core.errors import ForbiddenError, NotFoundError, UnavailableError
 from ledger.store.tokens import TokenQueries
-from ledger.web.auth import CSRF_CHECK, authenticate_page, get_authenticator
+from ledger.web.auth import CSRF_CHECK, PageRoute, authenticate_page, get_authenticator
 from ledger.web.dashboard.rendering import render, sanitize_local_url
 from ledger.web.oidc import CALLBACK_PATH, OidcClient
 from ledger.web.problems import UnauthenticatedError
 from ledger.web.service import get_service
+
+MAX_LOGIN_BYTES = 8 * 1024
+"""The size limit of the login form. It has room for a token and the longest URL to return to, percent-encoded."""
 
 _ATTEMPT_SECONDS = 15 * 60
 """How long a person may take at the identity provider."""
 
 _log = structlog.get_logger(__name__)
 
-router = APIRouter()
+
+class _AnonymousRoute(APIRoute):
+    """A route that anybody may call. It accepts only a body that is too small to be costly."""
+
+    async def handle(self, scope: Scope, receive: Receive, send: Send) -> None:
+        await RequestBodyLimitMiddleware(super().handle, MAX_LOGIN_BYTES)(scope, receive, send)
+
+
+router = APIRouter(route_class=_AnonymousRoute)
+logout_router = APIRouter(route_class=PageRoute)
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +112,7 @@ async def finish_sign_in(request: Request, state: str = "", code: str = "") -> R
     return response
 
 
-@router.post("/logout", dependencies=[Depends(authenticate_page), CSRF_CHECK])
+@logout_router.post("/logout", dependencies=[Depends(authenticate_page), CSRF_CHECK])
 async def log_out(request: Request) -> Response:
     """Revoke the session."""
     await get_authenticator(request).end_session(request)

@@ -19,13 +19,13 @@ from ledger.app.tokens import Caller, Permission, Role
 from ledger.core.errors import ApplyLedgerError, NotFoundError, UsageError
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.run import Run
-from ledger.web.auth import CAN_DECIDE, CAN_OPERATE, CAN_READ, CSRF_CHECK, get_caller
+from ledger.web.auth import CAN_DECIDE, CAN_OPERATE, CAN_READ, CSRF_CHECK, PageRoute, get_caller
 from ledger.web.dashboard.commands import CommitForm, render_form
 from ledger.web.dashboard.rendering import PageQuery, build_run_url, render
 from ledger.web.parameters import RUN_PATH, BindingId, RunId, SyncName
 from ledger.web.service import Service, WebService
 
-router = APIRouter(dependencies=[CAN_READ])
+router = APIRouter(dependencies=[CAN_READ], route_class=PageRoute)
 
 
 class ReviewQuery(ReviewFilter, PageQuery):
