@@ -50,7 +50,7 @@ select binding_id from ledger.inbox where run_id = $1 and kind = 'commit' order 
 -- that equals $1 comes first, so that the limit cannot hide it.
 select run_id from ledger.inbox
 where kind = 'commit' and lower(right(run_id, length($1)) collate "C") = lower($1 collate "C")
-  and ($2::text is null or source = $2) and ($3::text is null or plan_checksum = $3)
+  and ($2::text is null or source = $2) and ($3::text is null or plan_checksum = decode($3, 'hex'))
 group by run_id
 order by run_id <> $1, length(run_id), run_id desc
 limit 5;

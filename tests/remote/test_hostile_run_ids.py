@@ -117,6 +117,7 @@ def test_id_of_a_reviewed_plan_does_not_approve_another_plan(scene: Scene) -> No
 def test_run_on_another_destination_is_approved_only_by_naming_that_and_its_plan(scene: Scene) -> None:
     grace, run_id, other = scene.grace, scene.honest["run_id"], f"{scene.ada.branch}-other"
     grace.sandbox.store.create_branch(other)
+    scene.mallory.declare("[[destination]]", f'url = "{grace.sandbox.url}"', f'branch = "{other}"')
     scene.plant(run_id, "--branch", other, "--allow-destination-change")
     approve = ("approve", run_id, *REASON)
     assert f"--branch {other}" in grace.expect(64, *approve, *scene.hostile_checksum)
