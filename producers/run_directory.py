@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import datetime
 from io import BytesIO
 from pathlib import Path
@@ -110,6 +110,20 @@ def get_cache_root(environ: Mapping[str, str]) -> Path:
     return path
 
 
+def create_sync_directory(sync_directory: Path) -> None:
+    """Create a sync's directory if necessary, and make Git ignore it, because it has copies of the source's data.
+
+    Below the default root, a new one is private to its user. Any other root may be shared, so the umask decides there.
+
+    Raises:
+        OSError: The directory is not writable.
+    """
+    root = sync_directory.parent
+    sync_directory.mkdir(mode=0o700 if root == DEFAULT_ROOT else 0o777, parents=True, exist_ok=True)
+    with suppress(FileExistsError), (sync_directory / ".gitignore").open("x", encoding="utf-8") as file:
+        file.write("*\n")
+
+
 @contextmanager
 def lock_sync_directory(sync_directory: Path) -> Iterator[None]:
     """Lock a sync's directory, creating it if necessary.
@@ -119,7 +133,7 @@ def lock_sync_directory(sync_directory: Path) -> Iterator[None]:
         RunDirectoryError: The directory is not writable.
     """
     try:
-        sync_directory.mkdir(parents=True, exist_ok=True)
+        create_sync_directory(sync_directory)
         lock = FileLock(sync_directory / LOCK_FILE, timeout=0)
         lock.acquire()
     except Timeout:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from collections.abc import Collection, Sequence
@@ -92,14 +93,14 @@ def find_run_directory(root: Path, name: str) -> Path:
     """Return the directory of a saved plan below ``root``.
 
     Raises:
-        NotFoundError: There is no such plan, or several syncs have this run ID.
+        NotFoundError: There is no such plan that this user may read, or several syncs have this run ID.
         PlanArtifactUnreadableError: ``root`` cannot be read.
     """
     run_id = parse_run_id(name)
     sync = require_run_id(name.rsplit("/", 1)[0]) if "/" in name else None
     try:
         candidates = [root / sync / run_id] if sync is not None else root.glob(f"*/{run_id}")
-        matches = sorted(path for path in candidates if path.is_dir())
+        matches = sorted(path for path in candidates if not _is_private(path.parent) and path.is_dir())
     except OSError as exc:
         raise unreadable_error(root, exc.strerror or type(exc).__name__) from exc
     if not matches:
@@ -117,12 +118,18 @@ def get_run_name(run_dir: Path) -> str:
     return f"{run_dir.parent.name}/{run_dir.name}"
 
 
+def _is_private(sync_directory: Path) -> bool:
+    return sync_directory.is_dir() and not os.access(sync_directory, os.X_OK)
+
+
 def _build_not_found_error(root: Path, name: str) -> NotFoundError:
     run_dirs = sorted((path.parent for path in root.glob(f"*/*/{PLAN_DIRECTORY}")), key=lambda path: path.name)
     names = [get_run_name(path) for path in reversed(run_dirs)]
     suggestion = with_close_match(name, names if "/" in name else [path.name for path in run_dirs])
     recent = ", ".join(names[:MAX_SUGGESTIONS])
     advice = f"use a recent plan: {recent}" if names else "run `apply-ledger plan` first"
+    if private := sorted(path.name for path in root.glob("*") if _is_private(path)):
+        advice = f"run this as the user who owns {root / private[0]}, which you cannot read"
     return NotFoundError(
         f"There is no saved plan {suggestion} in {root}.",
         next_action=f"check INFRAHUB_SYNC_CACHE_DIR, or {advice}",

@@ -138,7 +138,7 @@ def label_equal_values(change: FieldChange | ValueChange) -> str | None:
     """Return the note to show instead of a checked old value that equals the new one, or else None."""
     if not change.is_old_checked or not same_bytes(change.old, change.new):
         return None
-    if change.new == SENSITIVE:  # Any two masked values look equal.
+    if SENSITIVE in json.dumps(change.new):  # Any two masked values look equal.
         return None
     # The old value of a link has only the name of its peer, and the new peer may have taken over that name.
     return "same name" if has_peers(change.new) else "unchanged"

@@ -14,8 +14,11 @@ from typing import Any
 
 _SECRET = re.compile(
     r"pass(word|wd|phrase|code)|secret|token|credential|plaintext|ciphertext|(auth|crypto|priv)pass"
-    r"|(pass|pwd|psk)(?![a-z])|(?<![a-z])(pin|otp|bearer|cookie)(?![a-z])"
-    r"|(auth|priv|crypto|enable|admin|root|user|login).?pw(?![a-z])"
+    r"|(pass|pwd|pswd|psk)(?![a-z])|(?<![a-z])(pin|otp|bearer|cookie|pword|passw)(?![a-z])"
+    r"|(auth|priv|crypto|enable|admin|root|user|login|ilo|drac|ipmi|bmc|bios|ssh|snmp|wifi).?pw(?![a-z])"
+    r"|(?<![a-z])pw(.?(\d+|hash|old|new))?$"  # In pw_id or pw_class, it is a pseudowire.
+    r"|snmp.?(v?[123]c?.?)?((r[ow]|read|write|trap)(.?(only|write))?.?)?(str|strings?|comm)(?![a-z])"
+    r"|(?<![a-z])r[ow].?string|snmp.?v?[123]c?.?r[ow]$"
     r"|snmp.*communit|(?<![a-z])(r[ow]|read|write|trap|v[12]c?).?communit|community.?(string|r[ow]$|read|write)"
     r"|snmp.?r[ow]$|snmp.*(auth|priv)$|(bgp|ospf|isis|auth).?md5"
     r"|(auth|authentication|api|access|priv|private|privacy|crypto|shared|encryption|signing|session|licen[cs]e"
@@ -24,6 +27,7 @@ _SECRET = re.compile(
 _ANY_KEY = re.compile(r"(?<![a-z])keys?$")
 _ORDINARY_WORD = re.compile(
     r"(by.?|com|over|under|sur|tres|low|high|band|multi)pass(?![a-z])|tokeni[sz]er|public.?keys?"
+    r"|(mpls|l2vpn|evpn|vpls|vpws|spoke|mesh).?pw(?![a-z])"  # Pseudowires.
     r"|\b_key$"  # The name of a row in a JSON object.
 )
 _WORD_START = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")

@@ -26,7 +26,7 @@ from ledger.events.catalog import (
     parse_kind,
 )
 from ledger.events.details import attach_texts
-from ledger.plan.describe import looks_secret
+from ledger.plan.describe import list_nested_secrets
 from ledger.plan.masking import mask_early_finding, mask_quotes
 from ledger.plan.records import asserted_fields
 
@@ -153,7 +153,7 @@ async def mask_early_delivery(failure: DeliveryFailed, plan_lines: AsyncIterable
     async for line in plan_lines:
         with suppress(ValueError):  # The line was edited, which ``verify`` reports.
             fields = asserted_fields(json.loads(line))
-            secrets += [(field, value) for field, value in fields.items() if looks_secret(field, value)]
+            secrets += [(field, value) for field, value in fields.items() if list_nested_secrets({field: value})]
     return failure.model_copy(update={"message": mask_quotes(failure.message, secrets)})
 
 

@@ -30,9 +30,9 @@ from ledger.infrahub.nodes import (
     iter_batches,
 )
 from ledger.plan.derived import GENERATOR_INSTANCE, OBJECT_FIELD, find_derived
-from ledger.plan.describe import format_object
+from ledger.plan.describe import format_object, looks_secret
 from ledger.plan.model import NODE_ID, RemovedObject
-from ledger.plan.values import normal_form
+from ledger.plan.values import is_blank, normal_form
 
 
 class Link(NamedTuple):
@@ -249,6 +249,32 @@ def _collect_links(node: ObservedObject) -> dict[str, dict[str, str]]:
         if peers:
             links[name] = {peer.id: peer.kind for peer in peers}
     return links
+
+
+def find_omissible_secrets(schema: DestinationSchema, item: RemovedObject) -> set[str]:
+    """Return the attributes whose values a delete may leave out, as it does those of passwords (ADR 0112).
+
+    They are named like secrets, and a revert can create the object without them: they are optional and in no key.
+    """
+    names = set()
+    for name, value in item.values.items():
+        could_be_password = not is_blank(value) and not isinstance(value, bool)
+        if could_be_password and looks_secret(name, value) and not _is_needed(schema, item, name):
+            names.add(name)
+    return names
+
+
+def _is_needed(schema: DestinationSchema, item: RemovedObject, name: str) -> bool:
+    kind = schema.kinds[item.kind]
+    attribute = kind.attributes[name]
+    if not attribute.optional or attribute.unique or name in item.identity:
+        return True
+    generics = [schema.kinds[generic] for generic in kind.inherit_from if generic in schema.kinds]
+    for definition in (kind, *generics):
+        for key in (definition.human_friendly_id, *definition.uniqueness_constraints):
+            if any(path.field == name for path in key):
+                return True
+    return False
 
 
 async def _find_set_passwords(

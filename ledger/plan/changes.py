@@ -132,7 +132,10 @@ class Change:
     def fingerprint(self) -> str:
         """The SHA-256 hex digest of the write, regardless of its place in a plan. The change must have an operation."""
         operation = self.merge_operations()
-        cascade = {removed.id: [removed.values, removed.links] for removed in omit_derived(self.cascade)}
+        cascade = {}
+        for removed in omit_derived(self.cascade):
+            # A password that is set later makes the delete stale, so it is another write.
+            cascade[removed.id] = [removed.values, removed.links, *removed.secrets]
         parts = [operation.operation_id, operation.destination_id, operation.field_values, cascade, self.observed]
         return hashlib.sha256(canonical_json_bytes(parts)).hexdigest()
 

@@ -10,7 +10,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple, TypeGuard
+from typing import Any, TypeGuard
 
 from ledger.core.diffs import list_excerpts
 from ledger.core.schema import DestinationSchema
@@ -144,7 +144,7 @@ def _list_name_parts(kind: str, identity: Mapping[str, Any], secrets: SecretFiel
         elif isinstance(value, str):
             values.append(_HIDDEN_SPACE.sub(r"\\u0020", value))
         else:
-            values.append(format_value(_mask_peers(value, secrets)))
+            values.append(format_value(_mask_parts(value, secrets)))
     return peer_names + values
 
 
@@ -217,7 +217,7 @@ def format_field(kind: str, field: str, value: Any, *, secrets: SecretFields | N
     secrets = secrets or SecretFields()
     if secrets.is_secret(kind, field, value):
         return SENSITIVE
-    return _format_peers(value, secrets) if _has_peers(value) else format_value(value)
+    return _format_peers(value, secrets) if _has_peers(value) else format_value(_mask_parts(value, secrets))
 
 
 def format_values(kind: str, field: str, values: Sequence[Any], *, secrets: SecretFields | None = None) -> list[str]:
@@ -228,10 +228,10 @@ def format_values(kind: str, field: str, values: Sequence[Any], *, secrets: Secr
     """
     texts = [format_field(kind, field, value, secrets=secrets) for value in values]
     if len(values) == 2 and SENSITIVE not in texts and any(map(is_truncated, values)):
-        old, new = (mask_json(mask_value(field, value, kind=kind, secrets=secrets)) for value in values)
-        if old.value == new.value and old.secrets != new.secrets:
+        old, new = (mask_value(field, value, kind=kind, secrets=secrets) for value in values)
+        if old == new and list_nested_secrets(values[0]) != list_nested_secrets(values[1]):
             return [SENSITIVE, SENSITIVE]
-        return list(format_pair(old.value, new.value))
+        return list(format_pair(old, new))
     if len(set(texts)) == len(texts):
         return texts
     masked = [mask_value(field, value, kind=kind, secrets=secrets) for value in values]
@@ -250,11 +250,11 @@ def format_fields(kind: str, values: Mapping[str, Any]) -> str:
 
 
 def mask_value(field: str, value: Any, *, kind: str = "", secrets: SecretFields | None = None) -> Any:
-    """Return the value of a field, with secrets masked in the identities of peers too."""
+    """Return the value of a field, with secrets masked at any depth: in JSON, and in the identities of peers."""
     secrets = secrets or SecretFields()
     if secrets.is_secret(kind, field, value):
         return SENSITIVE
-    return _mask_peers(value, secrets)
+    return _mask_parts(value, secrets)
 
 
 def mask_identity(
@@ -264,16 +264,18 @@ def mask_identity(
     secrets = secrets or SecretFields()
     masked = {}
     for field, value in identity.items():
-        masked[field] = SENSITIVE if secrets.is_secret_identifier(kind, field, value) else _mask_peers(value, secrets)
+        masked[field] = SENSITIVE if secrets.is_secret_identifier(kind, field, value) else _mask_parts(value, secrets)
     return masked
 
 
-def _mask_peers(value: Any, secrets: SecretFields) -> Any:
+def _mask_parts(value: Any, secrets: SecretFields) -> Any:
     if is_reference(value):
         identity = mask_identity(value["identity"], kind=value["peer_kind"], secrets=secrets)
         return {"identity": identity, "peer_kind": value["peer_kind"]}
     if isinstance(value, list):
-        return [_mask_peers(item, secrets) for item in value]
+        return [_mask_parts(item, secrets) for item in value]
+    if isinstance(value, Mapping):
+        return {key: mask_value(str(key), item, secrets=secrets) for key, item in value.items()}
     return value
 
 
@@ -282,32 +284,26 @@ def mask_fields(values: Mapping[str, Any], *, kind: str = "", secrets: SecretFie
     return {name: mask_value(name, value, kind=kind, secrets=secrets) for name, value in values.items()}
 
 
-class MaskedJson(NamedTuple):
-    """A JSON value without its secrets, and those secrets in the order of their keys."""
-
-    value: Any
-    secrets: list[Any]
-
-
-def mask_json(value: Any) -> MaskedJson:
+def mask_json(value: Any) -> Any:
     """Mask what a JSON value has under keys that are named like a secret, at any depth. Texts are not searched."""
+    return _mask_parts(value, SecretFields())
+
+
+def list_nested_secrets(value: Any) -> list[Any]:
+    """Return what :func:`mask_json` hides of a value, apart from its peers. Equal values give the same order."""
     secrets = []
-
-    def mask(item: Any) -> Any:
+    pending = [value]  # Source data can be nested too deeply for recursion.
+    while pending:
+        item = pending.pop()
         if isinstance(item, list):
-            return list(map(mask, item))
-        if not isinstance(item, Mapping) or is_reference(item):
-            return item
-        masked = {}
-        for key in sorted(item):
-            if looks_secret(key, item[key]):
-                secrets.append(item[key])
-                masked[key] = SENSITIVE
-            else:
-                masked[key] = mask(item[key])
-        return masked
-
-    return MaskedJson(mask(value), secrets)
+            pending += item
+        elif isinstance(item, Mapping) and not is_reference(item):
+            for key in sorted(item, key=str):
+                if looks_secret(str(key), item[key]):
+                    secrets.append(item[key])
+                else:
+                    pending.append(item[key])
+    return secrets
 
 
 def _quote(name: str) -> str:

@@ -23,7 +23,15 @@ from pydantic import BaseModel
 from ledger.core.errors import Finding
 from ledger.core.models import View
 from ledger.core.text import escape_text
-from ledger.plan.describe import SENSITIVE, has_peers, looks_secret, mask_fields, mask_identity, mask_value
+from ledger.plan.describe import (
+    SENSITIVE,
+    has_peers,
+    list_nested_secrets,
+    looks_secret,
+    mask_fields,
+    mask_identity,
+    mask_value,
+)
 
 T = TypeVar("T")
 
@@ -35,6 +43,7 @@ _MAX_TEXT_LENGTH = 200_000
 
 _CHECKED_FIELD = re.compile(r'(?:field ")?(\w+)"? of ')
 _JSON_STRING = re.compile(r'"((?:[^"\\…]|\\.)*)["…]')
+_JSON_MEMBER = re.compile(rf'"([^"\\]+)": {_JSON_STRING.pattern}')
 
 
 class Maskable(View):
@@ -114,8 +123,8 @@ def mask_quotes(text: str, fields: Iterable[tuple[str, Any]]) -> str:
     """Return a text without the secrets among some values, each of which comes with the name of its field."""
     spellings: set[str] = set()
     for field, value in fields:
-        if looks_secret(field, value) and not has_peers(value):  # A peer is sent by its id.
-            spellings.update(_iter_spellings(value))
+        if not has_peers(value):  # A peer is sent by its id.
+            spellings.update(_iter_spellings(list_nested_secrets({field: value})))
     if not spellings:
         return text
 
@@ -172,5 +181,10 @@ def mask_early_finding(finding: Finding) -> Finding:
         is_secret = quote[1] != field and looks_secret(field, quote[1])
         return SENSITIVE if is_secret else quote[0]
 
-    texts = {name: _JSON_STRING.sub(mask, getattr(finding, name)) for name in ("message", "expected", "found")}
+    def mask_member(member: re.Match[str]) -> str:
+        return f'"{member[1]}": "{SENSITIVE}"' if looks_secret(member[1], member[2]) else member[0]
+
+    texts = {}
+    for name in ("message", "expected", "found"):
+        texts[name] = _JSON_MEMBER.sub(mask_member, _JSON_STRING.sub(mask, getattr(finding, name)))
     return finding.model_copy(update=texts)

@@ -9,7 +9,7 @@ is an additional update of an object that also has a *main* operation.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import Annotated, Any, Final, Literal, Self
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError, ValidationInfo, model_validator
@@ -169,7 +169,8 @@ class RemovedObject(StrictModel):
         identity: Its key, or ``{"id": <node id>}`` if it has none.
         values: Its own writable attributes. Nulls, defaults and the values of profiles are left out.
         links: For each writable relationship that has peers, the kind of each peer by node id.
-        secrets: The names of the passwords that are set. Their values are never stored (G12).
+        secrets: The names of the passwords that are set, whose values are never stored (G12). Unmapped attributes that
+            are named like secrets count as passwords (ADR 0112).
         peer_identities: The keys of its peers by node id, for display.
     """
 
@@ -180,6 +181,11 @@ class RemovedObject(StrictModel):
     links: dict[KeyText, dict[str, str]]
     secrets: list[str]
     peer_identities: dict[str, Identity] = Field(default_factory=dict, exclude_if=lambda value: not value)
+
+    def omit_values(self, names: Set[str]) -> RemovedObject:
+        """Return a copy that treats some of its attributes as passwords."""
+        values = {name: value for name, value in self.values.items() if name not in names}
+        return self.model_copy(update={"values": values, "secrets": sorted({*self.secrets, *names})})
 
 
 class PlannedOperation(StrictModel):

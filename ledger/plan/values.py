@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, assert_never
 from ledger.core.attribute_kinds import ValueType
 from ledger.core.schema import Attribute, DestinationSchema
 from ledger.plan.canonical import Identity, canonical_identity, canonical_json_bytes, canonical_value, same_bytes
-from ledger.plan.describe import SENSITIVE, format_value, is_reference, looks_secret
+from ledger.plan.describe import SENSITIVE, format_value, is_reference, list_nested_secrets
 
 # Normalisation
 #
@@ -183,7 +183,7 @@ def check_value(attribute: Attribute, value: Any) -> list[ValueProblem]:
         problems = (
             _check_text(attribute, value) + _check_number(attribute, value) + _check_constraints(attribute, value)
         )
-    if problems and (attribute.is_secret or looks_secret(attribute.name, value)):
+    if problems and (attribute.is_secret or list_nested_secrets({attribute.name: value})):
         return [ValueProblem(problem.expected, SENSITIVE) for problem in problems]
     return problems
 

@@ -26,6 +26,7 @@ from ledger.plan.describe import (
     has_peers,
     is_reference,
     is_truncated,
+    list_nested_secrets,
     mask_json,
     mask_value,
 )
@@ -235,8 +236,8 @@ def _diff_lines(old_text: str, new_text: str, *, context: int) -> list[str]:
 
 def _diff_json(old: Any, new: Any) -> list[str]:
     before, after = mask_json(old), mask_json(new)
-    lines = _diff_words(format_value(before.value, limit=None), format_value(after.value, limit=None))
-    if before.secrets != after.secrets:
+    lines = _diff_words(format_value(before, limit=None), format_value(after, limit=None))
+    if list_nested_secrets(old) != list_nested_secrets(new):
         lines.insert(0, f"~ {SENSITIVE}: the masked values differ")
     return lines
 
@@ -250,7 +251,7 @@ def _diff_words(old: str, new: str) -> list[str]:
 
 def _split_lines(value: Any) -> list[str]:
     # Carriage returns are data, so they are escaped rather than treated as line endings.
-    return value.split("\n") if isinstance(value, str) else [format_value(mask_json(value).value, limit=None)]
+    return value.split("\n") if isinstance(value, str) else [format_value(mask_json(value), limit=None)]
 
 
 def _sign_lines(sign: str, lines: Iterable[str]) -> list[str]:
@@ -297,7 +298,7 @@ def _is_long(value: Any) -> bool:
 
 def _describe_value(value: Any) -> str:
     if not _is_long(value):
-        return format_value(value)
+        return format_value(mask_json(value))
     if not isinstance(value, str):
         return f"JSON of {len(format_value(value, limit=None)):,} characters"
     return f"text of {format_count(len(_split_lines(value)), 'line')} ({len(value):,} characters)"

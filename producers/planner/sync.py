@@ -44,6 +44,7 @@ from producers.planner.triage.fingerprints import LIST_FILTER_FINGERPRINT, compu
 from producers.sources import Source, close_source, get_location, open_configured_source
 from producers.sources.cache import CachingSource
 from producers.sources.context import InfrahubConnector, SourceContext
+from producers.sources.custom_fields import select_custom_fields
 from producers.sources.rest import LoggedSource
 
 _MAX_EXAMPLES = 3
@@ -109,7 +110,8 @@ async def _plan(
     lineage = await resolve_lineage(config, request.reader, environ, run.warnings.append)
     fingerprints = compute_fingerprints(loaded, settings, mapping)
     if isinstance(source, LoggedSource) and run.cache_policy is not None:
-        run.source_cache = CachingSource(source, run.cache_policy, watch.observe)
+        custom_fields = select_custom_fields(config.mapped_entries, schema)
+        run.source_cache = CachingSource(source, run.cache_policy, custom_fields, watch.observe)
         await run.reporter.run_in_thread(run.source_cache.open, {**fingerprints, "mapping": loaded.config_version})
     log_time = await _read_log_time(run, source)
 

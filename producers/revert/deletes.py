@@ -13,6 +13,7 @@ from ledger.core.schema import POOL_SUFFIX, PROFILES_FIELD, TEMPLATE_FIELD, TEMP
 from ledger.infrahub.cascades import DeleteGraph, Link, iter_links
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.derived import is_query_membership
+from ledger.plan.describe import mask_value
 from ledger.plan.model import RemovedObject
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.deletes.plan import schedule_deletes
@@ -128,7 +129,9 @@ def _find_edits(
 ) -> list[RevertConflict]:
     """Return the fields of an object that differ from how the run created it, in order of name."""
     node = PeerPointer(item.kind, item.id)
-    edited = {name: item.values[name] for name in _list_added_values(context, item, templates)}  # With present values.
+    edited = {}  # The present values.
+    for name in _list_added_values(context, item, templates):
+        edited[name] = mask_value(name, item.values[name])  # No source maps it, so the plan must not store a secret.
     for name in context.changes.get_values(node):
         if context.is_edited(node, name):
             edited[name] = context.nodes[item.id].values[name]

@@ -26,6 +26,7 @@ from producers.cache import CacheFile, CachePolicy, FullReadRequiredError, ReadM
 from producers.sources import side_effects
 from producers.sources.change_log import Changes, LogCursor
 from producers.sources.context import RowObserver
+from producers.sources.custom_fields import CustomFieldSelection
 from producers.sources.object_types import normalize_type
 from producers.sources.pages import Row
 from producers.sources.rest import LoggedSource
@@ -70,7 +71,8 @@ class _Cache(CacheFile):
 class CachingSource:
     """One read of a source: call :meth:`open`, then :meth:`count` and :meth:`rows` by endpoint, then :meth:`save`.
 
-    ``on_row`` is shown each row that the server sends, with the fields that the cache does not keep.
+    ``custom_fields`` has those to keep, by endpoint. ``on_row`` is shown each row that the server sends, with the
+    fields that the cache does not keep.
 
     Attributes:
         mode: ``incremental`` if :meth:`open` found a usable cache, and the log says what has changed since.
@@ -81,13 +83,20 @@ class CachingSource:
 
     VERIFIES_READS = True
 
-    def __init__(self, source: LoggedSource, policy: CachePolicy, on_row: RowObserver = lambda *_: None) -> None:
+    def __init__(
+        self,
+        source: LoggedSource,
+        policy: CachePolicy,
+        custom_fields: Mapping[str, CustomFieldSelection],
+        on_row: RowObserver = lambda *_: None,
+    ) -> None:
         self.mode: ReadMode = "full"
         self.cursor: LogCursor | None = None
         self.expiry: datetime | None = None
         self.earlier_lost_columns: list[LostColumn] = []
         self._source = source
         self._policy = policy
+        self._custom_fields = custom_fields
         self._on_row = on_row
         self._current: _Cache | None = None  # What this read sees. None if no cache is kept, and after save().
         self._previous_rows: dict[str, dict[str, str]] = {}
@@ -100,9 +109,12 @@ class CachingSource:
 
     def open(self, fingerprints: Mapping[str, str]) -> None:
         """Start a new cache. If the previous one has the same fingerprints, load it and the changes since."""
+        # A cached row must neither lack a custom field that is read, nor keep one that is not.
+        selections = [selection.describe() for selection in self._custom_fields.values()]
+        fingerprints = {**fingerprints, "custom fields": "; ".join(selections)}
         try:
             self.cursor = self._source.change_log.read_cursor()
-            self._current = _Cache(fingerprints=dict(fingerprints), cursor=self.cursor, full_read_at=self._policy.now)
+            self._current = _Cache(fingerprints=fingerprints, cursor=self.cursor, full_read_at=self._policy.now)
             self._continue_previous(self._current)
         except FullReadRequiredError as exc:
             self._full_reason = exc.reason
@@ -214,7 +226,7 @@ class CachingSource:
             raise FullReadRequiredError("a filter depends on other objects")
 
     def _encode(self, endpoint: str, rows: Iterator[Row]) -> Iterator[tuple[str, str]]:
-        """Yield the id and JSON of each row. Nautobot also sends what is not mapped, and that may hold secrets."""
+        """Yield the id and JSON of each row. The servers also send what is not mapped, and that may hold secrets."""
         names = self._source.find_field_names(endpoint)
         is_complete = self._source.has_known_fields(endpoint)
         for row in rows:
@@ -224,6 +236,7 @@ class CachingSource:
                 kept = {name: value for name, value in row.items() if name in names}
             if is_complete and "local_config_context_data" not in names:
                 _remove_local_contexts(kept)
+            self._custom_fields[endpoint].prune(kept)
             yield str(row["id"]), json.dumps(kept, separators=(",", ":"))
 
 

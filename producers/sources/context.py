@@ -148,14 +148,14 @@ class SourceContext:
         texts = []
         for entry in self.entries:
             if entry.mapping == endpoint:
-                texts += [*entry.for_each, *_list_written_paths(entry)]
+                texts += [*entry.for_each, *list_written_paths(entry)]
                 texts += [f"{transform.field} {transform.expression}" for transform in entry.transforms]
         return set(_FIELD_NAME.findall(" ".join(texts)))
 
 
 def find_entry_paths(entry: EntryTable) -> set[ColumnPath]:
     """Return the paths that an entry names, each as it leads from a row of the endpoint."""
-    paths = set(map(split_path, _list_written_paths(entry))).union(*map(find_transform_paths, entry.transforms))
+    paths = set(map(split_path, list_written_paths(entry))).union(*map(find_transform_paths, entry.transforms))
     paths.add(())  # The nested list itself, if there is one.
     return {resolve_path(entry, path) for path in paths} - {()}
 
@@ -169,7 +169,8 @@ def resolve_path(entry: EntryTable, path: ColumnPath) -> ColumnPath:
     return (*(key for text in lists for key in split_path(text)), *path)
 
 
-def _list_written_paths(entry: EntryTable) -> list[str]:
+def list_written_paths(entry: EntryTable) -> list[str]:
+    """Return the paths in the id, the filters and the fields of an entry, as they are written."""
     paths = [*entry.id_column, *(condition.field for condition in entry.filters)]
     for mapped in entry.fields:
         if mapped.mapping is None:

@@ -356,6 +356,30 @@ async def test_cache_holds_neither_credentials_nor_unmapped_fields(source: Sourc
     assert "hunter2" not in content
 
 
+@pytest.mark.rules("G12")
+@BOTH
+async def test_cache_has_a_custom_field_only_while_it_is_read(source: SourceEdits, server: LoggedServer) -> None:
+    device = server.read("dcim.devices")[0]
+    server.update("dcim.devices", {"id": device["id"], "custom_fields": {"cost_center": "CC-7", "login": "hunter2"}})
+
+    for name, read, unread in [("cost_center", "CC-7", "hunter2"), ("login", "hunter2", "CC-7")]:
+        source.views["dcim.devices"] = f"custom_fields.get('{name}')"
+        run = await source.plan()
+
+        content = gzip.decompress((run.run_dir.parent / "source-cache.json.gz").read_bytes()).decode()
+        assert read in str(operations(run))
+        assert (read in content, unread in content) == (True, False)
+
+
+async def test_cache_that_has_all_custom_fields_is_replaced(source: SourceEdits) -> None:
+    path = (await source.plan()).run_dir.parent / "source-cache.json.gz"
+    cache = json.loads(gzip.decompress(path.read_bytes()))
+    del cache["fingerprints"]["custom fields"]  # As in version 0.8.0.
+    path.write_bytes(gzip.compress(json.dumps(cache).encode()))
+
+    assert (await source.plan()).source_read == "full"
+
+
 async def test_filters_of_the_settings_are_not_sent_to_the_log(source: SourceEdits) -> None:
     source.settings["params"] = {"type": "1000base-t"}
     await source.plan()

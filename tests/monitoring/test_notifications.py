@@ -101,6 +101,21 @@ async def test_waiting_plan_is_reported_once(app: Application, context: Context,
 
 
 @pytest.mark.slow
+async def test_name_cannot_become_a_link_or_a_mention(app: Application, context: Context, webhook: Webhook) -> None:
+    markup = ["@channel", "<!here>", "<@U1>", "[Approve](x)", "https://10.0.0.1", "evil.example", "&#64;all"]
+    name = " ".join(markup)
+    destination = DestinationSettings(**dict(app.settings.destination[0].binding), require_approval="always")
+    async with Application.open(app.settings.model_copy(update={"destination": (destination,)})) as strict:
+        run = (await strict.sync(write_source("tags", **{name: "1"}))).run
+        await poll(context)
+    [sent] = webhook.drain()
+    assert run is not None
+    assert name in sent["message"].replace("\u200b", "")
+    assert [text for text in [*markup, "](", "<!", "@U1"] if text in sent["message"]] == []
+    assert sent["message"].endswith(f"\n{DASHBOARD}/bindings/1/runs/{run.run_id}/review")
+
+
+@pytest.mark.slow
 async def test_backlog_leaves_out_superseded_request(app: Application, context: Context, webhook: Webhook) -> None:
     destination = DestinationSettings(**dict(app.settings.destination[0].binding), require_approval="always")
     webhook.status = 503

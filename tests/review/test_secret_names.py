@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from ledger.core.schema import Attribute
 from ledger.plan.describe import SENSITIVE, SecretFields, format_field, format_fields, format_name, mask_value
 from ledger.plan.masking import mask_quotes
+from ledger.plan.values import check_value
 from producers.config.secret_names import is_secret_column
 from tests.support.plans.lab_schema import lab_schema
 
@@ -54,6 +56,17 @@ HIDDEN = [
     "snmpv3_priv_key",
     "bgp_md5",
     "enable",
+    "pw",
+    "ilo_pw",
+    "iloPw",
+    "idracpw",
+    "console_pw2",
+    "bmc_pswd",
+    "snmp_string",
+    "snmpString",
+    "snmp_ro_string",
+    "snmp_v2c_rw_str",
+    "snmp_comm",
 ]
 
 SHOWN = [
@@ -73,6 +86,16 @@ SHOWN = [
     "ssh_public_key",
     "asset_tag",
     "spinning",
+    "pw_id",
+    "pw_class",
+    "mpls_pw",
+    "pwr_draw",
+    "stopword",
+    "snmp_location_string",
+    "snmp_comment",
+    "snmp_strict",
+    "version_string",
+    "macro_string",
 ]
 
 
@@ -118,6 +141,15 @@ def test_schema_decides_when_available() -> None:
 def test_bgp_community_is_shown_and_an_snmp_one_is_not(name: str, value: object, is_shown: bool) -> None:
     assert mask_value(name, value) == (value if is_shown else SENSITIVE)
     assert (SENSITIVE not in format_fields("AnyKind", {name: value})) == is_shown
+
+
+@pytest.mark.rules("G12")
+def test_secret_inside_json_is_masked_in_values_and_in_texts() -> None:
+    value = {"ntp": "10.0.0.1", "users": [{"name": "ada", "password": "hunter2"}]}
+    assert mask_value("context", value) == {"ntp": "10.0.0.1", "users": [{"name": "ada", "password": SENSITIVE}]}
+    assert "hunter2" not in format_field("AnyKind", "context", value)
+    assert mask_quotes("ada has hunter2", [("context", value)]) == f"ada has {SENSITIVE}"
+    assert [problem.found for problem in check_value(Attribute("note", "Text"), value)] == [SENSITIVE]
 
 
 def test_object_that_is_identified_by_its_key_keeps_its_name() -> None:

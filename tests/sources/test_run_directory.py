@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import os
 import re
+import stat
+from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
 
-from ledger.core.errors import ConfigurationError
+from ledger.app.lookup import find_run_directory
+from ledger.core.errors import ConfigurationError, NotFoundError
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.files import generate_run_id
 from producers.errors import RunDirectoryError, SyncBusyError
@@ -34,6 +38,41 @@ def test_cache_root_comes_from_environment_or_default() -> None:
     assert get_cache_root({"INFRAHUB_SYNC_CACHE_DIR": "~/cache"}) == Path.home() / "cache"
     with pytest.raises(ConfigurationError):
         get_cache_root({"INFRAHUB_SYNC_CACHE_DIR": "cache/../elsewhere"})
+
+
+@pytest.fixture
+def usual_umask() -> Iterator[None]:
+    previous = os.umask(0o022)
+    yield
+    os.umask(previous)
+
+
+@pytest.mark.usefixtures("usual_umask")
+@pytest.mark.parametrize(
+    ("root", "exists", "mode"),
+    [(DEFAULT_ROOT, False, 0o700), (DEFAULT_ROOT, True, 0o755), (Path("shared"), False, 0o755)],
+)
+def test_git_ignores_a_sync_directory_and_a_new_default_one_is_private(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, root: Path, exists: bool, mode: int
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    directory = root / "netbox"
+    if exists:
+        directory.mkdir(parents=True)
+
+    with lock_sync_directory(directory):
+        assert (directory / ".gitignore").read_text() == "*\n"
+
+    assert [stat.S_IMODE(path.stat().st_mode) for path in (root, directory)] == [0o755, mode]
+
+
+def test_plan_of_another_user_is_not_found_and_the_error_says_why(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "netbox/run-1/plan").mkdir(parents=True)
+    monkeypatch.setattr(os, "access", lambda path, _mode: path.name != "netbox")  # No mode keeps root out.
+    with pytest.raises(NotFoundError, match=r"as the user who owns .*netbox"):
+        find_run_directory(tmp_path, "netbox/run-1")
 
 
 def test_run_ids_are_unique_and_use_utc() -> None:

@@ -1,7 +1,7 @@
 """Two canaries go through every kind of trouble, and are then looked for in everything that the ledger shows.
 
-``SECRET`` is in fields that are named like secrets, so it is masked. ``PASTED`` is in an ordinary field, so people see
-it, but no event may have it. The routes are read from the application, so that a new one is swept too.
+``SECRET`` is in fields and JSON keys that are named like secrets, so it is masked. ``PASTED`` is in an ordinary field,
+so people see it, but no event may have it. The routes are read from the application, so that a new one is swept too.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ PASTED = "Aster-9902"
 BGP_COMMUNITY = "65000:100"
 FIELDS = [NAME, attribute("note"), attribute("snmp_ro"), attribute("community"), attribute("pin", "Number")]
 KINDS = [
-    kind("Host", FIELDS, hfid=BY_NAME),
+    kind("Host", [*FIELDS, attribute("context", "JSON")], hfid=BY_NAME),
     kind("Reader", [attribute("name"), attribute("psk", optional=False)], hfid=["psk__value"]),
 ]
 
@@ -94,7 +94,9 @@ class Trouble:
 
 
 def _build_row(version: str) -> dict[str, Any]:
-    return {"note": f"{PASTED}-{version}", "snmp_ro": f"{SECRET}-{version}", "community": BGP_COMMUNITY}
+    secret = f"{SECRET}-{version}"
+    context = {"users": [{"password": f"{SECRET}-nested-{version}"}]}
+    return {"note": f"{PASTED}-{version}", "snmp_ro": secret, "community": BGP_COMMUNITY, "context": context}
 
 
 async def _cause_trouble(lab: Lab) -> dict[str, str]:
@@ -209,7 +211,8 @@ async def test_texts_are_still_shown(trouble: Trouble) -> None:
         refused = await auditor.get(f"{runs}/{trouble.runs['refused write']}")
         operation = await auditor.get(f"{runs}/{trouble.runs['created']}/operations/0")
     for findings in (stale["findings"], detail.json()["findings"]):
-        assert [finding["found"] for finding in findings] == [f'"{PASTED}-typed" (current)', f"{SENSITIVE} (current)"]
+        shown = [json.dumps({"users": [{"password": SENSITIVE}]}), f'"{PASTED}-typed"', SENSITIVE]
+        assert [finding["found"] for finding in findings] == [f"{value} (current)" for value in shown]
     assert PASTED in refused.json()["message"]
     assert SECRET in operation.json()["line"]
     assert (await trouble.server.service.verify(1, log_only=False)).is_intact
@@ -278,7 +281,7 @@ async def test_event_of_an_earlier_release_shows_its_texts_without_the_secret(tr
     for event in trouble.lab.pipeline.log:
         if event.detail and (body := parse_body(event)):
             early = body.model_copy(update={"detail": None}).canonical_bytes().decode()
-            early = early.replace(SENSITIVE, rf"\"{SECRET}\"")
+            early = early.replace(rf"\"{SENSITIVE}\"", SENSITIVE).replace(SENSITIVE, rf"\"{SECRET}\"")
             texts += str(parse_body(event._replace(body=early.encode(), detail=None), {"payload": {"snmp_ro": SECRET}}))
     assert PASTED in texts
     assert SECRET not in texts

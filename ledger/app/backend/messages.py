@@ -35,6 +35,7 @@ from ledger.projections.ownership_table import StoredOwnership
 from producers.planner.decisions import Decisions
 from producers.planner.request import LedgerState
 from producers.planner.result import Plan
+from producers.run_directory import create_sync_directory
 
 T = TypeVar("T")
 
@@ -117,7 +118,8 @@ class PackedPlan(View):
         source, _, run_id = self.plan.run.partition("/")
         run_dir = root / require_run_id(source) / require_run_id(run_id)
         with translate_write_errors(run_dir):
-            run_dir.mkdir(parents=True)
+            create_sync_directory(run_dir.parent)
+            run_dir.mkdir()
         write_run_files(run_dir, self.files)
         return self.plan.model_copy(update={"run_dir": run_dir})
 

@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 import json
 import logging
+import re
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Collection, Iterator, Sequence
@@ -45,6 +46,11 @@ LOCK_SECONDS = 60
 _MAX_LISTED_CONFLICTS = 5
 _WORKING_STATES = ("in_sync", "waiting", "proposed", "problems", "rejected")
 """The states of a sync whose last pass has ended, and has succeeded."""
+
+_MARKUP = re.compile(r"[@<&#~\]:](?=\S)|/(?=/)|(?<=[^\W\d])\.(?=\S)|\.(?=[^\W\d])")
+"""The characters without which no chat finds a link or a mention. A dot between digits makes neither."""
+
+_ZERO_WIDTH_SPACE = "\u200b"
 
 
 def _classify_state(state: RunState | None) -> Literal["failure", "recovery"] | None:
@@ -293,15 +299,23 @@ def _describe_failure(event: StoredEvent, state: RunState, run: Run) -> str:
 
 
 def _describe_request(row: BindingRow, approval: Approval, run: Run | None) -> Notification:
-    title = f"{run.title}. " if run else ""
+    title = f"{_defuse_markup(run.title)}. " if run else ""
     labels = ", ".join(dict.fromkeys(hold.label for hold in approval.request.holds))
-    reasons = "; ".join(approval.request.reasons)
+    reasons = _defuse_markup("; ".join(approval.request.reasons))
     return Notification(
         subject="approval_needed",
         about=approval.request.source,
         text=f"{title}Run {approval.run_id} on {row.binding} is waiting for approval ({labels}): {reasons}.",
         path=_build_review_path(row.id, approval.run_id),
     )
+
+
+def _defuse_markup(text: str) -> str:
+    """Return a text that names objects, in a form that looks the same but has no link or mention.
+
+    Escapes differ from chat to chat, and do not keep one from linking ``example.com``. Invisible spaces work in all.
+    """
+    return _MARKUP.sub(rf"{_ZERO_WIDTH_SPACE}\g<0>{_ZERO_WIDTH_SPACE}", text)
 
 
 async def _describe_open_conflicts(ledger: Ledger, row: BindingRow) -> dict[str, str]:

@@ -15,7 +15,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 
-from ledger.infrahub.cascades import DeleteGraph, Link
+from ledger.infrahub.cascades import DeleteGraph, Link, find_omissible_secrets
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_operation_id, identity_bytes
 from ledger.plan.ids import NodeId
@@ -90,7 +90,8 @@ def plan_deletes(
     after_writes = _apply_writes(before_writes, drafts)
     tiers, blocked = schedule_deletes(after_writes, before_writes.objects.keys() & roots, explain_any_kept)
 
-    objects = _name_objects(before_writes.objects.values(), context.destination)
+    stored = [_omit_unmapped_secrets(context, item) for item in before_writes.objects.values()]
+    objects = _name_objects(stored, context.destination)
     unlinking_writes = _find_unlinking_writes(before_writes, drafts)
     operations = []
     removed: dict[str, str] = {}  # By the deletes so far.
@@ -176,6 +177,18 @@ def _list_removed_links(graph: DeleteGraph, draft: Draft) -> list[Link]:
 
 
 # Operations
+
+
+def _omit_unmapped_secrets(context: PlanningContext, item: RemovedObject) -> RemovedObject:
+    """Leave out the secrets that people have typed into Infrahub, because the ledger keeps a plan for ever."""
+    names = find_omissible_secrets(context.schema, item)
+    if not names:
+        return item
+    names.difference_update(context.mapping.select_fields(item.kind).attributes)
+    if ownership := context.claims.get(item.id):  # A revert must restore what any source supplies.
+        for claim in ownership.claims.values():
+            names.difference_update(claim.values)
+    return item.omit_values(names)
 
 
 def _name_objects(objects: Collection[RemovedObject], destination: DestinationSide) -> dict[str, RemovedObject]:

@@ -204,6 +204,8 @@ class LoggedServer(RestServer):
         brief["url"] = f"https://source.example/api/{endpoint.replace('.', '/')}/{row_id}/"
         if not self._is_netbox:
             brief["object_type"] = endpoint.replace("-", "").removesuffix("s")
+            if "custom_fields" in row:
+                brief["custom_fields"] = row["custom_fields"]
         if "device" in row:
             brief["device"] = self._nest("dcim.devices", row["device"])
         if endpoint == "dcim.locations":

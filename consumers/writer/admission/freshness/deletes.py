@@ -17,7 +17,7 @@ from consumers.writer.admission.freshness.findings import report_missing, report
 from consumers.writer.history import RunHistory
 from ledger.core.errors import Finding, RefusalError, Remedy
 from ledger.core.schema import DestinationSchema
-from ledger.infrahub.cascades import DeleteGraph, Link, read_graph
+from ledger.infrahub.cascades import DeleteGraph, Link, find_omissible_secrets, read_graph
 from ledger.infrahub.nodes import NodeLookup, NodeReader, PeerPointer
 from ledger.lifecycle.scopes import is_administrative
 from ledger.plan.canonical import same_bytes
@@ -182,6 +182,8 @@ class DeleteCheck:
     # What each of them holds
 
     def _compare_values(self, reviewed: RemovedObject, current: RemovedObject) -> Iterator[Finding]:
+        # The plan says which secrets it has left out, but it cannot exempt any other attribute from the comparison.
+        current = current.omit_values(find_omissible_secrets(self._schema, current).intersection(reviewed.secrets))
         # Of a password, only the fact that it is set is known. A plan with its value is not valid (G12).
         before = reviewed.values | dict.fromkeys(reviewed.secrets, "a password")
         now = current.values | dict.fromkeys(current.secrets, "a password")

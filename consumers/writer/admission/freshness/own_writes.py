@@ -98,8 +98,10 @@ class OwnWrites:
             self._targets_with_new_profiles.add(operation.target)
         if operation.kind.startswith("Profile"):
             # A deleted profile, which is the first of its cascade, takes all its values with it.
-            changed_fields = operation.cascade[0].values if operation.cascade else operation.field_values
-            self._changed_profile_fields.update(changed_fields)
+            if operation.cascade:
+                self._changed_profile_fields.update(operation.cascade[0].values, operation.cascade[0].secrets)
+            else:
+                self._changed_profile_fields.update(operation.field_values)
 
     def changed_profile(self, operation: PlannedOperation, name: str) -> bool:
         """Return whether the run may have changed the value that a field gets from a profile."""
