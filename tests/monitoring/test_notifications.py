@@ -102,7 +102,7 @@ async def test_waiting_plan_is_reported_once(app: Application, context: Context,
 
 @pytest.mark.slow
 async def test_name_cannot_become_a_link_or_a_mention(app: Application, context: Context, webhook: Webhook) -> None:
-    markup = ["@channel", "<!here>", "<@U1>", "[Approve](x)", "https://10.0.0.1", "evil.example", "&#64;all"]
+    markup = ["@channel", "<!here>", "<@U1>", "[OK](x)", "http://1.1", "evil.io", "&#64;all"]
     name = " ".join(markup)
     destination = DestinationSettings(**dict(app.settings.destination[0].binding), require_approval="always")
     async with Application.open(app.settings.model_copy(update={"destination": (destination,)})) as strict:
