@@ -50,10 +50,10 @@ class Link(NamedTuple):
     def is_dependency(self, schema: DestinationSchema) -> bool:
         """Return whether the holder depends on the peer, as a device does on its rack."""
         end = schema.kinds[self.holder.kind].relationships[self.field]
-        return _is_dependent_end(end, schema.find_reverse(end, self.peer.kind))
+        return is_dependent_end(end, schema.find_reverse(end, self.peer.kind))
 
 
-def _is_dependent_end(end: Relationship, reverse: Relationship | None) -> bool:
+def is_dependent_end(end: Relationship, reverse: Relationship | None) -> bool:
     """Return whether an end is a dependency, like a device's rack, and not only the reverse of one.
 
     If the schema does not tell the ends apart, both are dependencies.
@@ -297,7 +297,7 @@ def _list_one_way_ends(
                 is_seen = reverse is not None and not reverse.read_only and kind.kind in get_kinds(reverse.peer)
                 if is_seen or end.name in kind.closed_ends:
                     continue
-                if _is_dependent_end(end, reverse):
+                if is_dependent_end(end, reverse):
                     searches[kind.kind, end] += ids_by_kind[target]
     return searches
 

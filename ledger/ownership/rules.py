@@ -281,6 +281,11 @@ class ObjectOwnership(BaseModel):
         sources = self.list_linking_sources(field, peer)
         return [source for source in sources if field not in self.claims[source].unstated]
 
+    def list_link_keepers(self, field: str, peer: str) -> list[str]:
+        """Return the linking sources that keep ``peer`` from being deleted. One that only enriches does not."""
+        sources = self.list_linking_sources(field, peer)
+        return [source for source in sources if not self.claims[source].update_only]
+
     def get_supplied(self, source: str) -> Claim:
         """Return the values, links and peers that a source claims, stated or not, or has released."""
         return add_values(self.released.get(source, Claim()), self.claims.get(source, Claim()))

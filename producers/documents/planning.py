@@ -1,12 +1,13 @@
 """The entry point for a document: observe the destination, compile the operations, and save their plan.
 
 Destroys run first, wherever they stand, and the other operations do not see what they remove. A document can therefore
-destroy the device sw1 and create another of that name. The deletes of a reconcile run last.
+destroy the device sw1 and create another of that name. The deletes of a reconcile run last, apart from that
+of a cable whose port another cable takes.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from dataclasses import replace
 from functools import partial
 
@@ -18,16 +19,17 @@ from producers.documents.copies import add_template_fields
 from producers.documents.graph import Graph
 from producers.documents.matching import explain_taken_key
 from producers.documents.model import Document, DocumentOperation, DocumentRefusedError
+from producers.documents.scopes import ScopedDeletes
 from producers.documents.tenants import check_tenants, find_tenant_links
 from producers.errors import InvalidRowError
 from producers.planner.declared_planner import (
     DeclaredPlan,
-    WantedDeletes,
     assume_deleted,
     decide_declared_plan,
     observe_destination,
     read_deletes,
 )
+from producers.planner.deletes.cables import find_replaced_cables
 from producers.planner.match.declared import DeclaredObject
 from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.order.graph import Ordering
@@ -73,19 +75,30 @@ async def _plan(run: PlanningRun, document: Document, tenant_relationship: str |
     observed = await observe_destination(run, fields, provider="document")
 
     destroys = [operation for operation in document.operations if operation.action == "destroy"]
-    first_deletes, destroy_findings = await _read_destroys(run, observed, destroys)
+    destroyed, destroy_findings = await _select_destroyed(run, observed, destroys)
+    first_deletes = await read_deletes(run, observed, destroyed.list_origins(), destroyed.explain_kept)
     remaining = await assume_deleted(run, observed, first_deletes)
 
     writes = [operation for operation in document.operations if operation.action != "destroy"]
     graph = await run.reporter.run_in_thread(Graph, remaining.mapping, remaining.destination)
     compiler = WriteCompiler(graph)
     objects = await run.reporter.run_in_thread(compiler.compile, writes)
-    last_deletes = await read_deletes(run, remaining, compiler.deletes.list_origins(), compiler.deletes.explain_kept)
+    omitted = compiler.deletes.list_origins()
+    last_deletes = await read_deletes(run, remaining, omitted, compiler.deletes.explain_kept)
+
+    if replaced := omitted.keys() & find_replaced_cables(last_deletes.graph, objects):
+        # A port has room for one cable, so the old one must go before the writes, like a destroyed object.
+        compiler.deletes.move_to(destroyed, replaced)
+        first_deletes = await read_deletes(run, observed, destroyed.list_origins(), destroyed.explain_kept)
+        remaining = await assume_deleted(run, observed, first_deletes)
+        last_deletes = await read_deletes(
+            run, remaining, compiler.deletes.list_origins(), compiler.deletes.explain_kept
+        )
 
     findings = [*destroy_findings, *compiler.findings]
     if tenant_relationship:
-        findings += check_tenants(graph, tenant_relationship, tenant_links, last_deletes.origins)
-    finish = partial(_finish_plan, remaining, writes, compiler, findings)
+        findings += check_tenants(graph, tenant_relationship, tenant_links, omitted)
+    finish = partial(_finish_plan, remaining, writes, compiler, omitted.keys(), findings)
     decided = await decide_declared_plan(run, remaining, first_deletes, objects, last_deletes, finish)
     return await run.save(remaining, decided, source_snapshot=[], config_version=document.digest)
 
@@ -94,6 +107,7 @@ def _finish_plan(
     context: PlanningContext,
     writes: Sequence[DocumentOperation],
     compiler: WriteCompiler,
+    omitted: Set[str],
     earlier: Sequence[Finding],
     plan: DeclaredPlan,
 ) -> ComputedPlan:
@@ -111,17 +125,17 @@ def _finish_plan(
         computed = replace(computed, needs_second_pass=True)
     # A document that only destroys says nothing about the source's other objects, so it must not release them.
     claims = _drop_claims_on_copies(plan, compiler.copies.implicit) if writes else []
-    return replace(computed, claims=claims)
+    return replace(computed, claims=claims, omitted=omitted)
 
 
-async def _read_destroys(
+async def _select_destroyed(
     run: PlanningRun, observed: PlanningContext, destroys: Sequence[DocumentOperation]
-) -> tuple[WantedDeletes, list[Finding]]:
+) -> tuple[ScopedDeletes, list[Finding]]:
     """Return what the destroys delete, and their errors. Their warnings go to the run."""
     graph = await run.reporter.run_in_thread(Graph, observed.mapping, observed.destination)
     deletes, warnings, findings = await run.reporter.run_in_thread(compile_destroys, graph, destroys)
     run.warnings += warnings
-    return await read_deletes(run, observed, deletes.list_origins(), deletes.explain_kept), findings
+    return deletes, findings
 
 
 def _locate_findings(plan: DeclaredPlan, compiler: WriteCompiler) -> list[Finding]:

@@ -51,6 +51,11 @@ class ScopedDeletes:
         for object_id in object_ids:
             self._roots.setdefault(object_id, (operation, scope))
 
+    def move_to(self, other: ScopedDeletes, object_ids: Iterable[str]) -> None:
+        """Hand some roots to another set of deletes, each with its operation and scope."""
+        for object_id in sorted(object_ids):
+            other._roots[object_id] = self._roots.pop(object_id)
+
     def list_origins(self) -> dict[str, str]:
         """Return the place of each delete in the document, by node id. An object that any entry describes stays."""
         origins = {}

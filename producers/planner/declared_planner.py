@@ -28,6 +28,7 @@ from ledger.plan.coverage import Providers
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import PlannedOperation, RemovedObject
 from producers.errors import PlanningError
+from producers.planner.deletes.cables import omit_cable_ends
 from producers.planner.deletes.plan import DeletePlan, plan_deletes
 from producers.planner.extract.loading import read_destination
 from producers.planner.extract.records import NodeRecord
@@ -158,7 +159,7 @@ async def decide_declared_plan(
     """
 
     def complete(writes: ComputedPlan) -> ComputedPlan:
-        return finish(_join_parts(remaining, first, objects, writes, last))
+        return finish(_join_parts(remaining, first, objects, writes, last, is_revert=reverts is not None))
 
     declaration = Declaration(objects, first.observed_nodes)
     return await decide_plan(
@@ -178,6 +179,8 @@ def _join_parts(
     objects: Sequence[DeclaredObject],
     writes: ComputedPlan,
     last: WantedDeletes,
+    *,
+    is_revert: bool,
 ) -> DeclaredPlan:
     rows = {item.id: row for item, row in zip(objects, writes.matches.rows, strict=True)}
     if not first.origins and not last.origins:
@@ -185,9 +188,15 @@ def _join_parts(
 
     # If a declared object blocks a delete, the message names it with its place in the document.
     labels = {object_id: row.peer_label for object_id, row in rows.items()}
+    first_graph = _copy_with_labels(first.graph, labels)
+    last_graph = _copy_with_labels(last.graph, labels)
+    if not is_revert:  # A revert removes only the links that its run has made.
+        omit_cable_ends(remaining, writes.matches, first_graph)
+        omit_cable_ends(remaining, writes.matches, last_graph)
+
     # Whether a first delete is blocked depends on the references that the rest of the plan removes.
-    last_plan = _plan_last_deletes(remaining, last, labels, writes.drafts, deleted_first=first.removed_ids)
-    first_plan = _plan_first_deletes(remaining, first, labels, writes.drafts, deleted_last=last_plan.removed)
+    last_plan = _plan_last_deletes(remaining, last, last_graph, rows, writes.drafts, deleted_first=first.removed_ids)
+    first_plan = _plan_first_deletes(remaining, first, first_graph, writes.drafts, deleted_last=last_plan.removed)
 
     # The three parts follow each other in separate tiers.
     later_writes = shift_tiers(writes, _count_tiers(first_plan.operations))
@@ -199,15 +208,14 @@ def _join_parts(
 def _plan_last_deletes(
     context: PlanningContext,
     last: WantedDeletes,
-    labels: Mapping[str, str],
+    graph: DeleteGraph,
+    declared: Collection[str],
     drafts: Sequence[Draft],
     deleted_first: Set[str],
 ) -> DeletePlan:
-    """Plan the last deletes on what the first deletes and the writes leave. ``labels`` names the declared objects."""
-    graph = _copy_with_labels(last.graph, labels)
+    """Plan the last deletes on what the first deletes and the writes leave. This changes ``graph``."""
     for node_id in deleted_first:
         graph.remove_links(graph.links[node_id])
-    declared = labels.keys()
     kept_reasons = {**last.kept_reasons, **dict.fromkeys(declared, "is matched by this plan")}
     return plan_deletes(context, graph, last.origins.keys() - deleted_first, kept_reasons.get, drafts)
 
@@ -215,13 +223,12 @@ def _plan_last_deletes(
 def _plan_first_deletes(
     context: PlanningContext,
     first: WantedDeletes,
-    labels: Mapping[str, str],
+    graph: DeleteGraph,
     drafts: Sequence[Draft],
     deleted_last: Collection[str],
 ) -> DeletePlan:
-    """Plan the first deletes. An optional reference does not block them if the plan removes it later anyway."""
+    """Plan the first deletes. An optional reference that the plan removes later anyway is taken out of ``graph``."""
     written_fields = {(draft.desired.id, name) for draft in drafts for name in draft.changed}
-    graph = _copy_with_labels(first.graph, labels)
     for link in graph.find_references(first.removed_ids):
         is_removed_later = (link.holder.id, link.field) in written_fields or link.holder.id in deleted_last
         if is_removed_later and graph.get_relationship(link).optional:

@@ -469,6 +469,7 @@ class ComputedPlan:
         needs_second_pass: Whether some of the source can be planned only after Infrahub has copied a template.
         blockers: What is in the way of each blocked delete of a sync. See ``DeletePlan``.
         unlinks: What its updates give up because of its deletes.
+        omitted: The nodes that a document deletes because a reconcile does not list them.
         unwritable: The objects with a difference that Infrahub would accept and then ignore.
         kept_edits: The fields in which ``on_drift`` or a person keeps a manual edit.
         kept_deletions: The number of objects that stay deleted by a person's choice.
@@ -488,6 +489,7 @@ class ComputedPlan:
     needs_second_pass: bool
     blockers: Mapping[str, Set[str]] = field(default_factory=dict)
     unlinks: Sequence[Unlink] = ()
+    omitted: Set[str] = frozenset()
     unwritable: Sequence[DesiredObject] = ()
     kept_edits: Set[End] = frozenset()
     kept_deletions: int = 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+from typing import Any
 
 import pytest
 from rich.console import Console
@@ -115,6 +116,35 @@ async def test_reconcile_does_not_cascade_to_a_matched_object(lab: DocumentLab) 
     assert "(plan reference #p), which is matched by this plan" in message
     await lab.converge(reconcile("Host", "b"), upsert("Port", on=["name"], p={"host": "#b"}))
     assert (lab.list_names("Host"), lab.list_names("Port")) == (["b"], ["p"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("scope", [None, {"note": "ours"}])
+async def test_reconcile_that_omits_most_objects_waits_unless_allowed(lab: DocumentLab, scope: Any) -> None:
+    await lab.run(reconcile("Host", *"abcd", scope=scope))
+    await lab.run(reconcile("Host", *"abc", scope=scope))
+    emptied = reconcile("Host", scope=scope)
+    run = await lab.compile(emptied)
+    assert [hold.reason for hold in run.holds] == ["the source has lost more than half of its LabHost objects (3 of 3)"]
+    await lab.run(emptied, allow_rowcount_drop=True)
+    assert lab.list_names("Host") == []
+
+
+@pytest.mark.parametrize(("listed", "causes"), [("a", ["mass_delete"]), ("ab", [])])
+async def test_first_reconcile_is_measured_against_what_it_finds(
+    lab: DocumentLab, listed: str, causes: list[str]
+) -> None:
+    for name in "abcd":
+        lab.pipeline.add("LabHost", name=name)
+    assert [hold.cause for hold in (await lab.compile(reconcile("Host", *listed))).holds] == causes
+
+
+async def test_one_removal_needs_nobody_whatever_it_cascades_to(lab: DocumentLab) -> None:
+    host = lab.pipeline.add("LabHost", name="a")
+    for name in "pqrstu":
+        lab.pipeline.add("LabPort", name=name, host=host)
+    run = await lab.compile(reconcile("Host", b={"uplink": None}))
+    assert (run.deletes_count, list(run.holds)) == (7, [])
 
 
 @pytest.mark.rules("S44")

@@ -22,6 +22,7 @@ from consumers.writer.admission.renamed_peers import check_renamed_peers
 from consumers.writer.history import RunHistory
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
+from ledger.infrahub.cascades import Link, iter_links
 from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.nodes import NodeKey, PeerPointer
 from ledger.ownership.rules import ObjectOwnership, Ownership, find_link_protector
@@ -29,6 +30,7 @@ from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import ClaimChange, OwnedValue
 from ledger.plan.describe import SecretFields, format_field, format_object
 from ledger.plan.errors import OwnershipConflictError
+from ledger.plan.model import RemovedObject
 from ledger.plan.read import PlanArtifact
 from ledger.plan.values import is_blank, normal_form, same_value
 from ledger.store.ledger import Ledger
@@ -77,6 +79,8 @@ def _collect_nodes(effects: PlanEffects, artifact: PlanArtifact) -> set[str]:
     nodes = {*effects.names, *effects.removed}
     for change in effects.links.values():
         nodes.update(peer.id for peer in (*change.added, *change.removed))
+    for item in effects.removed.values():
+        nodes.update(link.peer.id for link in iter_links(item))
     nodes.update(effects.get_node(change.node) for change in artifact.claims or ())
     return nodes
 
@@ -136,15 +140,35 @@ class _Rules:
         return [*refused_claims.values(), *refused_writes, *self._check_blanks(), *self._check_removed_links()]
 
     def check_deletes(self) -> list[Finding]:
-        """Refuse the delete of each object on which another source has a claim, unless it only enriches it."""
+        """Refuse the delete of each object that another source claims or links to, unless it only enriches."""
+        if not self._effects.removed:
+            return []
+        written: set[NodeField] = set()
+        for operation in self._artifact.operations:
+            written.update(NodeField(operation.target, link.field) for link in operation.relationships or ())
+
         findings = []
         for node, item in self._effects.removed.items():
             state = self._get_ownership(node)
-            rivals = set() if state is None else set(state.keepers) - {self._source}
-            if rivals:
+            keepers = set() if state is None else set(state.keepers)
+            keepers.update(self._iter_linking_sources(item, written))
+            if rivals := keepers - {self._source}:
                 name = format_object(item.kind, item.identity, secrets=SecretFields(self._schema))
                 findings.append(_report_delete(name, min(rivals)))
         return findings
+
+    def _iter_linking_sources(self, item: RemovedObject, written: Container[NodeField]) -> Iterator[str]:
+        """Yield the sources whose links a delete would silently clear, such as that of a port to its cable."""
+        for deleted, _, peer in iter_links(item):
+            state = None if peer.id in self._effects.removed else self._get_ownership(peer.id)
+            if state is None or state.kind not in self._schema.kinds:
+                continue
+            for name in self._schema.kinds[state.kind].relationships:
+                keepers = state.list_link_keepers(name, deleted.id)
+                if not keepers or NodeField(peer.id, name) in written:  # A write is judged with the other writes.
+                    continue
+                if Link(PeerPointer(state.kind, peer.id), name, deleted).is_dependency(self._schema):
+                    yield from keepers
 
     def check_existing_creates(self) -> OwnershipResult:
         """Note each create whose object a source knows, and refuse it if Infrahub would."""
@@ -388,7 +412,7 @@ def _report_field(violation: _Violation, names: Mapping[str, NodeKey], secrets: 
 
 def _report_delete(name: str, rival: str) -> Finding:
     return OwnershipConflictError(
-        f"The plan deletes {name}, but source '{rival}' claims it.",
+        f"The plan deletes {name}, but source '{rival}' claims it or a link to it.",
         checked=f"the delete of {name}",
         expected="no claim of another source",
         found=f"a claim of source {rival}",

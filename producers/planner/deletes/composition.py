@@ -3,14 +3,16 @@
 * A port is a *component*: it must have a device, which is its parent, is part of its key, or deletes it.
 * The device *has components*.
 * An address or a cable is *lone*, because it is neither. Its link to a port or a device is an *assignment*.
+* A *cable* is a lone object that only connects ports (ADR 0113). It lists them, and each has room for one cable. Unlike
+  a platform, it can list no whole device. Unlike a site or a VLAN, nothing else can refer to it.
 """
 
 from __future__ import annotations
 
 from functools import cache
 
-from ledger.core.schema import DestinationSchema
-from ledger.infrahub.cascades import Link
+from ledger.core.schema import PROFILE_PREFIX, TEMPLATE_PREFIX, DestinationSchema, Relationship
+from ledger.infrahub.cascades import Link, is_dependent_end
 from ledger.plan.derived import DERIVED_KINDS
 
 
@@ -21,19 +23,15 @@ class Composition:
         self._schema = schema
         self.is_component = cache(self._is_component)
         self.has_components = cache(self._has_components)
+        self._is_cable = cache(self._connects_ports)
 
     def is_assignment(self, link: Link) -> bool:
         """Return whether a link leads from a lone object, such as an address or a service, to a port or a device."""
         return self._is_lone(link.holder.kind) and not self._is_lone(link.peer.kind)
 
     def is_cable_end(self, link: Link) -> bool:
-        """Return whether a link has the shape of one from a cable to a port.
-
-        Schemas rarely limit a cable to two ends, but they do limit a port to one cable. A LAG differs in being a
-        component itself, and a stack in listing whole devices.
-        """
-        lists_components = self.is_component(link.peer.kind) and not self.is_component(link.holder.kind)
-        return lists_components and self.is_exclusive_member(link)
+        """Return whether a link leads from a cable to a port. The number of its ends does not matter."""
+        return self.is_exclusive_member(link) and self._is_cable(link.holder.kind, link.field, link.peer.kind)
 
     def is_exclusive_member(self, link: Link) -> bool:
         """Return whether a link is in a list, and its peer can be in one such list or in none."""
@@ -44,6 +42,34 @@ class Composition:
     def is_whole(self, kind: str) -> bool:
         """Return whether a kind has components without being one, like a device."""
         return self.has_components(kind) and not self.is_component(kind)
+
+    def _connects_ports(self, kind: str, name: str, port_kind: str) -> bool:
+        ends = self._schema.kinds[kind].relationships[name]
+        port_end = self._schema.find_reverse(ends, port_kind)
+        if port_end is None or not self._is_lone(kind):  # A LAG belongs to a device, and a cluster has components.
+            return False
+        # All possible peers count. A virtual machine is a component of its host, but a platform also lists switches.
+        peer_kinds = self._schema.concrete_kinds(ends.peer)
+        if not any(map(self.is_component, peer_kinds)) or any(map(self.is_whole, peer_kinds)):
+            return False
+        return not self._has_other_purpose(port_end)
+
+    def _has_other_purpose(self, port_end: Relationship) -> bool:
+        """Return whether the peer of a port's end requires something else, or something else can refer to it.
+
+        That peer is often a generic, such as ``DcimConnector``. The further links of its kinds then do not matter.
+        """
+        for kind in self._schema.kinds.values():
+            if kind.kind.startswith((TEMPLATE_PREFIX, PROFILE_PREFIX)):  # They repeat the links of other kinds.
+                continue
+            for end in kind.relationships.values():
+                if end.identifier == port_end.identifier:
+                    continue
+                if kind.kind == port_end.peer and not end.optional:
+                    return True
+                if end.peer == port_end.peer and is_dependent_end(end, self._schema.find_reverse(end)):
+                    return True
+        return False
 
     def _is_lone(self, kind: str) -> bool:
         return not self.is_component(kind) and not self.has_components(kind)

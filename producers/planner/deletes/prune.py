@@ -32,11 +32,12 @@ from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.split import find_reachable
+from producers.planner.deletes.cables import omit_cable_ends
 from producers.planner.deletes.grace import DueDates, find_due_dates, inherit_due_dates
 from producers.planner.deletes.plan import DeletePlan, ExplainKept, plan_deletes
 from producers.planner.extract.records import NodeRecord, SourceRecord
 from producers.planner.match.skipped import find_skipped_nodes
-from producers.planner.model import Draft, Need, PlanningContext, ReadCascades, StageHolds
+from producers.planner.model import Draft, Matches, Need, PlanningContext, ReadCascades, StageHolds
 from producers.planner.problems import Problems
 from producers.planner.writes.dependencies import Dependencies, find_dependencies
 from producers.planner.writes.diff import Diff, is_removable
@@ -95,7 +96,7 @@ def prepare_prune(
     drafts += [draft for draft in diff.drafts if draft.record in blocked_replacements]
     in_the_way = _find_in_the_way(context, diff, drafts, dropped)
     replaced = {node_id for node_ids in in_the_way.values() for node_id in node_ids}
-    replaced |= _include_attached(context, read_cascades, replaced & dropped, dropped)
+    replaced |= _include_attached(context, diff.matches, read_cascades, replaced & dropped, dropped)
 
     pruned = set()
     if context.options.prune_mode:
@@ -104,7 +105,7 @@ def prepare_prune(
     candidates = replaced | pruned.difference(not_due)
     if not candidates:
         return replace(nothing, not_due=not_due)
-    graph = _read_graph(context, read_cascades, candidates)
+    graph = _read_graph(context, diff.matches, read_cascades, candidates)
     for kept in diff.matches.skipped_unlinks:  # These links wait for the deletes, so they must not block them.
         if kept.unlink.field in context.schema.kinds[kept.unlink.node.kind].relationships:
             graph.remove_links([Link(*kept.unlink)])
@@ -212,13 +213,13 @@ def _find_in_the_way(
 
 
 def _include_attached(
-    context: PlanningContext, read_cascades: ReadCascades, node_ids: Set[str], dropped: Set[str]
+    context: PlanningContext, matches: Matches, read_cascades: ReadCascades, node_ids: Set[str], dropped: Set[str]
 ) -> set[str]:
     """Return some nodes, and the dropped nodes that are in their cascades or refer to them, directly or not."""
     found = set(node_ids)
     unread = set(node_ids)
     while unread:
-        graph = _read_graph(context, read_cascades, unread)
+        graph = _read_graph(context, matches, read_cascades, unread)
         referrers = {link.holder.id for link in graph.find_references(graph.objects)}
         unread = referrers.union(graph.objects).intersection(dropped) - found
         found |= unread
@@ -281,14 +282,15 @@ def _find_blocked_by_grace(
 # Cascades
 
 
-def _read_graph(context: PlanningContext, read_cascades: ReadCascades, node_ids: Set[str]) -> DeleteGraph:
+def _read_graph(context: PlanningContext, matches: Matches, read_cascades: ReadCascades, node_ids: Set[str]) -> DeleteGraph:
     """Read some nodes with their cascades, but without the references to them that block no delete.
 
-    An interface refers to its cable. If the cable's row has listed its interfaces, they do not block its delete.
-    Neither does an address that only an ``update_only`` entry has linked to a deleted interface.
+    A port does not block the delete of its cable. Neither does a device that of its rack, if the rack's row has listed
+    it, nor an address that of an interface to which only an ``update_only`` entry has linked it.
     """
     nodes = context.destination.nodes
     graph = read_cascades([PeerPointer(nodes[node_id].kind, node_id) for node_id in node_ids])
+    omit_cable_ends(context, matches, graph)
     for link in graph.find_references(graph.objects):
         end = graph.get_relationship(link)
         reverse = context.schema.find_reverse(end, link.peer.kind)
@@ -324,7 +326,7 @@ def _is_made_by_this_source(context: PlanningContext, link: Link) -> bool:
             sources.update(state.list_linking_sources(name, peer.id))
     if sources:
         return sources == {context.source}
-    # A pass without --prune has released the claims of the dropped cable. Its links have kept their baselines.
+    # A pass without --prune has released the claims of the dropped rack. Its links have kept their baselines.
     for holder, name, peer in link.list_ends(context.schema):
         baseline = context.claims.get_baseline(holder.id)
         if baseline.links.get(name) == peer.id or peer.id in baseline.peers.get(name, ()):

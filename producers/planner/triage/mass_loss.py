@@ -11,12 +11,14 @@ recorded those that wait for a grace period, so they are added here.
 Values are also lost if they *collapse*: the serials were different from each other, and a spreadsheet has rounded them
 all to 2.10235E+11. Eight devices that go from two versions to one lose nothing.
 
+A document loses what its reconciles omit. What it destroys, it names on purpose, so that is no loss (ADR 0113).
+
 A release writes nothing, but frees the fields for any other source that claims them, which then overwrites them.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -60,9 +62,8 @@ def find_losses(context: PlanningContext, computed: ComputedPlan, content: PlanC
     for change in content.changes:
         if change.target not in removed:
             losses[change.target].update(_iter_dropped_claims(context, change, computed.matches.unlisted))
-        elif context.is_sync:  # A document spells out what it deletes.
-            members = [item for item in change.cascade if item.id in context.destination.nodes]
-            losses[change.target].update(Loss(item.kind, item.id) for item in members)
+        else:
+            losses[change.target].update(_iter_deleted_objects(context, change, computed.omitted))
     for draft in computed.drafts:
         losses[draft.operation.target].update(_iter_cleared_fields(draft))
     for loss in (*_iter_collapsed_values(context, computed), *_iter_waiting_losses(context, computed)):
@@ -70,6 +71,18 @@ def find_losses(context: PlanningContext, computed: ComputedPlan, content: PlanC
     for change in content.changes:
         _share_lost_links(context, change, losses)
     return {target: lost for target, lost in losses.items() if lost}
+
+
+def _iter_deleted_objects(context: PlanningContext, delete: Change, omitted: Set[str]) -> Iterator[Loss]:
+    for item in delete.cascade:
+        was_read = item.id in context.destination.nodes
+        if context.is_sync:
+            is_lost = was_read
+        else:  # A document may delete a device whose ports it has never listed.
+            is_own_part = delete.target in omitted and was_read and context.claims.is_mapped(item.id)
+            is_lost = item.id in omitted or is_own_part
+        if is_lost:
+            yield Loss(item.kind, item.id)
 
 
 def _iter_dropped_claims(context: PlanningContext, change: Change, unlisted: Set[str]) -> Iterator[Loss]:
@@ -237,11 +250,7 @@ def _doubt_lost_objects(
     context: PlanningContext, computed: ComputedPlan, content: PlanContent, lost_nodes: _LostNodes
 ) -> Iterator[Hold]:
     """Yield a hold for each kind of which too many objects are lost."""
-    pruned_kinds = set()
-    if context.is_sync and context.options.prune_mode:
-        pruned_kinds = {kind for delete in content.deletes for kind in delete.affected_kinds}
-        # By their due date, the new rows of a wrong export would have made up for the objects that are released now.
-        pruned_kinds.update(change.kind for change in content.changes if change.starts_grace_period)
+    pruned_kinds = _find_pruned_kinds(context, computed, content)
     for (kind, field), planned in lost_nodes.items():
         if field is not None:
             continue
@@ -250,10 +259,23 @@ def _doubt_lost_objects(
             if kind not in pruned_kinds:
                 continue
             lost = set(planned)  # In a small kind, a few routine drops would soon add up to half.
-        total = len(_find_mapped_nodes(context, kind) | lost)
+        total = len(_find_mapped_nodes(context, computed.matches, kind) | lost)
         if 2 * len(lost) > total:
             reason = f"the source has lost more than half of its {kind} objects ({len(lost):,} of {total:,})"
             yield Hold(cause="mass_delete", reason=reason, kind=kind)
+
+
+def _find_pruned_kinds(context: PlanningContext, computed: ComputedPlan, content: PlanContent) -> set[str]:
+    """Return the kinds in which a loss is doubted however small it is."""
+    if not context.is_sync:  # To remove one entry from a document is an ordinary edit, even if it was the last one.
+        members = [item for delete in content.deletes for item in delete.cascade]
+        counts = Counter(item.kind for item in members if item.id in computed.omitted)
+        return {kind for kind, count in counts.items() if count > 1}
+    if not context.options.prune_mode:
+        return set()
+    kinds = {kind for delete in content.deletes for kind in delete.affected_kinds}
+    # By their due date, the new rows of a wrong export would have made up for the objects that are released now.
+    return kinds | {change.kind for change in content.changes if change.starts_grace_period}
 
 
 def _find_earlier_drops(context: PlanningContext, computed: ComputedPlan, kind: str) -> set[str]:
@@ -267,11 +289,13 @@ def _find_earlier_drops(context: PlanningContext, computed: ComputedPlan, kind: 
     return node_ids - context.ledger.releases.approved
 
 
-def _find_mapped_nodes(context: PlanningContext, kind: str) -> set[str]:
+def _find_mapped_nodes(context: PlanningContext, matches: Matches, kind: str) -> set[str]:
     """Return the nodes that the source has mapped so far, except those that it has only because of a rejection."""
-    spared = context.ledger.decisions.find_spared_nodes()
-    nodes = context.destination.nodes.values()
-    return {node.id for node in nodes if node.kind == kind and context.claims.is_mapped(node.id)} - spared
+    node_ids = {node.id for node in context.destination.nodes.values() if node.kind == kind}
+    mapped = set(filter(context.claims.is_mapped, node_ids))
+    if not context.is_sync:  # Even the first pass of a document can delete, so what it lists counts from the start.
+        mapped.update(node_ids.intersection(matches.rows_by_node))
+    return mapped - context.ledger.decisions.find_spared_nodes()
 
 
 def _doubt_lost_values(context: PlanningContext, matches: Matches, lost_nodes: _LostNodes) -> Iterator[Hold]:
