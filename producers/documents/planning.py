@@ -1,8 +1,8 @@
 """The entry point for a document: observe the destination, compile the operations, and save their plan.
 
 Destroys run first, wherever they stand, and the other operations do not see what they remove. A document can therefore
-destroy the device sw1 and create another of that name. The deletes of a reconcile run last, apart from that
-of a cable whose port another cable takes.
+destroy the device sw1 and create another of that name. The deletes of a reconcile run last, apart from that of a cable
+whose port another cable takes.
 """
 
 from __future__ import annotations

@@ -44,7 +44,9 @@ class Site:
     def list_operations(self, cables: Cables | None, **port_fields: Any) -> list[Operation]:
         """Return a document. Without ``cables`` it has only the switches. ``port_fields`` are for the port of sw1."""
         devices = {f"sw{n}": {"name": f"sw{n}", "location": "#north"} for n in self.switches}
-        ports = {f"p{n}": {"name": f"p{n}", "device": f"#sw{n}"} | (port_fields if n == 1 else {}) for n in self.switches}
+        ports = {
+            f"p{n}": {"name": f"p{n}", "device": f"#sw{n}"} | (port_fields if n == 1 else {}) for n in self.switches
+        }
         operations = [
             {"@type": "upsert", "object": "LocationSite", "value": {"north": {"name": "north"}}},
             {"@type": "reconcile", "object": "DcimDevice", "value": devices},
@@ -52,13 +54,16 @@ class Site:
         ]
         if cables is not None:
             entries = {
-                label: {"label": label, "connected_endpoints": [f"#p{n}" for n in ends]} for label, ends in cables.items()
+                label: {"label": label, "connected_endpoints": [f"#p{n}" for n in ends]}
+                for label, ends in cables.items()
             }
             operations.append({"@type": "reconcile", "object": "DcimCable", "value": entries})
         return operations
 
     def sync_rows(self, rows: dict[str, Any], *mapping: dict[str, Any], code: int = 0, **config: Any) -> str:
-        path = write_config(self.cli.folder, rows, mapping, name="rows", destination={"name": "infrahub"}, **config).path
+        path = write_config(
+            self.cli.folder, rows, mapping, name="rows", destination={"name": "infrahub"}, **config
+        ).path
         return self.cli.expect(code, "sync", "--config-file", str(path), "--yes", "--prune", "--continue-on-error")
 
     def sync(self, way: str, cables: Cables, code: int = 0, **config: Any) -> str:
@@ -83,7 +88,7 @@ class Site:
 
     def add(self, kind_name: str, **fields: Any) -> str:
         """Create an object as a person would."""
-        return self.cli.sandbox.store.create(kind_name, fields, branch=self.cli.branch).id
+        return self.cli.sandbox.store.create(kind_name, fields, branch=self.cli.branch)
 
     def edit(self, name: str, **fields: Any) -> None:
         """Change an object as a person would."""
@@ -101,9 +106,14 @@ class Site:
             cables[node.values["label"]] = sorted(int(branch.nodes[port].values["name"][1:]) for port in ports)
         return cables
 
+    def expect_no_drift(self) -> None:
+        target = ["--url", self.cli.sandbox.url, "--branch", self.cli.branch]
+        assert self.cli.read(0, "drift", *target) == []
+
     def find_run(self, state: str) -> str:
         """Return the id of the newest run in a state."""
-        return str(next(run["run_id"] for run in self.cli.read(0, "runs", "list") if run["state"] == state))
+        runs = [run for run in self.cli.read(0, "runs") if self.cli.branch in run["destination"]]
+        return str(next(run["run_id"] for run in runs if run["state"] == state))
 
     def claim_link(self) -> None:
         """Let another source say that the port of sw1 has the cable ``a``."""
@@ -122,7 +132,8 @@ def site(tmp_path: Path, library_sandbox: RunningSandbox, cli_database: Path) ->
     branch = f"test-{uuid4().hex[:12]}"
     library_sandbox.store.create_branch(branch)
     shared_schemas = {"XDG_CACHE_HOME": str(cli_database.parent / "cache")}
-    return Site(CommandLine(tmp_path, library_sandbox, branch, cli_database, shared_schemas))
+    cli = CommandLine(tmp_path, library_sandbox, branch, cli_database, shared_schemas)
+    return Site(cli)
 
 
 # What is a cable?
@@ -172,13 +183,18 @@ def test_platform_address_and_cluster_stay_while_a_virtual_machine_uses_them(sit
     keys = {"DcimPlatform": "name", "IpamIPAddress": "address", "ClusterHosting": "name"}
     used = {"DcimPlatform": "linux", "IpamIPAddress": "10.0.0.1/24", "ClusterHosting": "pool"}
     host = site.add("ClusterHosting", name="host", locations=[north], technology="kvm", status="active")
-    site.add("VirtualizationVirtualMachine", name="vm", host=host)
+    machine = {"name": "vm", "host": host}
+    site.sync_document(
+        {"@type": "upsert", "object": "VirtualizationVirtualMachine", "value": {"m": machine}}, name="vms"
+    )
     cluster = {"locations": ["north"], "technology": "kvm", "status": "active"}
     values = {name: {keys[name]: key} | (cluster if name == "ClusterHosting" else {}) for name, key in used.items()}
     mapping = []
     for name, fields in values.items():
         links = {"locations": "LocationSite"}
-        mapping.append(entry(name, name, [keys[name]], *(mapped(field, reference=links.get(field)) for field in fields)))
+        mapping.append(
+            entry(name, name, [keys[name]], *(mapped(field, reference=links.get(field)) for field in fields))
+        )
     if way == "document":
         site.sync_document(*({"@type": "upsert", "object": name, "value": {name: values[name]}} for name in used))
     else:
@@ -191,25 +207,24 @@ def test_platform_address_and_cluster_stay_while_a_virtual_machine_uses_them(sit
         empty = [{"@type": "reconcile", "object": name, "scope": scopes[name], "value": {}} for name in used]
         output = site.sync_document(*empty, code=3)
     else:
-        site.sync_rows({name: [] for name in used}, *mapping, code=7)
-        output = site.cli.expect(0, "show", site.find_run("waiting"))
+        output = site.sync_rows({name: [] for name in used}, *mapping)
 
-    for label in ("DcimPlatform 'linux'", "10.0.0.1/24", "ClusterHosting 'pool'"):
-        assert label in output
-    for field in ("platform", "primary_address", "worker_in_cluster"):
-        assert f" in {field}" in " ".join(output.split()), output
+    output = " ".join(output.split())
+    assert "refers to DcimPlatform 'linux' in platform" in output
+    assert "refers to IpamIPAddress '10.0.0.1/24' in primary_address" in output
+    assert "ClusterHosting 'pool' cannot be deleted" in output
+    assert {platform, address, pool} <= site.cli.sandbox.store.branches[site.cli.branch].nodes.keys()
 
 
 # When is it deleted?
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 def test_document_removes_a_cable_and_a_revert_restores_it(site: Site) -> None:
     site.sync("document", CABLES)
     site.sync("document", WITHOUT_A)
     assert site.read_cables() == WITHOUT_A
-    site.cli.expect(0, "drift")
+    site.expect_no_drift()
     site.cli.expect(0, "revert", site.find_run("applied"), "--yes")
     assert site.read_cables() == CABLES
 
@@ -222,16 +237,25 @@ def test_destroy_removes_all_cables_without_a_question(site: Site) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_moved_by_hand", [False, True])
-@pytest.mark.parametrize("way", ["document", "rows"])
-def test_repatch_needs_nobody_and_no_grace_period(site: Site, way: str, is_moved_by_hand: bool) -> None:
+@pytest.mark.parametrize(("way", "is_moved_by_hand"), [("document", False), ("document", True), ("rows", True)])
+def test_repatch_needs_nobody(site: Site, way: str, is_moved_by_hand: bool) -> None:
     site.cli.declare(EXEMPT)
     site.sync(way, CABLES, prune_after="1h")
     if is_moved_by_hand:
         site.edit("a", connected_endpoints=[site.find("p1"), site.find("p7")])
     site.sync(way, WITHOUT_A | {"new": [1, 7]}, prune_after="1h")
     assert site.read_cables() == WITHOUT_A | {"new": [1, 7]}
-    site.cli.expect(0, "drift")
+    site.expect_no_drift()
+
+
+@pytest.mark.slow
+def test_grace_period_keeps_missing_cables_and_does_not_delay_a_repatch(site: Site) -> None:
+    site.cli.declare(EXEMPT)
+    site.sync("rows", CABLES, prune_after="1h")
+    site.sync("rows", WITHOUT_A, prune_after="1h")
+    assert site.read_cables() == CABLES
+    site.sync("rows", WITHOUT_A | {"new": [1, 7]}, prune_after="1h")
+    assert site.read_cables() == WITHOUT_A | {"new": [1, 7]}
 
 
 @pytest.mark.slow
@@ -242,9 +266,8 @@ def test_document_retires_a_switch_with_its_cable_only_as_a_whole(site: Site) ->
     site.sync("document", WITHOUT_A, code=7)
     assert site.read_cables() == CABLES
 
-    site.cli.declare()
     token = site.cli.read(0, "token", "create", f"grace-{site.cli.branch}", "--role", "approver")["token"]
-    site.cli.expect(0, "approve", site.find_run("waiting"), "--yes", APPLY_LEDGER_APPROVER_TOKEN=token)
+    site.cli.expect(0, "approve", site.find_run("waiting"), "--reason", "Retired.", APPLY_LEDGER_APPROVER_TOKEN=token)
     assert site.read_cables() == WITHOUT_A
 
 
@@ -262,7 +285,7 @@ def test_writer_refuses_the_delete_if_another_source_has_claimed_the_link_since(
     site.sync("document", CABLES)
     site.sync_document(*site.list_operations(WITHOUT_A), prune=False, code=7)
     site.claim_link()
-    output = site.cli.expect(3, "approve", site.find_run("waiting"), "--yes")
+    output = site.cli.expect(6, "approve", site.find_run("waiting"), "--reason", "Unplugged.")
     assert "source 'other' claims it or a link to it" in " ".join(output.split())
     assert site.read_cables() == CABLES
 

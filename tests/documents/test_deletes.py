@@ -136,7 +136,8 @@ async def test_first_reconcile_is_measured_against_what_it_finds(
 ) -> None:
     for name in "abcd":
         lab.pipeline.add("LabHost", name=name)
-    assert [hold.cause for hold in (await lab.compile(reconcile("Host", *listed))).holds] == causes
+    run = await lab.compile(reconcile("Host", *listed))
+    assert [hold.cause for hold in (run.held or run).holds] == causes
 
 
 async def test_one_removal_needs_nobody_whatever_it_cascades_to(lab: DocumentLab) -> None:

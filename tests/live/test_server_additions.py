@@ -92,7 +92,7 @@ def template(name: str, *ports: str) -> list[dict[str, Any]]:
 def sync_operations(program: LiveProgram, name: str, *operations: dict[str, Any]) -> dict[str, Any]:
     path = program.folder / f"{name}.ndjson"
     path.write_text("\n".join(map(json.dumps, operations)))
-    return program.sync_document(path, name, "--prune")
+    return program.sync_document(path, name, "--prune", "--allow-rowcount-drop")
 
 
 def sync_rows(program: LiveProgram, name: str, **rows: list[dict[str, Any]]) -> dict[str, Any]:

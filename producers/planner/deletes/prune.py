@@ -282,7 +282,9 @@ def _find_blocked_by_grace(
 # Cascades
 
 
-def _read_graph(context: PlanningContext, matches: Matches, read_cascades: ReadCascades, node_ids: Set[str]) -> DeleteGraph:
+def _read_graph(
+    context: PlanningContext, matches: Matches, read_cascades: ReadCascades, node_ids: Set[str]
+) -> DeleteGraph:
     """Read some nodes with their cascades, but without the references to them that block no delete.
 
     A port does not block the delete of its cable. Neither does a device that of its rack, if the rack's row has listed
