@@ -55,7 +55,9 @@ async def plan_document(lab: RevertLab, random: Random) -> Plan:
         row["uplink"] = random.choice([*ports, None])
     steps = [reconcile(name, **rows) for name, rows in inventory.items()]
     steps.append(reconcile("Cable", on=["name"], **{random.choice(["w1", "w2"]): {"ends": ports}}))
-    return await lab.compile(destroy(random.choice(["Note", "Campus", "Port", "Host"])), *steps)
+    return await lab.compile(
+        destroy(random.choice(["Note", "Campus", "Port", "Host"])), *steps, allow_rowcount_drop=True
+    )
 
 
 @pytest.mark.slow
