@@ -1,21 +1,22 @@
 """What must hold in every history, and every exception to it.
 
-The checks know the rows of the sources, and what Infrahub had before and after a step. They know nothing about holds,
-needs or claims. If one fails, suspect the product first. If the product is right, add an ``Allowance`` with its
-reason. A run prints how often it has used each, so an exception cannot quietly become the rule.
+The checks know the rows of the sources, the reviews of requests, and what Infrahub had before and after a step. They
+know nothing about holds, needs or claims. If one fails, suspect the product first. If the product is right, add an
+``Allowance`` with its reason. A run prints how often it has used each, so an exception cannot quietly become the rule.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass
 from enum import Enum
 from typing import Any, NamedTuple
 
 from ledger.lifecycle.run import Run
 from ledger.plan.records import list_references
-from tests.fuzz.inventory import CABLE, DEVICE, ENDS, IDS_PER_SITE, KINDS, PARENT_LINKS, Row
+from tests.fuzz.inventory import CABLE, DEVICE, ENDS, IDS_PER_SITE, KINDS, LISTS, PARENT_LINKS, Row
+from tests.fuzz.reviews import Key, Review, ShownFields
 
 
 class Allowance(Enum):
@@ -25,7 +26,8 @@ class Allowance(Enum):
         "A pass deletes a cable without approval. The settings exempt cables, its row is gone, and its ports have rows."
     )
     REPLACED_PEER = (
-        "A link to a dropped object goes before the delete is approved. The field got another peer, which is a move."
+        "A link to a dropped object goes before the delete is approved. The field has one peer, or is the end of a"
+        " cable, and another peer has taken that place."
     )
     REENTERED_SWITCH = (
         "A dropped object loses a link or an exempt cable before its delete is approved. A new row has the name of"
@@ -35,6 +37,8 @@ class Allowance(Enum):
         "The person does not reject a request that doubts the row ids. They are right, and a rejection would say"
         " otherwise."
     )
+    LINK_BY_HAND = "A link to a dropped object goes before the delete is approved. It was a manual edit."
+    VALUE_BY_HAND = "The replay lacks a value that the ledger has never had to write. A person entered it in Infrahub."
 
 
 @dataclass(frozen=True)
@@ -45,6 +49,11 @@ class Node:
     row_id: int
     values: Mapping[str, Any]
     links: Mapping[str, frozenset[str]]
+
+    @property
+    def fields(self) -> Mapping[str, Any]:
+        """The values and the links."""
+        return {**self.values, **self.links}
 
 
 Nodes = Mapping[str, Node]
@@ -94,8 +103,12 @@ class Checks:
         self.failures: dict[int | None, Failure] = {}
         self.allowances: Counter[Allowance] = Counter()
         self._exempts_cables = exempts_cables
+        self._rows = first_rows  # As the last pass of each source has read them.
         self._sources = {row_id: row.source for row_id, row in first_rows.items()}  # Also of rows that are gone.
         self._reentered: set[int] = set()  # The ids of dropped rows whose switch has been entered again.
+        self._rejected: set[str] = set()  # The ids of the nodes whose deletes are rejected.
+        self._set_by_hand: dict[tuple[str, str], Any] = {}  # The last manual edit, by node id and field.
+        self._linked_by_hand: set[tuple[str, str, str]] = set()  # The node id, the field and the peer's id.
 
     def fail(self, check: str, detail: object, row_id: int | None = None) -> None:
         site = None if row_id is None else row_id // IDS_PER_SITE
@@ -113,19 +126,14 @@ class Checks:
 
     # After each pass
 
-    def check_pass(self, rows: Rows, before: Nodes, after: Nodes) -> None:
+    def check_pass(self, source: str, rows: Rows, before: Nodes, after: Nodes) -> None:
         """Check that a pass has deleted nothing, and has left whole what the sources have dropped."""
-        self._sources.update({row_id: row.source for row_id, row in rows.items()})
-        self._note_reentered_switches(rows, before)
-        dropped = set()
-        for node_id, node in before.items():
-            if after.get(node_id, node).row_id not in rows:  # A new row may have got the node in this pass.
-                dropped.add(node_id)
-        for node_id in before:
-            if node_id in after:
-                self._check_links(node_id, before, after, dropped)
-            else:
-                self._check_delete(node_id, before, dropped)
+        self._note_rows(source, rows, before)
+        dropped = self._find_dropped(before, after)
+        self._rejected &= dropped  # A rejection ends when the row returns.
+        for node_id in sorted(before.keys() - after.keys()):
+            self._check_delete_by_pass(node_id, before, dropped)
+        self._check_writes(before, after)
 
     def check_in_sync(self, source: str, rows: Rows, nodes: Nodes) -> None:
         """Check that the objects of a source equal its rows."""
@@ -133,7 +141,7 @@ class Checks:
         own_nodes = {node_id: node for node_id, node in nodes.items() if self._sources[node.row_id] == source}
         self.require_equal("in_sync is true", list_node_facts(own_nodes), list_row_facts(own_rows))
 
-    def _check_delete(self, node_id: str, before: Nodes, dropped: set[str]) -> None:
+    def _check_delete_by_pass(self, node_id: str, before: Nodes, dropped: set[str]) -> None:
         node = before[node_id]
         is_dropped_cable = node.kind == CABLE and node_id in dropped
         if not (self._exempts_cables and is_dropped_cable):
@@ -148,21 +156,13 @@ class Checks:
             detail = f"a pass has deleted the cable of the dropped ports {sorted(dropped_ports)}"
             self.fail("an object that was not deleted stays whole", detail, node.row_id)
 
-    def _check_links(self, node_id: str, before: Nodes, after: Nodes, dropped: set[str]) -> None:
-        node = before[node_id]
-        for name, old_peers in node.links.items():
-            new_peers = after[node_id].links[name]
-            for peer_id in sorted(old_peers - new_peers):
-                dropped_rows = {before[end].row_id for end in (node_id, peer_id) if end in dropped}
-                if not dropped_rows:
-                    continue
-                if new_peers - old_peers:
-                    self.allow(Allowance.REPLACED_PEER)
-                elif dropped_rows <= self._reentered:
-                    self.allow(Allowance.REENTERED_SWITCH)
-                else:
-                    detail = f"{name} has lost row {before[peer_id].row_id}"
-                    self.fail("an object that was not deleted stays whole", detail, node.row_id)
+    def _note_rows(self, source: str, rows: Rows, nodes: Nodes) -> None:
+        own_rows = {row_id: row for row_id, row in rows.items() if row.source == source}
+        other_rows = {row_id: row for row_id, row in self._rows.items() if row.source != source}
+        self._rows = own_rows | other_rows
+        self._sources.update(dict.fromkeys(own_rows, source))
+        self._reentered.difference_update(own_rows)
+        self._note_reentered_switches(self._rows, nodes)
 
     def _note_reentered_switches(self, rows: Rows, nodes: Nodes) -> None:
         synced_rows = {node.row_id for node in nodes.values()}
@@ -176,13 +176,88 @@ class Checks:
             if is_dropped and switch.kind == DEVICE and switch.values["name"] in new_names:
                 self._reentered.add(node.row_id)
 
-    # At the end
+    # After each decision
 
-    def check_node_ids(self, first: Nodes, last: Nodes) -> None:
-        first_ids = {node.row_id: node_id for node_id, node in first.items()}
-        for node_id, node in last.items():
-            if first_ids.get(node.row_id, node_id) != node_id:
-                self.fail("a row keeps its node", "it has another node than at the start", node.row_id)
+    def check_approval(self, review: Review, before: Nodes, after: Nodes) -> None:
+        """Check that an approval has written only what its review showed."""
+        self._check_writes(before, after)
+        check = "an approval writes only what it showed"
+        deleted = before.keys() - after.keys()
+        for node_id in sorted(deleted - review.deletes.keys()):
+            self.fail(check, f"it has deleted this {before[node_id].kind}", before[node_id].row_id)
+
+        for node_id, node in after.items():
+            if node_id in before:
+                shown = review.updates.get(node_id, {})
+                cut_peers = {peer_id for peer_id in deleted if node_id in review.deletes.get(peer_id, ())}
+                changed = _list_changed_fields(before[node_id], node, cut_peers)
+            else:
+                shown = review.creates.get(_build_key(node, after), {})
+                changed = [name for name, value in node.fields.items() if value]
+            for name in changed:
+                if not _is_shown(shown, node, name, after):
+                    self.fail(check, f"it has written {name}, and showed {shown}", node.row_id)
+
+    def check_rejection(self, review: Review, before: Nodes, after: Nodes) -> None:
+        """Check that a rejection has written nothing. From now on, what it spared must stay."""
+        self.require_equal("a rejection writes nothing", list_node_facts(after), list_node_facts(before))
+        self._rejected.update(review.deletes)
+
+    def note_lifted_rejections(self) -> None:
+        self._rejected.clear()
+
+    # After each pass and each approval
+
+    def _check_writes(self, before: Nodes, after: Nodes) -> None:
+        dropped = self._find_dropped(before, after)
+        new_ids = {node.row_id: node_id for node_id, node in after.items()}
+        for node_id, node in before.items():
+            if node.row_id in self._rows and new_ids.get(node.row_id) != node_id:
+                self.fail("a row keeps its node", "its node was deleted, or has another row", node.row_id)
+            if node_id in after:
+                self._check_links(node_id, before, after, dropped)
+            elif node_id in self._rejected:
+                self.fail("a rejected delete is not made", f"this {node.kind} is gone", node.row_id)
+
+    def _check_links(self, node_id: str, before: Nodes, after: Nodes, dropped: set[str]) -> None:
+        node = before[node_id]
+        for name, old_peers in node.links.items():
+            new_peers = after[node_id].links[name]
+            lost, gained = old_peers - new_peers, new_peers - old_peers
+            has_fixed_places = name == ENDS or name not in LISTS  # A new tag or VLAN replaces no other.
+            is_move = has_fixed_places and len(gained) >= len(lost) and node_id not in dropped
+            for peer_id in sorted(lost):
+                dropped_rows = {before[end].row_id for end in (node_id, peer_id) if end in dropped}
+                if not dropped_rows or peer_id not in after:  # The delete of a peer has its own checks.
+                    continue
+                if is_move:
+                    self.allow(Allowance.REPLACED_PEER)
+                elif dropped_rows <= self._reentered:
+                    self.allow(Allowance.REENTERED_SWITCH)
+                elif (node_id, name, peer_id) in self._linked_by_hand:
+                    self.allow(Allowance.LINK_BY_HAND)
+                else:
+                    detail = f"{name} has lost row {before[peer_id].row_id}"
+                    self.fail("an object that was not deleted stays whole", detail, node.row_id)
+
+    def _find_dropped(self, before: Nodes, after: Nodes) -> set[str]:
+        dropped = set()
+        for node_id, node in before.items():
+            if after.get(node_id, node).row_id not in self._rows:  # A new row may have got the node in this step.
+                dropped.add(node_id)
+        return dropped
+
+    # After each manual edit
+
+    def note_manual_edit(self, before: Nodes, after: Nodes) -> None:
+        for node_id, node in after.items():
+            for name in _list_changed_fields(before[node_id], node):
+                self._set_by_hand[node_id, name] = node.fields[name]
+            for name, peers in node.links.items():
+                for peer_id in peers - before[node_id].links[name]:
+                    self._linked_by_hand.add((node_id, name, peer_id))
+
+    # At the end
 
     def check_runs(self, runs: Iterable[Run]) -> None:
         for run in runs:
@@ -199,14 +274,52 @@ class Checks:
             if state is None:
                 self.fail(check, "the ledger does not have it", node.row_id)
                 continue
-            for name, value in node.values.items():
-                if state["fields"].get(name) != value:
-                    self.fail(check, f"{name} is replayed as {state['fields'].get(name)!r}", node.row_id)
-            for name, peers in node.links.items():
-                references = list_references(state["fields"].get(name))
-                peer_ids = state["peer_ids"].get(name, [])
-                if set(peer_ids) != peers or not _names_peers(references, peer_ids, nodes):
-                    self.fail(check, f"{name} is replayed as {references} with the ids {peer_ids}", node.row_id)
+            for name, value in node.fields.items():
+                if _is_replayed(state, node, name, nodes):
+                    continue
+                if (node_id, name) in self._set_by_hand and self._set_by_hand[node_id, name] == value:
+                    self.allow(Allowance.VALUE_BY_HAND)
+                else:
+                    replayed = f"{state['fields'].get(name)!r} with the peers {state['peer_ids'].get(name)}"
+                    self.fail(check, f"{name} is replayed as {replayed}", node.row_id)
+
+
+def _list_changed_fields(before: Node, after: Node, cut_peers: Set[str] = frozenset()) -> list[str]:
+    """Return the names of the fields that differ, apart from the loss of ``cut_peers``."""
+    names = [name for name, value in before.values.items() if after.values[name] != value]
+    names += [name for name, peers in before.links.items() if after.links[name] != peers - cut_peers]
+    return names
+
+
+def _is_shown(shown: ShownFields, node: Node, name: str, nodes: Nodes) -> bool:
+    """Return whether a review has shown the value that a field now has."""
+    if name not in shown:
+        return False
+    if name in node.values:
+        return bool(shown[name] == node.values[name])
+    peers = set()
+    for peer_id in node.links[name]:
+        peers.add(peer_id if peer_id in shown[name] else _build_key(nodes[peer_id], nodes))
+    return bool(shown[name] == peers)
+
+
+def _build_key(node: Node, nodes: Nodes) -> Key:
+    values = []
+    for name in KINDS[node.kind].identifiers:
+        if name in node.links:
+            values.append(frozenset(_build_key(nodes[peer_id], nodes) for peer_id in node.links[name]))
+        else:
+            values.append(node.values[name])
+    return Key(node.kind, tuple(values))
+
+
+def _is_replayed(state: Mapping[str, Any], node: Node, name: str, nodes: Nodes) -> bool:
+    """Return whether a record of ``replay --state`` has the value that a field has."""
+    if name in node.values:
+        return bool(state["fields"].get(name) == node.values[name])
+    references = list_references(state["fields"].get(name))
+    peer_ids = state["peer_ids"].get(name, [])
+    return set(peer_ids) == node.links[name] and _names_peers(references, peer_ids, nodes)
 
 
 def _find_topmost_parent(node: Node, nodes: Nodes) -> Node:

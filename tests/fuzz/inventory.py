@@ -9,6 +9,7 @@ thousand ids. The first hundred are for the rows that it starts with.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from copy import deepcopy
@@ -23,8 +24,8 @@ FIRST_NEW_ID = 100
 SITE, RACK, TAG, GROUP, VLAN = "LocationSite", "LocationRack", "BuiltinTag", "IpamVLANGroup", "IpamVLAN"
 DEVICE, LAG, PORT, ADDRESS, CABLE = "DcimDevice", "InterfaceLag", "InterfacePhysical", "IpamIPAddress", "DcimCable"
 ENDS = "connected_endpoints"
-LISTS = ("tags", "tagged_vlan", ENDS)
-"""The links that can have several peers."""
+LISTS = {"tags": math.inf, "tagged_vlan": math.inf, ENDS: 2}
+"""The links that can have several peers, and how many."""
 PARENT_LINKS = ("device", "interface")
 """The links whose row is deleted with its peer."""
 
@@ -70,6 +71,14 @@ class Row:
     fields: Fields
 
 
+@dataclass
+class Deletion:
+    """The rows that one edit has deleted, and the links that other rows had to them: the row, the field, the peer."""
+
+    rows: dict[int, Row]
+    links: list[tuple[int, str, int]]
+
+
 class InvalidEditError(Exception):
     """The source would refuse the edit."""
 
@@ -82,6 +91,7 @@ class Inventory:
 
     def __init__(self, site: int) -> None:
         self.rows: dict[int, Row] = {}
+        self.deletions: dict[int, Deletion] = {}  # By the id of the row that the edit has named.
         self._used_names: dict[str, set[str]] = {}  # The sources that have had a switch with each name, oldest first.
         self._names_by_switch: dict[int, set[str]] = {}  # Its present and former names.
         self._add_east(site * IDS_PER_SITE)
@@ -112,11 +122,13 @@ class Inventory:
 
     def edit(self, name: str, new: int, *row_ids: int) -> Inventory:
         """Return the inventory after an edit, or this one if the source would refuse it."""
-        if all(row_id in self.rows for row_id in row_ids):
+        candidates = self.deletions if name == "restore" else self.rows
+        if all(row_id in candidates for row_id in row_ids):
             edited = deepcopy(self)
             with suppress(InvalidEditError):
                 getattr(edited, name)(new, *row_ids)
                 edited._remember_names()
+                edited._remember_deletion(row_ids[0], self.rows)
                 edited._validate()
                 return edited
         return self
@@ -134,6 +146,20 @@ class Inventory:
                     self.delete(new, other_id)
                 else:
                     other.fields[link].remove(row_id)
+
+    def restore(self, new: int, row_id: int) -> None:
+        """Bring back what was deleted with a row, with the same ids and links, as when a short export is repaired."""
+        deletion = self.deletions.pop(row_id)
+        self.rows.update(deletion.rows)
+        for holder, link, peer in deletion.links:
+            if holder in self.rows:
+                self[holder][link].append(peer)
+        for row in deletion.rows.values():
+            for link in KINDS[row.kind].links:
+                if any(peer not in self.rows for peer in row.fields[link]):
+                    raise InvalidEditError
+            if row.kind == DEVICE:
+                self._refuse_shared_name(row.fields["name"])
 
     def rename(self, new: int, row_id: int) -> None:
         name_field = "label" if self.rows[row_id].kind == CABLE else "name"
@@ -207,7 +233,7 @@ class Inventory:
         self._add(new, self.rows[device].source, PORT, name=f"e{new}", device=[device], mtu=1500)
 
     def set_mtu(self, new: int, port: int) -> None:
-        self[port]["mtu"] = 1000 + new // 10
+        self[port]["mtu"] = make_up_mtu(new)
 
     def toggle_tagged_vlan(self, new: int, port: int, vlan: int) -> None:
         self._toggle(port, "tagged_vlan", vlan)
@@ -301,6 +327,17 @@ class Inventory:
             self._used_names.setdefault(self[device]["name"], set()).add(self.rows[device].source)
             self._names_by_switch.setdefault(device, set()).add(self[device]["name"])
 
+    def _remember_deletion(self, row_id: int, former_rows: Mapping[int, Row]) -> None:
+        if row_id in self.rows:
+            return
+        deletion = self.deletions[row_id] = Deletion({}, [])
+        for former_id, row in former_rows.items():
+            if former_id not in self.rows:
+                deletion.rows[former_id] = row
+                continue
+            for link in KINDS[row.kind].links:
+                deletion.links += [(former_id, link, peer) for peer in row.fields[link] if peer not in self.rows]
+
     def _validate(self) -> None:
         keys, cabled_ports = [], []
         for row_id, row in self.export().items():
@@ -310,16 +347,21 @@ class Inventory:
             for link in kind.links:
                 if any(self.rows[peer].source != row.source for peer in row.fields[link]):
                     raise InvalidEditError
+                if len(row.fields[link]) > LISTS.get(link, 1):
+                    raise InvalidEditError
             if row.kind == DEVICE and not row.fields["location"]:
                 raise InvalidEditError
-            # A new row finds its node by name. If the other source's switch still had the name in Infrahub, both
-            # would describe one object. The simulated month covers shared objects.
-            is_new_switch = row.kind == DEVICE and row_id % IDS_PER_SITE >= FIRST_NEW_ID
-            if is_new_switch and len(self._used_names[row.fields["name"]]) > 1:
-                raise InvalidEditError
+            if row.kind == DEVICE and row_id % IDS_PER_SITE >= FIRST_NEW_ID:
+                self._refuse_shared_name(row.fields["name"])
         if len(set(keys)) < len(keys) or len(set(cabled_ports)) < len(cabled_ports):
             raise InvalidEditError
         if self._has_swap_between_sources():  # Each would wait for the other. That is a known limit.
+            raise InvalidEditError
+
+    def _refuse_shared_name(self, name: str) -> None:
+        # A new or returning row finds its node by name. If the other source's switch still had the name in Infrahub,
+        # both would describe one object. The simulated month covers shared objects.
+        if len(self._used_names[name]) > 1:
             raise InvalidEditError
 
     def _has_swap_between_sources(self) -> bool:
@@ -339,6 +381,10 @@ def export_rows(inventories: Iterable[Inventory]) -> dict[int, Row]:
     for inventory in inventories:
         rows.update(inventory.export())
     return rows
+
+
+def make_up_mtu(number: int) -> int:
+    return 1000 + number // 10
 
 
 def _make_up_address(network: int, number: int) -> str:

@@ -6,6 +6,10 @@ A step is a word and its arguments. Semicolons separate the steps::
 
 ``recable 100 81 13``
     An edit of ``Inventory``: an unused number, and then row ids. One that is no longer possible does nothing.
+``restore 200 81``
+    The edit that brings back a deleted row, and whatever was deleted with it.
+``hand_set_mtu 100 11``, ``hand_replug 100 81 11 13``
+    An edit of ``ManualEditor``: a person makes it in Infrahub, and not in the source.
 ``lose_response 100``, ``lose_request 100``
     The next write that names this row gets no answer. It is executed, or it is not.
 ``pass east``
@@ -32,6 +36,7 @@ from tests.fuzz.inventory import (
     ADDRESS,
     CABLE,
     DEVICE,
+    ENDS,
     FIRST_NEW_ID,
     IDS_PER_SITE,
     LAG,
@@ -49,6 +54,10 @@ _DAYS = 3
 _MAX_EDITS_A_DAY = 3
 _CHANCE_OF_LOSS = 0.04  # For each edit.
 _CHANCE_OF_FREEZE = 0.2  # For each day.
+_CHANCE_OF_RETURN = 0.3  # For each edit, once the site has deleted a row.
+_CHANCE_OF_MANUAL_EDIT = 0.3  # For each site and day.
+_CHANCE_OF_SAME_EDIT = 0.5  # For each edit that a person can also make in Infrahub.
+_CHANCE_OF_LATE_EDITS = 0.25  # For each day: the manual edits come between the passes and the decision.
 
 _EDITS: dict[tuple[str, ...], int] = {
     # The edit and the kinds of its rows: how often it is tried.
@@ -79,6 +88,17 @@ _EDITS: dict[tuple[str, ...], int] = {
     ("replug", CABLE, PORT): 6,
     ("recable", CABLE, PORT): 6,
 }
+
+_MANUAL_EDITS = [
+    ("set_serial", DEVICE),
+    ("set_mtu", PORT),
+    ("toggle_tag", DEVICE, TAG),
+    ("toggle_tagged_vlan", PORT, VLAN),
+    ("set_untagged_vlan", PORT, VLAN),
+    *[("replug", CABLE, PORT)] * 12,  # Most are refused, as above.
+]
+_POSSIBLE_BY_HAND = {"recable", *(action for action, *_ in _MANUAL_EDITS)}
+BY_HAND = "hand_"
 
 
 class Step(NamedTuple):
@@ -133,23 +153,35 @@ def invent_steps(seed: int) -> list[Step]:
     inventories = [Inventory(site) for site in range(SITES_PER_SEED)]
     steps = [EXEMPT_CABLES] if seed % 2 == 0 else []
     for day in range(_DAYS):
+        manual_edits = []
         for site in range(SITES_PER_SEED):
+            first_new = site * IDS_PER_SITE + FIRST_NEW_ID + 100 * day
+            if rng.random() < _CHANCE_OF_MANUAL_EDIT:
+                manual_edits.append(_invent_manual_edit(rng, inventories[site], first_new + 90))
             for number in range(rng.randint(1, _MAX_EDITS_A_DAY)):
-                new = site * IDS_PER_SITE + FIRST_NEW_ID + 100 * day + 10 * number
-                edit, inventories[site] = _invent_edit(rng, inventories[site], new)
+                new = first_new + 10 * number
+                before = inventories[site]
+                edit, inventories[site] = _invent_edit(rng, before, new)
                 steps.append(edit)
+                if edit.action in _POSSIBLE_BY_HAND and rng.random() < _CHANCE_OF_SAME_EDIT:
+                    manual_edits.append(_make_by_hand(edit, before))
                 if rng.random() < _CHANCE_OF_LOSS:
                     row_id = new if new in inventories[site].rows else edit.ids[1]
                     steps.append(Step(rng.choice(["lose_response", "lose_request"]), (row_id,)))
-        steps += _invent_evening(rng)
+        steps += _invent_evening(rng, manual_edits)
     return steps
 
 
 def _invent_edit(rng: random.Random, inventory: Inventory, new: int) -> tuple[Step, Inventory]:
     """Try edits until one changes a row. Return it, and the inventory after it."""
+    wants_return = bool(inventory.deletions) and rng.random() < _CHANCE_OF_RETURN
     while True:
-        [(action, *kinds)] = rng.choices(list(_EDITS), list(_EDITS.values()))
-        candidates = [inventory.select(kind) for kind in kinds]
+        if wants_return:
+            action, candidates = "restore", [list(inventory.deletions)]
+            wants_return = False
+        else:
+            [(action, *kinds)] = rng.choices(list(_EDITS), list(_EDITS.values()))
+            candidates = [inventory.select(kind) for kind in kinds]
         if all(candidates):
             ids = (new, *map(rng.choice, candidates))
             edited = inventory.edit(action, *ids)
@@ -157,8 +189,27 @@ def _invent_edit(rng: random.Random, inventory: Inventory, new: int) -> tuple[St
                 return Step(action, ids), edited
 
 
-def _invent_evening(rng: random.Random) -> list[Step]:
-    """Return a pass of each source, and perhaps a decision. A freeze may begin before any of them."""
+def _invent_manual_edit(rng: random.Random, inventory: Inventory, new: int) -> Step:
+    """Return an edit in Infrahub that the source would have accepted too."""
+    while True:
+        action, *kinds = rng.choice(_MANUAL_EDITS)
+        candidates = [inventory.select(kind) for kind in kinds]
+        if all(candidates):
+            ids = (new, *map(rng.choice, candidates))
+            if inventory.edit(action, *ids).rows != inventory.rows:
+                return _make_by_hand(Step(action, ids), inventory)
+
+
+def _make_by_hand(edit: Step, inventory: Inventory) -> Step:
+    """Return the manual edit that does in Infrahub what an edit would record in the source."""
+    if edit.action not in ("replug", "recable"):
+        return Step(BY_HAND + edit.action, edit.ids)
+    new, cable, port = edit.ids  # In Infrahub, people move the end even if the source gets a new cable.
+    return Step(BY_HAND + "replug", (new, cable, *inventory[cable][ENDS][:1], port))
+
+
+def _invent_evening(rng: random.Random, manual_edits: Sequence[Step]) -> list[Step]:
+    """Return the manual edits, a pass of each source, and perhaps a decision and a freeze."""
     steps = [Step("pass", source=source) for source in rng.sample(SOURCES, len(SOURCES))]
     decision = rng.choice(["approve", "reject", None])
     if decision is not None:
@@ -166,4 +217,7 @@ def _invent_evening(rng: random.Random) -> list[Step]:
     if rng.random() < _CHANCE_OF_FREEZE:
         steps.insert(rng.randrange(len(steps)), Step("freeze"))
         steps.append(Step("unfreeze"))
-    return steps
+    if decision is not None and rng.random() < _CHANCE_OF_LATE_EDITS:
+        position = steps.index(Step(decision))
+        return [*steps[:position], *manual_edits, *steps[position:]]
+    return [*manual_edits, *steps]

@@ -17,11 +17,14 @@ from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal
 from ledger.events.commit import Policy
 from ledger.lifecycle.approvals import Approval
+from ledger.review.document import build_review_document
 from scripts.servers.sandbox.faults import ActiveFault, FaultAnswer, FaultRule
 from tests.fuzz.checks import Allowance, Checks, Nodes, list_node_facts, list_row_facts
 from tests.fuzz.installation import APPROVER, Installation
 from tests.fuzz.inventory import CABLE, SOURCES, Inventory, export_rows
-from tests.fuzz.steps import Step
+from tests.fuzz.manual_edits import ManualEditor
+from tests.fuzz.reviews import Review, read_review
+from tests.fuzz.steps import BY_HAND, Step
 
 _BINDING_ID = 1
 _MAX_ROUNDS = 6
@@ -49,7 +52,6 @@ class Trial:
 
     async def run(self, steps: Sequence[Step]) -> None:
         """Take the steps, let the person approve everything, and check the end."""
-        first_nodes = self._installation.read_nodes()
         for step in steps:
             self._log(str(step))
             was_frozen, writes = self._is_frozen, self._count_writes()
@@ -61,7 +63,6 @@ class Trial:
         await self._unfreeze()
         await self._settle()
         self._installation.sandbox.faults.clear()
-        self._checks.check_node_ids(first_nodes, self._installation.read_nodes())
         await self._check_idle_passes()
         await self._check_ledger()
         await self._check_revert()
@@ -83,9 +84,29 @@ class Trial:
                 self._lose_answer(step.ids[0], is_written=step.action == "lose_response")
             case "exempt_cables" | "more_sites":
                 pass  # The installation was opened that way.
+            case edit if edit.startswith(BY_HAND):
+                self._edit_by_hand(step)
             case edit:
                 assert step.site is not None, f"The step '{step}' is unknown."
-                self._inventories[step.site] = self._inventories[step.site].edit(edit, *step.ids)
+                self._edit_source(step.site, edit, step.ids)
+
+    # Edits
+
+    def _edit_source(self, site: int, edit: str, ids: Sequence[int]) -> None:
+        before = self._inventories[site]
+        self._inventories[site] = before.edit(edit, *ids)
+        if edit == "restore" and self._inventories[site] is not before:
+            has_node = any(node.row_id == ids[1] for node in self._installation.read_nodes().values())
+            self._count("row returns to its node" if has_node else "row returns after its delete")
+
+    def _edit_by_hand(self, step: Step) -> None:
+        before = self._installation.read_nodes()
+        ManualEditor(self._installation.sandbox.store, before).edit(step.action.removeprefix(BY_HAND), *step.ids)
+        after = self._installation.read_nodes()
+        if after != before:
+            self._checks.note_manual_edit(before, after)
+            self._before_last_write = None  # A revert would leave this edit alone.
+            self._count(f"{step.action.removeprefix(BY_HAND)} by hand")
 
     # Passes and accidents
 
@@ -103,7 +124,7 @@ class Trial:
         self._count(f"pass {status.state}", f"of {source}", *(problem.message for problem in status.problems))
         if status.error:
             self._checks.fail("a pass completes", status.error)
-        self._checks.check_pass(rows, before, after)
+        self._checks.check_pass(source, rows, before, after)
         if status.state == "in_sync":
             self._checks.check_in_sync(source, rows, after)
         return status.state == "in_sync" and not status.waiting_runs
@@ -127,7 +148,7 @@ class Trial:
 
     async def _approve(self) -> None:
         for run_id in await self._list_requests("waiting"):
-            before = self._installation.read_nodes()
+            review, before = await self._read_review(run_id), self._installation.read_nodes()
             try:
                 await self._person.approve(run_id, reason="Yes.", token=self._installation.token)
             except ApplyLedgerError as error:
@@ -139,7 +160,7 @@ class Trial:
                 self._checks.fail("an approval is refused during a freeze", "it was accepted")
                 continue
             run = await self._app.wait(run_id)
-            self._note_writes(before)
+            self._checks.check_approval(review, before, self._note_writes(before))
             self._count(f"approved and {run.state}", run.message)
 
     async def _reject(self) -> None:
@@ -147,7 +168,9 @@ class Trial:
             if any(hold.cause == "reassigned_ids" for hold in approval.request.holds):
                 self._checks.allow(Allowance.DOUBTED_IDS)
                 continue
+            review, before = await self._read_review(run_id), self._installation.read_nodes()
             await self._person.reject(run_id, reason="No.", token=self._installation.token)
+            self._checks.check_rejection(review, before, self._installation.read_nodes())
             self._count("rejected")
 
     async def _lift_rejections(self) -> None:
@@ -155,6 +178,11 @@ class Trial:
             token = self._installation.token
             await self._person.approve(run_id, reason="Ask again.", confirm_lift=lambda _: True, token=token)
             self._count("lifted")
+        self._checks.note_lifted_rejections()
+
+    async def _read_review(self, run_id: str) -> Review:
+        shown = await self._person.review(run_id)
+        return read_review(build_review_document(shown.plan))
 
     async def _list_requests(self, state: str) -> dict[str, Approval]:
         """Return the requests of both sources that are ``waiting`` or ``rejected``, by run id."""

@@ -1,0 +1,47 @@
+"""The edits that people make in Infrahub, behind the back of the sources."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from scripts.servers.sandbox.model.errors import ResolverError
+from scripts.servers.sandbox.store.store import SandboxStore
+from tests.fuzz.checks import Nodes
+from tests.fuzz.inventory import ENDS, make_up_mtu
+
+
+class ManualEditor:
+    """Makes one edit in Infrahub. Each does to nodes what its namesake in ``Inventory`` does to rows."""
+
+    def __init__(self, store: SandboxStore, nodes: Nodes) -> None:
+        self._store = store
+        self._nodes = nodes
+
+    def edit(self, name: str, new: int, *row_ids: int) -> None:
+        """Edit the nodes of some rows. Do nothing if a row has no node, or if Infrahub refuses the edit."""
+        node_ids = {node.row_id: node_id for node_id, node in self._nodes.items()}
+        if all(row_id in node_ids for row_id in row_ids):
+            with suppress(ResolverError):
+                getattr(self, name)(new, *(node_ids[row_id] for row_id in row_ids))
+
+    def set_serial(self, new: int, device: str) -> None:
+        self._store.update(device, {"serial_number": f"S{new}"})
+
+    def set_mtu(self, new: int, port: str) -> None:
+        self._store.update(port, {"mtu": make_up_mtu(new)})
+
+    def toggle_tag(self, new: int, device: str, tag: str) -> None:
+        self._toggle(device, "tags", tag)
+
+    def toggle_tagged_vlan(self, new: int, port: str, vlan: str) -> None:
+        self._toggle(port, "tagged_vlan", vlan)
+
+    def set_untagged_vlan(self, new: int, port: str, vlan: str) -> None:
+        self._store.update(port, {"untagged_vlan": vlan})
+
+    def replug(self, new: int, cable: str, *ports: str) -> None:
+        """Give a cable other ends. A node's ends have no order, so the step also names the one that stays."""
+        self._store.update(cable, {ENDS: list(ports)})
+
+    def _toggle(self, node_id: str, link: str, peer_id: str) -> None:
+        self._store.update(node_id, {link: sorted(self._nodes[node_id].links[link] ^ {peer_id})})

@@ -1,0 +1,68 @@
+"""What the review of a request shows to the person who decides it, read from the output of ``show --output json``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from ledger.plan.records import list_references
+from tests.fuzz.inventory import KINDS
+
+
+class Key(NamedTuple):
+    """The kind of an object and the values of its identifiers, by which a review names it."""
+
+    kind: str
+    values: tuple[Any, ...]
+
+
+ShownFields = Mapping[str, Any]
+"""New values by field name. A link is the set of its peers, each given by its ``Key`` or its node id."""
+
+
+@dataclass(frozen=True)
+class Review:
+    """The changes that a request shows.
+
+    Attributes:
+        creates: The fields of each new object.
+        updates: The changed fields of each node, by node id.
+        deletes: The node ids of the peers of each deleted node, by node id. It includes the cascades.
+    """
+
+    creates: dict[Key, ShownFields] = field(default_factory=dict)
+    updates: dict[str, ShownFields] = field(default_factory=dict)
+    deletes: dict[str, set[str]] = field(default_factory=dict)
+
+
+def read_review(document: Mapping[str, Any]) -> Review:
+    review = Review()
+    for resource in document["resources"]:
+        if not resource["executed"]:
+            continue
+        kind, identity = resource["kind"], resource["identity"]
+        changes = {change["field"]: change["desired"] for change in resource["changes"] if "desired" in change}
+        if resource["action"] == "create":
+            review.creates[_read_key(kind, identity)] = _read_fields(kind, identity | changes)
+        elif resource["action"] == "update":
+            review.updates[resource["destination_id"]] = _read_fields(kind, changes)
+        for member in resource.get("cascade", ()):
+            review.deletes[member["id"]] = {peer_id for peers in member["links"].values() for peer_id in peers}
+    return review
+
+
+def _read_key(kind: str, identity: Mapping[str, Any]) -> Key:
+    fields = _read_fields(kind, identity)
+    return Key(kind, tuple(fields[name] for name in KINDS[kind].identifiers))
+
+
+def _read_fields(kind: str, values: Mapping[str, Any]) -> ShownFields:
+    fields = dict(values)
+    for name in KINDS[kind].links.keys() & values.keys():
+        peers = []
+        for reference in list_references(values[name]):
+            identity = reference["identity"]
+            peers.append(identity.get("id") or _read_key(reference["peer_kind"], identity))
+        fields[name] = frozenset(peers)
+    return fields
