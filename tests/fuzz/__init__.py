@@ -6,7 +6,8 @@ A *history* is what happens to one site in three days. This one deletes a switch
 
 The source ``east`` loses row 10 with its ports, and keeps its two cables with one end each, as NetBox does. The real
 planner and writer then sync a sandbox Infrahub. Nothing here predicts what they plan or hold. The checks only compare
-Infrahub with the rows, and with what it had before the step. Here, the switch must still have its cables.
+Infrahub with the rows, with what it had before the step, and with the review that the person saw. Here, the switch must
+still have its cables, and no later approval may delete it.
 
 After the last step, the person lifts and approves everything. Infrahub must then equal the rows, the ledger must
 equal Infrahub, and a revert must undo the last run.
@@ -15,8 +16,10 @@ A pass costs little more for 15 sites than for one. So each seed has 15 historie
 decisions. If a check fails, the site is run alone, and every step that the failure does not need is left out.
 
 * ``inventory`` has the rows of a site, and the edits that people make to them.
+* ``manual_edits`` has the edits that people make in Infrahub instead.
 * ``steps`` invents the histories of a seed.
 * ``trial`` runs them through the product.
+* ``reviews`` reads what a request shows.
 * ``checks`` has what must hold, and every exception to that.
 * ``campaign`` is ``make fuzz``. It shrinks and repeats failures.
 """

@@ -7,6 +7,7 @@ from unittest import mock
 
 import pytest
 
+from producers.planner.decisions import Decisions
 from tests.fuzz.campaign import Campaign, Result
 from tests.fuzz.checks import Allowance, Failure
 from tests.fuzz.steps import SITES_PER_SEED, Step, format_steps, invent_steps, parse_steps
@@ -30,6 +31,16 @@ async def test_random_histories_harm_no_object_and_end_equal_to_the_rows(
     assert result.failures == [], f"Shrink them with: make fuzz N={SITES_PER_SEED} SEED={seed}"
     assert result.situations["approved and applied"]
     assert result.situations["lost answer"]
+    assert result.situations["replug by hand"]
+    assert result.situations["row returns to its node"]
+
+
+@pytest.mark.slow
+async def test_history_fails_if_an_approval_also_deletes_a_rejected_switch(campaign: Campaign) -> None:
+    steps = parse_steps("delete 100 10; pass east; reject; delete 200 7; pass east; approve")
+    with mock.patch.object(Decisions, "list_rejected_items", return_value=[]):  # The planner forgets the rejection.
+        result = await campaign.run(steps)
+    assert [failure.check for failure in result.failures] == ["a rejected delete is not made"]
 
 
 @pytest.mark.slow

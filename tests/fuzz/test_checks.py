@@ -1,0 +1,99 @@
+"""The checks of the random histories notice the faults that they are for."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+import pytest
+
+from tests.fuzz.checks import Checks, Node, Nodes
+from tests.fuzz.inventory import DEVICE, EAST, KINDS, PORT, TAG, Inventory
+from tests.fuzz.reviews import Key, Review
+
+_FIRST = Inventory(0)
+
+
+def _build_nodes(inventory: Inventory) -> dict[str, Node]:
+    """Return what Infrahub has if it equals an inventory. Each node has the id of its row."""
+    nodes = {}
+    for row_id, row in inventory.export().items():
+        links = {name: frozenset(map(str, row.fields[name])) for name in KINDS[row.kind].links}
+        values = {name: value for name, value in row.fields.items() if name not in links}
+        nodes[str(row_id)] = Node(row.kind, row_id, values, links)
+    return nodes
+
+
+def _relink(nodes: Nodes, row_id: int, link: str, peers: Iterable[int]) -> Nodes:
+    node = nodes[str(row_id)]
+    return {**nodes, str(row_id): replace(node, links={**node.links, link: frozenset(map(str, peers))})}
+
+
+def _start_checks(inventory: Inventory) -> Checks:
+    """Return the checks after a pass that has read an inventory and written nothing."""
+    checks = Checks(_FIRST.export(), exempts_cables=False)
+    checks.check_pass(EAST, inventory.export(), _build_nodes(_FIRST), _build_nodes(_FIRST))
+    return checks
+
+
+@pytest.mark.parametrize(
+    ("edit", "shown", "misleading"),
+    [
+        (("delete", 100, 15), Review(deletes={"15": {"10"}}), Review()),
+        (("delete", 100, 15), Review(deletes={"15": {"10"}}), Review(deletes={"15": set()})),
+        (
+            ("set_serial", 100, 10),
+            Review(updates={"10": {"serial_number": "S100"}}),
+            Review(updates={"10": {"serial_number": "S200"}}),
+        ),
+        (
+            ("toggle_tag", 100, 10, 7),
+            Review(updates={"10": {"tags": {Key(TAG, ("t6",)), Key(TAG, ("t7",))}}}),
+            Review(updates={"10": {"tags": {Key(TAG, ("t7",))}}}),
+        ),
+        (
+            ("add_port", 100, 10),
+            Review(
+                creates={
+                    Key(PORT, (frozenset([Key(DEVICE, ("sw10",))]), "e100")): {
+                        "device": {"10"},
+                        "name": "e100",
+                        "description": "100",
+                        "mtu": 1500,
+                    }
+                }
+            ),
+            Review(),
+        ),
+    ],
+    ids=["delete", "link to a deleted object", "value", "link", "create"],
+)
+def test_approval_may_write_only_what_its_review_showed(
+    edit: tuple[str, int, int], shown: Review, misleading: Review
+) -> None:
+    inventory = _FIRST.edit(*edit)
+    checks = _start_checks(inventory)
+    checks.check_approval(shown, _build_nodes(_FIRST), _build_nodes(inventory))
+    assert checks.failures == {}
+    checks.check_approval(misleading, _build_nodes(_FIRST), _build_nodes(inventory))
+    assert checks.failures[0].check == "an approval writes only what it showed"
+
+
+@pytest.mark.parametrize(
+    ("dropped", "holder", "link", "peers", "is_move"),
+    [
+        (92, 12, "untagged_vlan", [91], True),
+        (10, 81, "connected_endpoints", [33, 22], True),
+        (10, 81, "connected_endpoints", [33], False),
+        (6, 10, "tags", [7], False),
+    ],
+    ids=["single peer", "end of a cable", "both ends for one", "list"],
+)
+def test_dropped_peer_may_be_unlinked_only_if_another_takes_its_place(
+    dropped: int, holder: int, link: str, peers: list[int], *, is_move: bool
+) -> None:
+    inventory, before = _FIRST.edit("delete", 100, dropped), _build_nodes(_FIRST)
+    checks = _start_checks(inventory)
+    checks.check_pass(EAST, inventory.export(), before, _relink(before, holder, link, peers))
+    failed = [failure.check for failure in checks.failures.values()]
+    assert failed == ([] if is_move else ["an object that was not deleted stays whole"])
