@@ -37,7 +37,10 @@ class Allowance(Enum):
         "The person does not reject a request that doubts the row ids. They are right, and a rejection would say"
         " otherwise."
     )
-    LINK_BY_HAND = "A link to a dropped object goes before the delete is approved. It was a manual edit."
+    TAKEN_PORT = (
+        "The person leaves a request for the next pass. It plugs a cable into a port that somebody has just taken by"
+        " hand, and only the write would notice that, which is a known limit."
+    )
     VALUE_BY_HAND = "The replay lacks a value that the ledger has never had to write. A person entered it in Infrahub."
 
 
@@ -106,9 +109,8 @@ class Checks:
         self._rows = first_rows  # As the last pass of each source has read them.
         self._sources = {row_id: row.source for row_id, row in first_rows.items()}  # Also of rows that are gone.
         self._reentered: set[int] = set()  # The ids of dropped rows whose switch has been entered again.
-        self._rejected: set[str] = set()  # The ids of the nodes whose deletes are rejected.
+        self._rejected: dict[str, set[str]] = {}  # For each rejected delete, the nodes whose return would end that.
         self._set_by_hand: dict[tuple[str, str], Any] = {}  # The last manual edit, by node id and field.
-        self._linked_by_hand: set[tuple[str, str, str]] = set()  # The node id, the field and the peer's id.
 
     def fail(self, check: str, detail: object, row_id: int | None = None) -> None:
         site = None if row_id is None else row_id // IDS_PER_SITE
@@ -130,7 +132,8 @@ class Checks:
         """Check that a pass has deleted nothing, and has left whole what the sources have dropped."""
         self._note_rows(source, rows, before)
         dropped = self._find_dropped(before, after)
-        self._rejected &= dropped  # A rejection ends when the row returns.
+        with_row = before.keys() - dropped
+        self._rejected = {node_id: ending for node_id, ending in self._rejected.items() if not ending & with_row}
         for node_id in sorted(before.keys() - after.keys()):
             self._check_delete_by_pass(node_id, before, dropped)
         self._check_writes(before, after)
@@ -199,9 +202,15 @@ class Checks:
                     self.fail(check, f"it has written {name}, and showed {shown}", node.row_id)
 
     def check_rejection(self, review: Review, before: Nodes, after: Nodes) -> None:
-        """Check that a rejection has written nothing. From now on, what it spared must stay."""
+        """Check that a rejection has written nothing.
+
+        From now on, each object that it spared must stay until its row returns. A port or an exempt cable waits only
+        because of its switch, so the return of that switch ends its rejection too.
+        """
         self.require_equal("a rejection writes nothing", list_node_facts(after), list_node_facts(before))
-        self._rejected.update(review.deletes)
+        links = [*PARENT_LINKS, ENDS] if self._exempts_cables else PARENT_LINKS
+        for node_id in review.deletes.keys() & before.keys():
+            self._rejected[node_id] = _follow_links(node_id, links, before) & review.deletes.keys()
 
     def note_lifted_rejections(self) -> None:
         self._rejected.clear()
@@ -234,8 +243,6 @@ class Checks:
                     self.allow(Allowance.REPLACED_PEER)
                 elif dropped_rows <= self._reentered:
                     self.allow(Allowance.REENTERED_SWITCH)
-                elif (node_id, name, peer_id) in self._linked_by_hand:
-                    self.allow(Allowance.LINK_BY_HAND)
                 else:
                     detail = f"{name} has lost row {before[peer_id].row_id}"
                     self.fail("an object that was not deleted stays whole", detail, node.row_id)
@@ -253,9 +260,18 @@ class Checks:
         for node_id, node in after.items():
             for name in _list_changed_fields(before[node_id], node):
                 self._set_by_hand[node_id, name] = node.fields[name]
-            for name, peers in node.links.items():
-                for peer_id in peers - before[node_id].links[name]:
-                    self._linked_by_hand.add((node_id, name, peer_id))
+
+    def needs_taken_port(self, review: Review, nodes: Nodes) -> bool:
+        """Return whether a request needs a port of a cable that was moved by hand, and leaves that cable alone."""
+        needed = set()
+        for fields in [*review.creates.values(), *review.updates.values()]:
+            needed.update(fields.get(ENDS, ()))
+        for (cable, name), ports in self._set_by_hand.items():
+            is_moved = name == ENDS and cable in nodes and nodes[cable].links[ENDS] == ports
+            is_in_request = cable in review.deletes or ENDS in review.updates.get(cable, {})
+            if is_moved and not is_in_request and any(_build_key(nodes[port], nodes) in needed for port in ports):
+                return True
+        return False
 
     # At the end
 
@@ -320,6 +336,15 @@ def _is_replayed(state: Mapping[str, Any], node: Node, name: str, nodes: Nodes) 
     references = list_references(state["fields"].get(name))
     peer_ids = state["peer_ids"].get(name, [])
     return set(peer_ids) == node.links[name] and _names_peers(references, peer_ids, nodes)
+
+
+def _follow_links(node_id: str, links: Sequence[str], nodes: Nodes) -> set[str]:
+    """Return a node and all that it reaches through some links."""
+    reached = {node_id}
+    for link in links:
+        for peer_id in nodes[node_id].links.get(link, ()):
+            reached |= _follow_links(peer_id, links, nodes)
+    return reached
 
 
 def _find_topmost_parent(node: Node, nodes: Nodes) -> Node:

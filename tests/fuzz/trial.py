@@ -149,6 +149,9 @@ class Trial:
     async def _approve(self) -> None:
         for run_id in await self._list_requests("waiting"):
             review, before = await self._read_review(run_id), self._installation.read_nodes()
+            if self._checks.needs_taken_port(review, before):
+                self._checks.allow(Allowance.TAKEN_PORT)
+                continue
             try:
                 await self._person.approve(run_id, reason="Yes.", token=self._installation.token)
             except ApplyLedgerError as error:
