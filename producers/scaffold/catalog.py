@@ -13,6 +13,7 @@ import yaml
 from pydantic import BaseModel, ConfigDict
 
 from producers.config.secret_names import is_secret
+from producers.sources.object_types import normalize_endpoint
 
 MAX_NAME_LENGTH = 64
 """The length of the longest field name that Infrahub accepts."""
@@ -201,6 +202,7 @@ class Catalog(_Data):
         columns: The definitions of columns that mean the same in any table.
         counted_columns: Ignored columns that the report counts, because a table reads them in another shape.
         withheld: The ignored endpoints and columns that hold people's own data, so that the report names them.
+        on_request: Patterns for the endpoints that get no entry unless the user asks for one.
     """
 
     title: str = "the source"
@@ -212,6 +214,7 @@ class Catalog(_Data):
     ignored_columns: tuple[str, ...] = ("id",)
     counted_columns: tuple[str, ...] = ()
     withheld: tuple[str, ...] = ()
+    on_request: tuple[str, ...] = ()
     tables: tuple[Table, ...] = ()
 
     @property
@@ -223,6 +226,10 @@ class Catalog(_Data):
         """Return whether an endpoint's rows count as objects, unlike users or logs."""
         is_known = any(table.endpoint == endpoint and table.where is None for table in self.tables)
         return is_known or not (_matches_any(endpoint, self.ignored_endpoints) or is_secret(endpoint))
+
+    def is_on_request(self, endpoint: str) -> bool:
+        """Return whether an endpoint is only mapped if the user asks for it, as contacts and plug-ins' tables are."""
+        return _matches_any(normalize_endpoint(endpoint), self.on_request)
 
     def is_secret_endpoint(self, endpoint: str) -> bool:
         """Return whether only its name keeps an endpoint out of the inventory."""

@@ -13,6 +13,8 @@ ignored_columns: [id, url, display, object_type, natural_slug, notes_url, create
 counted_columns: [termination_a, termination_b]
 withheld: [extras.config-contexts, extras.image-attachments, extras.notes, extras.relationship-associations,
            local_config_context_data]
+# An app can hold anything, such as configuration backups with their keys. Contacts are personal data.
+on_request: [plugins.*, extras.contact*, extras.team*]
 owners: [device, virtual_machine, device_type, power_panel, circuit, provider, location, manufacturer]
 
 # The definition of a column that a table lists without one, or does not list.

@@ -16,6 +16,8 @@ ignored_columns: [id, url, display, display_url, slug, created, last_updated, _*
 counted_columns: [rear_ports]
 withheld: [extras.config-contexts, extras.config-templates, extras.image-attachments, extras.journal-entries,
            local_context_data]
+# A plug-in can hold anything, such as configuration backups with their keys. Contacts are personal data.
+on_request: [plugins.*, tenancy.contact*]
 owners: [device, virtual_machine, device_type, power_panel, circuit, virtual_circuit, provider, site, manufacturer]
 
 # The definition of a column that a table lists without one, or does not list.
