@@ -48,7 +48,7 @@ from producers.scaffold.catalog import KNOWN_SOURCES, Column
 from producers.scaffold.draft import DraftEntry
 from producers.scaffold.pairing import Pair
 from producers.scaffold.pipeline import Choices, Scaffold
-from producers.scaffold.report import format_counts
+from producers.scaffold.report import describe_offer, format_counts
 
 _DIFF_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 _NOT_CHECKED = "Infrahub did not check the extension, because it has no schema check for this account, or was busy."
@@ -103,7 +103,11 @@ def init(
     ] = False,
     add: Annotated[
         list[str] | None,
-        typer.Option("--add", metavar="COLUMN[=FIELD]", help="Map this column of a file, with a new field if needed."),
+        typer.Option(
+            "--add",
+            metavar="COLUMN[=FIELD]|TABLE",
+            help="Map this column of a file, with a new field if needed, or a table that init offers on request.",
+        ),
     ] = None,
     update: Annotated[
         bool, typer.Option("--update", help="Add what is new to the existing files, keep your edits, and show a diff.")
@@ -151,7 +155,7 @@ def init(
     else:
         _print_pairs(result.scaffold)
     _print_made_up(result.scaffold.made_up)
-    _print_report(result.scaffold)
+    _print_report(result, options)
     _print_owned(result.owned)
     _print_next_steps(result, options)
     return ExitCode.DONE
@@ -225,6 +229,7 @@ def _update(context: typer.Context, options: InitOptions) -> None:
         print_warning(warning)
     if not result.is_checked and result.sandbox is None:
         print_warning(_NOT_CHECKED)
+    _print_offer(result.offered, _build_update_command(config_file, result.binding, options))
     print_line("Updated. Review the changes above." if result.diff else "Nothing is new.", "bold")
     if result.diff or result.extension_file is not None:
         _print_load_and_sync(result, config_file, options, has_invalid_rows=result.has_invalid_rows)
@@ -311,7 +316,8 @@ def _format_pair(pair: Pair) -> str:
     return f"{pair.table.name}={pair.kind.kind}"
 
 
-def _print_report(scaffold: Scaffold) -> None:
+def _print_report(result: InitResult, options: InitOptions) -> None:
+    scaffold = result.scaffold
     report = scaffold.report
     for row_set, count in report.matches.items():
         matched, *others = count.describe()
@@ -322,6 +328,7 @@ def _print_report(scaffold: Scaffold) -> None:
         print_line(report.summary, "bold")
     for sentence in report.list_omissions():
         print_line(f"  {sentence}")
+    _print_offer(report.offered, _build_update_command(result.config_file, result.binding, options), indent="  ")
     for problem in report.problems:
         print_problem(problem, console=get_stdout_console())
     for heading, lines in report.list_lost_values().items():
@@ -336,6 +343,18 @@ def _print_report(scaffold: Scaffold) -> None:
             f"Infrahub has objects that match no row: {kinds}. If the source has them under another name, "
             "rename them on one side first. Otherwise the sync creates them again."
         )
+
+
+def _print_offer(offered: Mapping[str, int], update_command: Sequence[str], indent: str = "") -> None:
+    if offered:
+        example = min(offered, key=len)
+        print_line(escape_text(f"{indent}{describe_offer(offered)} To add one:"))
+        print_line(escape_text(f"{indent}  {shlex.join([*update_command, '--add', example])}"), no_wrap=True)
+
+
+def _build_update_command(config_file: Path, binding: DestinationBinding, options: InitOptions) -> list[str]:
+    command = ["apply-ledger", "init", "--update", "--config-file", str(config_file)]
+    return command + _list_branch_options(binding, options)
 
 
 def _print_columns(scaffold: Scaffold) -> None:
@@ -387,8 +406,7 @@ def _print_adding(result: InitResult, options: InitOptions) -> None:
         column.name for entry, column in unmapped if column.name not in entry.doubts and not entry.is_empty(column)
     ]
     example = next((name for name in spare if "=" not in name and options.can_extend), None)
-    command = ["apply-ledger", "init", "--update", "--config-file", str(result.config_file)]
-    command += _list_branch_options(result.binding, options)
+    command = _build_update_command(result.config_file, result.binding, options)
     if example is None:
         print_line(f"To map another column, run `{shlex.join(command)}` with --add COLUMN=FIELD.")
     else:
@@ -419,6 +437,8 @@ def _print_made_up(values: Mapping[str, object]) -> None:
 
 def _print_next_steps(result: InitResult, options: InitOptions) -> None:
     _print_adding(result, options)
+    if not result.scaffold.files:
+        print_line("Free text, such as comments, is synced too, and the ledger keeps every synced value for good.")
     if result.extension_file is None:
         print_line(f"Created {result.config_file}. Review it.", "bold")
     else:

@@ -43,6 +43,7 @@ class InitLock(BaseModel):
 
     Attributes:
         can_extend, pairs, creates, added: The options of ``init``.
+        maps_empty_columns: Whether the first ``init`` gave fields to a server's empty columns. Updates then do so too.
         file: The only file of the source's directory that ``init`` reads, if it was given one.
         has_own_extension: Whether the extension is named after the configuration, as another sync shares the folder.
         kinds: The kind that each table got, by endpoint and table.
@@ -57,6 +58,7 @@ class InitLock(BaseModel):
     pairs: dict[str, str] = {}
     creates: bool = False
     added: dict[str, str] = {}
+    maps_empty_columns: bool = False
     file: str = ""
     has_own_extension: bool = False
     kinds: dict[str, dict[str, str]] = {}
@@ -69,7 +71,8 @@ class InitLock(BaseModel):
         """Return the text of the file."""
         comment = f"{SIGNATURE} Keep it with the configuration, and do not edit it.\n"
         comment += "# `apply-ledger init --update` compares the files with it to find your edits.\n"
-        content = self.model_dump(exclude={name for name in ("added", "file") if not getattr(self, name)})
+        unset = {name for name in ("added", "maps_empty_columns", "file") if not getattr(self, name)}
+        content = self.model_dump(exclude=unset)
         return comment + yaml.dump(content, Dumper=_BlockDumper, sort_keys=False, allow_unicode=True)
 
 

@@ -86,6 +86,7 @@ class Column(_Data):
         peer_type: The path of the type of a link's peer: in the row or, for a list, in each peer.
         placeholder: The name of a placeholder, for rows that lack this link.
         as_text: Its value in an attribute of free text, if other sources spell it differently.
+        needs_exact_field: Whether a link gets a field of its own from the start, unless one holds every possible peer.
         required: Whether rows without this link are rather left out than given a placeholder or keyed by their id.
         quantity: What it measures, as a key of ``Vocabulary.units``.
         unit, unit_column: Its unit, or the path of the unit in the row.
@@ -114,6 +115,7 @@ class Column(_Data):
     peer_type: str = ""
     placeholder: Templates = Templates()
     as_text: Templates = Templates()
+    needs_exact_field: bool = False
     required: bool = False
     quantity: str = ""
     unit: str = ""
@@ -203,6 +205,7 @@ class Catalog(_Data):
         counted_columns: Ignored columns that the report counts, because a table reads them in another shape.
         withheld: The ignored endpoints and columns that hold people's own data, so that the report names them.
         on_request: Patterns for the endpoints that get no entry unless the user asks for one.
+        specialist_columns: Patterns, as ``endpoint:column``, for those that get no new field while they are empty.
     """
 
     title: str = "the source"
@@ -215,6 +218,7 @@ class Catalog(_Data):
     counted_columns: tuple[str, ...] = ()
     withheld: tuple[str, ...] = ()
     on_request: tuple[str, ...] = ()
+    specialist_columns: tuple[str, ...] = ()
     tables: tuple[Table, ...] = ()
 
     @property
@@ -234,6 +238,10 @@ class Catalog(_Data):
     def is_secret_endpoint(self, endpoint: str) -> bool:
         """Return whether only its name keeps an endpoint out of the inventory."""
         return not self.is_inventory(endpoint) and not _matches_any(endpoint, self.ignored_endpoints)
+
+    def is_specialist(self, endpoint: str, column: str) -> bool:
+        """Return whether so few teams use a column that it only gets a new field once it has a value."""
+        return _matches_any(f"{endpoint}:{column}", self.specialist_columns)
 
     def is_counted(self, endpoint: str, column: str) -> bool:
         """Return whether a column holds values of its own, which the report must account for."""

@@ -49,9 +49,9 @@ class Expression:
     @classmethod
     def from_column(cls, column: Column) -> Expression:
         """Return the value of a column."""
-        if column.custom_type:
+        if column.custom_type and column.value.removesuffix(".value") == f"custom_fields.{column.name}":
             return cls(column.value, is_path=True)
-        if column.value not in ("", f"{column.name}.value"):  # The catalog computes it.
+        if column.value not in ("", f"{column.name}.value"):  # It is computed.
             return cls.parse(column.value)
         needs_lookup = column.sparse or not is_variable(column.name)
         return cls(column.value or column.name, is_path=True, needs_lookup=needs_lookup)

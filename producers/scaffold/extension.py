@@ -6,7 +6,8 @@ A NetBox has rear ports, for example, and a schema has devices and cables but no
    inherits ``DcimEndpoint``, because the schema's cables end on that generic and the source's end on rear ports.
 2. The pipeline drafts the entries. No field holds the ports' ``positions``, or the devices' ``airflow``.
 3. If the schema has a link only at the end where the source does not, :func:`propose_ends` declares the other one.
-4. :func:`propose_fields` adds a field for each column that still loses data, to new and existing kinds alike.
+4. :func:`propose_fields` adds a field for each column that still loses data, to new and existing kinds alike. An
+   ordinary column that is empty today, such as ``asset_tag``, gets one too, so that its first value needs no person.
 5. The pipeline drafts again, and :func:`complete_extension` adds the choices that the entries turn out to need.
 
 Once the extension is loaded, every table has a kind and the first draft holds every column, so nothing is proposed.
@@ -20,9 +21,19 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from ledger.core.schema import OPPOSITE_DIRECTIONS, Kind, Relationship
+from producers.config.secret_names import may_be_secret
 from producers.planner.extract.mapping import NAMESPACE_FIELD, NAMESPACE_KIND
 from producers.scaffold import naming
-from producers.scaffold.catalog import MAX_NAME_LENGTH, Column, ColumnType, Table, find_synonyms, load_vocabulary, stem
+from producers.scaffold.catalog import (
+    MAX_NAME_LENGTH,
+    Catalog,
+    Column,
+    ColumnType,
+    Table,
+    find_synonyms,
+    load_vocabulary,
+    stem,
+)
 from producers.scaffold.draft import DraftEntry, Expression, Field, list_peer_urls
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.links import is_far_end
@@ -482,19 +493,32 @@ def _define_end(kind: str, definition: Definition, far_end: Relationship) -> Add
 # New fields
 
 
-def propose_fields(proposed: Extension, entries: Sequence[DraftEntry], schema: Schema, *, is_update: bool) -> Extension:
+def propose_fields(
+    inventory: Inventory,
+    proposed: Extension,
+    entries: Sequence[DraftEntry],
+    schema: Schema,
+    *,
+    is_update: bool,
+    maps_empty_columns: bool,
+) -> Extension:
     """Return a proposal with a field for each column that some entries do not hold in full.
 
     ``schema`` already has the proposal. The result also restates the relationships that must become optional. An update
-    may see only some of the source's rows, so it needs a row without a peer for that.
+    may see only some of the source's rows, so it needs a row without a peer for that. With ``maps_empty_columns``, the
+    ordinary columns whose values would get lost in future get a field too.
     """
     proposal = _FieldProposal(proposed, entries, schema)
+    homeless: list[tuple[DraftEntry, Column]] = []
     relaxed: dict[tuple[str, str], Addition] = {}
     for entry in entries:
         if is_built_in(entry.kind):
             continue
-        for column in proposal.list_homeless_columns(entry):
-            proposal.add_home(entry, column)
+        columns = proposal.list_homeless_columns(entry)
+        if maps_empty_columns and inventory.read(entry.table.endpoint):
+            expected = proposal.list_expected_columns(entry, inventory.catalog)
+            columns += [column for column in expected if column not in columns]
+        homeless += [(entry, column) for column in _drop_lone_units(entry.table, columns)]
         for field in entry.fields.values():
             if field.is_relaxed and (not is_update or _has_row_without_peer(entry, field)):
                 definer = schema.find_definer(entry.kind, field.name)
@@ -503,18 +527,24 @@ def propose_fields(proposed: Extension, entries: Sequence[DraftEntry], schema: S
                     "Becomes optional, because the source can leave it empty. Load this file whenever you load yours."
                 )
                 relaxed[definer, field.name] = Addition(definer, definition, comment)
+    # Where tables share a kind, the columns with values come first, so that those decide a field's name and type.
+    for entry, column in sorted(homeless, key=lambda item: item[0].is_empty(item[1])):
+        proposal.add_home(entry, column)
     additions = [*proposed.additions, *proposal.list_homes(), *relaxed.values()]
     return Extension(list(proposal.nodes.values()), additions, proposal.generics)
+
+
+def _drop_lone_units(table: Table, columns: Sequence[Column]) -> list[Column]:
+    """Keep a unit only beside its value. If that was converted, the source's unit would mislead."""
+    units = {column.unit_column.partition(".")[0] for column in table.columns}
+    needed_units = {column.unit_column.partition(".")[0] for column in columns}
+    return [column for column in columns if column.name not in units - needed_units]
 
 
 def _has_row_without_peer(entry: DraftEntry, field: Field) -> bool:
     links = [Expression.from_column(column) for column in (field.column, *field.fallbacks) if column is not None]
     rows = zip(*(link.evaluate(entry.rows) for link in links), strict=True)
     return any(not any(map(list_peer_urls, cells)) for cells in rows)
-
-
-def _list_holders(entry: DraftEntry, column: Column) -> list[Field]:
-    return [field for field in entry.fields.values() if field.reads(column) and not field.is_lossy]
 
 
 def _list_lost_peers(entry: DraftEntry, link: Column, holders: Iterable[Field]) -> set[str]:
@@ -565,21 +595,50 @@ class _FieldProposal:
             if self.peers.get_kinds(column.peers):
                 if self._find_lost_kinds(entry, column):
                     columns.append(column)
-            elif not _list_holders(entry, column) and _fits_attribute(column):
+            elif not self._list_holders(entry, column) and _fits_attribute(column):
                 columns.append(column)
+        return columns
 
-        # A unit belongs beside its value. If that was converted, the source's unit would mislead.
-        units = {column.unit_column.partition(".")[0] for column in entry.table.columns}
-        needed_units = {column.unit_column.partition(".")[0] for column in columns}
-        return [column for column in columns if column.name not in units - needed_units]
+    def list_expected_columns(self, entry: DraftEntry, catalog: Catalog) -> list[Column]:
+        """Return the ordinary columns of which the entry's fields would lose the values that come later."""
+        columns = []
+        for column in entry.table.columns:
+            if column.derived or not self._has_known_type(column):
+                continue
+            is_specialist = not column.custom_type and catalog.is_specialist(entry.table.endpoint, column.name)
+            if is_specialist or may_be_secret(column.name):
+                continue
+            holders = self._list_holders(entry, column)
+            if column.needs_exact_field:
+                is_held = any(field.value == Expression.from_column(column) for field in holders)
+            else:
+                is_held = bool(holders) or not entry.is_empty(column)
+            if not is_held:
+                columns.append(column)
+        return columns
+
+    def _has_known_type(self, column: Column) -> bool:
+        """Return whether the right field for a column is clear without a value. JSON might also hold a secret."""
+        if not column.peers:
+            return column.type != "json"
+        if column.is_polymorphic or len(column.peers) > 1:
+            return False
+        # Of Nautobot's roles, only those of devices have a kind.
+        tables = [entry.table for entry in self._entries if entry.table.endpoint in column.peers]
+        return bool(tables) and not any(table.where and table.where.contains for table in tables)
+
+    def _list_holders(self, entry: DraftEntry, column: Column) -> list[Field]:
+        """Return the fields that hold a column's values unharmed. The namespace of a VRF is not that VRF."""
+        holders = [field for field in entry.fields.values() if field.reads(column) and not field.is_lossy]
+        kinds = self.peers.get_kinds(column.peers)
+        if kinds and NAMESPACE_KIND not in kinds:
+            return [field for field in holders if field.reference != NAMESPACE_KIND]
+        return holders
 
     def _find_lost_kinds(self, entry: DraftEntry, link: Column) -> dict[str, set[str]]:
-        """Return the kinds of the peers that a link loses, by endpoint. The namespace of a VRF is not that VRF."""
-        holders = _list_holders(entry, link)
-        if NAMESPACE_KIND not in self.peers.get_kinds(link.peers):
-            holders = [field for field in holders if field.reference != NAMESPACE_KIND]
+        """Return the kinds of the peers that a link loses, by endpoint."""
         kinds: dict[str, set[str]] = defaultdict(set)
-        for url in _list_lost_peers(entry, link, holders):
+        for url in _list_lost_peers(entry, link, self._list_holders(entry, link)):
             if peers := self._entries_by_url.get(url):
                 kinds[peers.table.endpoint].add(peers.kind.kind)
             elif len(link.peers) == 1:  # The link may only have the peer's id.
@@ -621,7 +680,8 @@ class _FieldProposal:
         lost = self._find_lost_kinds(entry, link)
         mapped = tuple(endpoint for endpoint in link.peers if self.peers.get_kinds([endpoint]))
         others = set(mapped).difference(lost)
-        is_partly_held = any(field.column == link and field.peers & others for field in entry.fields.values())
+        holds_others = any(field.column == link and field.peers & others for field in entry.fields.values())
+        is_partly_held = bool(lost) and holds_others  # A link that loses nothing yet needs room for any peer.
         if not is_partly_held and (peer := self._find_common_peer(entry, link.model_copy(update={"peers": mapped}))):
             return [(link.homes, peer)]
         peers = []

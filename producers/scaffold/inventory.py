@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from functools import cached_property
+from functools import cache, cached_property
 
 from ledger.core.errors import ConfigurationError
 from producers.errors import SourceUnreadableError
@@ -21,7 +21,8 @@ from producers.sources.object_types import normalize_endpoint, parse_url_type
 class Inventory:
     """A source whose endpoints are counted at once, and read when they are first needed. Both block.
 
-    ``on_row`` is called for each row that is read.
+    ``on_row`` is called for each row that is read. An endpoint that the catalog maps only on request is neither counted
+    nor read, unless it is among the ``requested`` ones, in any spelling.
 
     Attributes:
         counts: The number of objects in each endpoint that the source lists, or 0 if the source cannot tell.
@@ -33,7 +34,9 @@ class Inventory:
         ConfigurationError: The source is not the product that the catalog describes.
     """
 
-    def __init__(self, source: Source, catalog: Catalog, on_row: Callable[[], None] = lambda: None) -> None:
+    def __init__(
+        self, source: Source, catalog: Catalog, on_row: Callable[[], None] = lambda: None, requested: Iterable[str] = ()
+    ) -> None:
         self.catalog = catalog
         self.counts: dict[str, int] = {}
         self.unreadable: dict[str, SourceUnreadableError] = {}
@@ -41,6 +44,7 @@ class Inventory:
         self.has_files = not catalog.tables
         self._source = source
         self._on_row = on_row
+        self._requested = set(map(normalize_endpoint, requested))
         self._lacks_description = False
         self._rows: dict[str, list[Row]] = {}
         list_endpoints = getattr(source, "list_endpoints", None)
@@ -48,7 +52,12 @@ class Inventory:
 
         _require_expected_product(catalog, self._endpoints)
         for endpoint in filter(catalog.is_inventory, self._endpoints):
-            self._count(endpoint)
+            if not self.awaits_request(endpoint):
+                self._count(endpoint)
+
+    def awaits_request(self, endpoint: str) -> bool:
+        """Return whether an endpoint is left out only because the user has not asked for it."""
+        return self.catalog.is_on_request(endpoint) and normalize_endpoint(endpoint) not in self._requested
 
     def _count(self, endpoint: str) -> None:
         try:
@@ -85,7 +94,7 @@ class Inventory:
 
     def read_if_possible(self, endpoint: str) -> Sequence[Row]:
         """Return the rows of an endpoint that the source may lack, or that the token may not read."""
-        if endpoint not in self._endpoints or endpoint in self.unreadable:
+        if endpoint not in self._endpoints or endpoint in self.unreadable or self.awaits_request(endpoint):
             return []
         try:
             return self.read(endpoint)
@@ -116,6 +125,35 @@ class Inventory:
             for rows in self._rows.values():
                 counts[name] += sum(has_data(row.get(name)) for row in rows)
         return {name: count for name, count in counts.items() if count}
+
+    def list_on_request(self) -> list[str]:
+        """Return the endpoints that the user can ask for, or has asked for."""
+        return [
+            name for name in self._endpoints if self.catalog.is_on_request(name) and self.catalog.is_inventory(name)
+        ]
+
+    def count_offered(self) -> dict[str, int]:
+        """Count the rows of each endpoint that awaits a request, if it has any.
+
+        A plug-in may serve one table at two addresses. That is offered once, at the address that links to its rows use.
+        """
+        read_first_row = cache(self._read_first_row)
+        tables = {endpoint: count for endpoint, count in self.counts.items() if self.catalog.is_on_request(endpoint)}
+        for endpoint in filter(self.awaits_request, self.list_on_request()):
+            with suppress(SourceUnreadableError):  # A token for the inventory need not see them.
+                count = self._source.count(endpoint)
+                if not count:
+                    continue
+                same_size = [other for other, size in tables.items() if size == count]
+                same = next((other for other in same_size if read_first_row(other) == read_first_row(endpoint)), None)
+                if same is None:
+                    tables[endpoint] = count
+                elif self.awaits_request(same) and self.find_endpoint_of(read_first_row(endpoint)) == endpoint:
+                    tables[endpoint] = tables.pop(same)
+        return {endpoint: count for endpoint, count in tables.items() if self.awaits_request(endpoint)}
+
+    def _read_first_row(self, endpoint: str) -> Row:
+        return next(iter(self._source.rows(endpoint)), {})
 
     def list_warnings(self) -> list[str]:
         """Return a sentence for each thing that has not been read, apart from the ``unreadable`` endpoints."""

@@ -21,7 +21,7 @@ from typing import Any
 import yaml
 
 from ledger.core.errors import ConfigurationError
-from ledger.core.schema import DestinationSchema
+from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub.gateway import InfrahubGateway
 from ledger.infrahub.nodes import FieldSelection, ObservedObject
 from ledger.infrahub.reader import InfrahubReader
@@ -29,11 +29,13 @@ from ledger.plan.keys import get_candidate_keys
 from producers.config.generated import KnownColumns
 from producers.config.model import EntryTable, SyncConfiguration
 from producers.config.secret_names import may_be_secret
+from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import compile_mapping
+from producers.planner.extract.records import NodeRecord
 from producers.planner.report.mapping_warnings import advise_updating, list_columns
 from producers.scaffold import fits
 from producers.scaffold.catalog import Table
-from producers.scaffold.draft import Constant, DraftEntry
+from producers.scaffold.draft import Constant, DraftEntry, has_data
 from producers.scaffold.enrichment import EnrichmentFinder
 from producers.scaffold.entries import MappingDraft, Trial, draft_entries, pair_tables
 from producers.scaffold.existing import ExistingObjects
@@ -77,7 +79,9 @@ class Choices:
         mapped: The update-only entries of each endpoint that is mapped already. Without any, it stays ordinary.
         written: The entries of the file that is being updated, whose made-up names must stay as they are.
         added: The columns of files to map besides those that clearly fit, each with its field or an empty text.
+            For a server, these are the endpoints that are only mapped on request.
         added_before: The same from earlier runs. These columns may be gone, and their fields removed.
+        maps_empty_columns: Whether a server's ordinary columns get new fields although they have no value yet.
     """
 
     can_extend: bool = True
@@ -87,6 +91,7 @@ class Choices:
     written: Sequence[EntryTable] = ()
     added: Mapping[str, str] = field(default_factory=dict)
     added_before: Mapping[str, str] = field(default_factory=dict)
+    maps_empty_columns: bool = False
 
 
 class NoFitError(ConfigurationError):
@@ -165,7 +170,7 @@ async def build_scaffold(
     found = await _recognise_files(ends, existing, tables, overrides, choices) if inventory.has_files else []
     draft, proposed = await asyncio.to_thread(_draft, ends, tables, found, overrides, keyable, choices)
     drafted, with_proposal = draft.entries, _extend(schema, proposed)
-    added_fields = fits.list_added_fields(choices.added, drafted) if drafted else set()
+    added_fields = fits.list_added_fields(choices.added, drafted) if drafted and inventory.has_files else set()
     if inventory.has_files:
         await fits.drop_dangling_links(drafted, existing)
         draft = await asyncio.to_thread(_finish_files, draft, with_proposal, choices)
@@ -187,6 +192,8 @@ async def build_scaffold(
     await asyncio.to_thread(chooser.respell, draft.entries)
     if not inventory.has_files:  # Twins in a file are more likely a mistake, so the report shows them instead.
         await asyncio.to_thread(prepare_for_twins, draft.entries, mapping, chooser)
+        await asyncio.to_thread(_spare_existing_values, draft.entries, destination, choices.written)
+        extension = complete_extension(proposed, draft.entries, with_proposal)
 
     text = render_configuration(header, draft.entries)
     config = _parse(text)
@@ -224,6 +231,38 @@ async def build_scaffold(
         added_fields=added_fields,
         secret_columns={entry.row_set: _list_secret_columns(entry, inventory) for entry in files},
     )
+
+
+def _spare_existing_values(
+    entries: Sequence[DraftEntry], destination: DestinationSide, written: Sequence[EntryTable]
+) -> None:
+    """Unmap each field that the source leaves empty and that has values in Infrahub, because a sync would clear them.
+
+    A field that an earlier run has mapped stays. Its values may come from a second source, which keeps them.
+    """
+    mapped_before = {(entry.name, mapped.name) for entry in written for mapped in entry.fields}
+    for entry in entries:
+        kind = entry.kind
+        nodes = destination.get_nodes(kind.kind)
+        same_kind = [other for other in entries if other.kind.kind == kind.kind]
+        for name, mapped in list(entry.fields.items()):
+            definition = kind.attributes.get(name) or kind.relationships[name]
+            is_needed = not definition.optional or name in entry.key_fields or (kind.kind, name) in mapped_before
+            if is_needed or not entry.rows or mapped.column is None:
+                continue
+            is_used = any(_has_own_value(node, kind, name) for node in nodes)
+            if is_used and not any(other.has_values(name) for other in same_kind):
+                del entry.fields[name]
+                entry.comments.append(f"{mapped.column.name} is not mapped to {name}: only Infrahub has values for it.")
+
+
+def _has_own_value(node: NodeRecord, kind: Kind, name: str) -> bool:
+    if name in node.inherited:
+        return False
+    if name in kind.relationships:
+        return bool(node.get_pointers(name))
+    value = node.values.get(name)
+    return has_data(value) and value not in (kind.attributes[name].default, kind.derive_values(node.values).get(name))
 
 
 def _require_added_values(entry: DraftEntry, report: MappingReport, added_fields: Set[tuple[str, str]]) -> None:
@@ -395,7 +434,14 @@ def _draft(
             proposed = replace(proposed, additions=[*proposed.additions, *missing_ends])
             with_kinds = _extend(schema, proposed)
             entries = draft_own_entries(pairs, with_kinds)
-        proposed = propose_fields(proposed, entries, with_kinds, is_update=bool(choices.written))
+        proposed = propose_fields(
+            inventory,
+            proposed,
+            entries,
+            with_kinds,
+            is_update=bool(choices.written),
+            maps_empty_columns=choices.maps_empty_columns,
+        )
 
     extended = _extend(schema, proposed)
     draft = draft_entries(inventory, _rebind(pairs, extended), extended, can_extend=can_extend)

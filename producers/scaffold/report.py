@@ -80,6 +80,7 @@ class MappingReport:
         delivery: The same for their values and links.
         left_out: The number of the other rows, by reason and endpoint. A reason is a clause.
         withheld: The rows of the endpoints, and the values of the columns, that ``init`` leaves out on purpose.
+        offered: The rows of each endpoint that awaits the user's request. They do not count either.
         problems: What the plan would report.
         losses: What the plan would warn about, such as the links that merged duplicates lose.
         has_invalid_rows: Whether the plan would be refused without ``--continue-on-error``.
@@ -96,6 +97,7 @@ class MappingReport:
     delivery: Delivery
     left_out: Mapping[str, Mapping[str, int]]
     withheld: Mapping[str, int]
+    offered: Mapping[str, int]
     problems: Sequence[Problem]
     losses: Sequence[str]
     has_invalid_rows: bool
@@ -153,6 +155,11 @@ class MappingReport:
 def format_counts(counts: Mapping[str, int]) -> str:
     """Return names with their counts, sorted, as in "role (3), type (1,586)"."""
     return ", ".join(f"{name} ({count:,})" for name, count in sorted(counts.items()))
+
+
+def describe_offer(offered: Mapping[str, int]) -> str:
+    """Return the sentence that lists the tables which the user can ask for."""
+    return f"Mapped only on request, and not counted: {format_counts(offered)}. They may hold personal data or secrets."
 
 
 def _format_share(share: Share, noun: str) -> str:
@@ -248,6 +255,7 @@ def build_report(
         delivery=counter.delivery,
         left_out=left_out,
         withheld={name: count for name, count in inventory.count_withheld().items() if name not in read_columns},
+        offered=inventory.count_offered(),
         problems=list_problems(config.name, computed),
         losses=computed.matches.warnings,
         has_invalid_rows=bool(computed.findings),

@@ -3,7 +3,8 @@
 The catalog says what is known in advance, the rows correct that, and the source's OpenAPI document adds what the rows
 cannot show. NetBox's ``dcim.interfaces``, for example, gives the tables "lag interface", "virtual interface" and
 "physical interface". Each has the catalog's columns that this version of NetBox sends, any other column whose type is
-known, and the custom fields of interfaces. Columns that may hold a secret are never listed.
+known, and the custom fields of interfaces. Columns that may hold a secret are never listed. Nor are links to a table
+that awaits the user's request, because the name of a contact would otherwise arrive as text.
 """
 
 from __future__ import annotations
@@ -117,7 +118,12 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
             columns.append(column.model_copy(update={"homes": homes, "fields": fields}))
 
     columns += _read_custom_fields(inventory, table.endpoint, {stem(column.name) for column in columns})
+    columns = [column for column in columns if not _awaits_request(inventory, column)]
     return table.model_copy(update={"columns": (*_separate_homes(columns), *_list_id_column(inventory, table))})
+
+
+def _awaits_request(inventory: Inventory, column: Column) -> bool:
+    return bool(column.peers) and all(map(inventory.awaits_request, column.peers))
 
 
 def _list_id_column(inventory: Inventory, table: Table) -> list[Column]:
@@ -194,10 +200,13 @@ def _is_reverse(inventory: Inventory, table: Table, column: Column) -> bool:
     if is_known or not column.many or len(column.peers) != 1 or column.peers[0] not in inventory.counts:
         return False
     (peer,) = column.peers
-    for row in inventory.read(peer)[:1]:
-        for name, value in row.items():
-            if stem(name) == stem(name_object(table.endpoint)) and not inventory.catalog.is_ignored(name):
-                return not isinstance(value, list) or peer < table.endpoint
+    if rows := inventory.read(peer):
+        are_lists = {name: isinstance(value, list) for name, value in rows[0].items()}
+    else:
+        are_lists = {name: description.many for name, description in inventory.description.describe(peer).items()}
+    for name, is_list in are_lists.items():
+        if stem(name) == stem(name_object(table.endpoint)) and not inventory.catalog.is_ignored(name):
+            return not is_list or peer < table.endpoint
     return False
 
 
@@ -436,7 +445,9 @@ def _would_map(
         return False
     # Nothing shows its type yet. A server's list of peers may only repeat their own links.
     description = inventory.description.describe(entry.table.endpoint).get(path)
-    return description is None or not (description.is_read_only or description.many)
+    if description is None:
+        return True
+    return not (description.is_read_only or description.many or inventory.awaits_request(description.peer or ""))
 
 
 # What the rows and the OpenAPI document show
@@ -530,6 +541,8 @@ def _complete_column(known: Column, observed: Column) -> Column:
         return known
 
     changes["type"] = "decimal" if known.fractional else known.type or observed.type
+    if changes["type"] is None and known.quantity:
+        changes["type"] = "integer"
     changes["fractional"] = known.fractional or observed.fractional
     changes["many"] = observed.many
     changes["value"] = known.value or observed.value
@@ -589,7 +602,7 @@ def _read_custom_fields(inventory: Inventory, endpoint: str, taken_stems: set[st
         homes = name_fields(name, "cf")
         yield Column(
             name=name,
-            value=f"custom_fields.{name}" + (".value" if any(map(_is_choice, values.get(name, ()))) else ""),
+            value=_spell_custom_value(name, definition, values.get(name, ())),
             type=column_type,
             homes=homes[-1:] if stem(name) in taken_stems else homes,
             choices=_read_custom_choices(inventory, definition) if custom_type == "select" else None,
@@ -599,6 +612,17 @@ def _read_custom_fields(inventory: Inventory, endpoint: str, taken_stems: set[st
             custom_type=custom_type,
             label=definition.get("label") or "",
         )
+
+
+def _spell_custom_value(name: str, definition: Row, values: Sequence[Any]) -> str:
+    """Return the path of a custom field's value, or an expression if no row shows which path is right."""
+    path = f"custom_fields.{name}"
+    if any(map(_is_choice, values)):
+        return f"{path}.value"
+    if not values and definition["type"]["value"] == "select" and definition.get("choice_set"):
+        cell = Expression(path, is_path=True)
+        return f"{cell}.value if {cell} is mapping else {cell}"  # It depends on the version of NetBox.
+    return path
 
 
 def _get_custom_name(definition: Row) -> str:

@@ -74,6 +74,18 @@ def merge_extension(current: str, base: str, generated: str) -> Merged:
     return _ExtensionMerge(current, base, generated).run()
 
 
+def remove_entries(configuration: str, endpoints: Container[str]) -> str:
+    """Return a generated configuration, which may be empty, without the entries of some endpoints."""
+    if not configuration:
+        return configuration
+    file = YamlFile(configuration)
+    entries = file.root["schema_mapping"]
+    for index in reversed(range(len(entries))):
+        if entries[index]["mapping"] in endpoints:
+            remove_item(entries, index)
+    return file.render()
+
+
 class _Merge:
     """The steps that both files share. They change the current file in place."""
 

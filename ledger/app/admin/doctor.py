@@ -43,14 +43,17 @@ from ledger.store.ledger import Ledger
 from ledger.store.lost_events import select_highest
 from producers import sources
 from producers.cache import FullReadRequiredError
+from producers.config.generated import InitLock, read_lock
 from producers.config.model import LoadedConfiguration
 from producers.documents.model import Document
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
 from producers.planner.report.mapping_warnings import ColumnWatch, advise_loading
-from producers.scaffold.report import MappingReport
+from producers.scaffold.catalog import load_catalog
+from producers.scaffold.report import MappingReport, describe_offer
 from producers.sources.context import SourceContext
+from producers.sources.object_types import normalize_endpoint
 from producers.sources.rest import LoggedSource
 
 _MAX_FINDINGS = 10
@@ -239,7 +242,7 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
                 reader = InfrahubReader(gateway, schema=schema)
                 watch = ColumnWatch(resolved.content)
                 report = await report_on_mapping(resolved.content, mapping, opened, reader, watch)
-                for result in _judge_report(report, watch.list_warnings(schema)):
+                for result in (*_judge_report(report, watch.list_warnings(schema)), *_judge_requests(resolved.content)):
                     yield result
 
 
@@ -369,12 +372,37 @@ def _judge_report(report: MappingReport, warnings: Sequence[str]) -> Iterator[Ch
         yield _ok(f"{row_set}: {' '.join(count.describe())}")
     for sentence in report.list_omissions():
         yield _warn(sentence, "")
+    if report.offered:
+        yield _ok(f"{describe_offer(report.offered)} To add one, run `init --update --add TABLE`.")
     for problem in report.problems:
         yield _warn(f"{problem.message} {problem.extent}".rstrip(), format_sentence(problem.next_action))
     for heading, lines in report.list_lost_values().items():
         yield _warn(f"{heading}: {'; '.join(lines)}.", "Map those that you need.")
     for warning in warnings:
         yield _warn(warning, "")
+
+
+def _judge_requests(loaded: LoadedConfiguration) -> Iterator[CheckResult]:
+    """Note the mapped endpoints that ``init`` maps only on request. Warn of those that an earlier one took unasked."""
+    catalog = load_catalog(loaded.config.source.name)
+    mapped = {normalize_endpoint(entry.mapping) for entry in loaded.config.schema_mapping if entry.mapping}
+    endpoints = sorted(filter(catalog.is_on_request, mapped))
+    if not endpoints:
+        return
+    note = (
+        f"The mapping has {', '.join(endpoints)}, which init maps only on request. "
+        "They may hold personal data or secrets, and the ledger keeps every synced value for good."
+    )
+    lock = InitLock()
+    with suppress(ConfigurationError):  # A sync does not need the lock.
+        lock = read_lock(loaded.path) or lock
+    requested = set(map(normalize_endpoint, (*lock.added, *lock.pairs)))
+    unasked = [name for name in lock.kinds if normalize_endpoint(name) in set(endpoints) - requested]
+    if not unasked:
+        yield _ok(note)
+        return
+    options = " ".join(f"--add {name}" for name in unasked)
+    yield _warn(note, f"Remove their entries and the fields that refer to them, or confirm: `init --update {options}`.")
 
 
 async def _check_receiver(receiver: NotificationSettings) -> Results:

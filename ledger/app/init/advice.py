@@ -14,13 +14,14 @@ from dataclasses import replace
 from typing import Any
 
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
-from ledger.core.text import find_close_match
+from ledger.core.text import find_close_match, with_close_match
 from producers.config.paths import KEY_COLUMN, WHOLE_ROW
 from producers.scaffold.catalog import Column, Table, load_vocabulary, stem
 from producers.scaffold.draft import DraftEntry, Expression, has_data
 from producers.scaffold.enrichment import list_named_kinds
 from producers.scaffold.existing import is_most
 from producers.scaffold.fits import changes_with_each_poll
+from producers.scaffold.inventory import Inventory
 from producers.scaffold.likely_kinds import LikelyKind, list_fields, rank_kinds
 from producers.scaffold.naming import name_fields
 from producers.scaffold.pairing import NO_KIND
@@ -49,8 +50,30 @@ class AdvisedError(ConfigurationError):
         self.choices = choices
 
 
-def require_known_fields(added: Mapping[str, str], schema: Schema) -> None:
-    """Raise ``UsageError`` if ``--add COLUMN=FIELD`` has an invalid name, or seems to misspell a field."""
+def check_added(added: Mapping[str, str], ends: Ends) -> None:
+    """Raise ``UsageError`` if ``--add`` names no table that a server offers, or a wrong field for a file's column."""
+    if ends.inventory.has_files:
+        _require_known_fields(added, ends.schema)
+    else:
+        _require_offered_tables(added, ends.inventory)
+
+
+def _require_offered_tables(added: Mapping[str, str], inventory: Inventory) -> None:
+    offered = inventory.list_on_request()
+    for name, field in added.items():
+        if inventory.find_name(name) not in offered:
+            raise UsageError(
+                f"{inventory.catalog.title} offers no table {with_close_match(name, offered)} on request.",
+                next_action="give --add a table that init or doctor lists; other tables and columns need no --add",
+            )
+        if field:
+            raise UsageError(
+                f"{name} is a table, so it has no field.",
+                next_action=f"give --add only the table, or choose its kind with `--pair {name}=KIND`",
+            )
+
+
+def _require_known_fields(added: Mapping[str, str], schema: Schema) -> None:
     fields = {name for kind in schema.kinds for name in list_fields(kind)}
     nouns = {noun for kind in schema.kinds for noun in schema.list_kind_names(kind)}
     for column, field in added.items():

@@ -18,7 +18,7 @@ from ledger.app.backend import get_backend
 from ledger.app.context import Context, ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, select_destination
 from ledger.app.init import naming
-from ledger.app.init.advice import advise, require_known_fields, require_no_rivals
+from ledger.app.init.advice import advise, check_added, require_no_rivals
 from ledger.core.binding import DestinationBinding
 from ledger.core.connection_settings import FILE_SETTINGS
 from ledger.core.errors import ConfigurationError, UsageError
@@ -63,6 +63,7 @@ class InitOptions:
         pairs: The kind, ``new`` or ``none`` for some tables, by their name or endpoint. The others are guessed.
         creates: Whether a file gets an ordinary entry even if most of its rows match existing objects.
         added: The columns of files to map besides those that clearly fit, each with its field or an empty text.
+            For a server, these are the endpoints that are only mapped on request. A pair requests one too.
         file: The only file of the source's directory to read. By default, all are read.
     """
 
@@ -146,10 +147,14 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
     extension_file = naming.choose_extension_file(config_file)
 
     owners = OtherOwners(context, binding, name)
-    choices = Choices(options.can_extend, options.pairs, options.creates, added=options.added)
-    async with open_both_ends(source, options.source, infrahub, owners, report_progress) as ends:
+    is_server = options.source in KNOWN_SOURCES
+    choices = Choices(
+        options.can_extend, options.pairs, options.creates, added=options.added, maps_empty_columns=is_server
+    )
+    requested = [*options.added, *options.pairs]
+    async with open_both_ends(source, options.source, requested, infrahub, owners, report_progress) as ends:
         header = {"name": name, **_describe_ends(options, source, binding, config_file)}
-        require_known_fields(options.added, ends.schema)
+        check_added(options.added, ends)
         try:
             scaffold = await build_scaffold(header, ends, choices, config_file)
         except NoFitError as error:
@@ -170,6 +175,7 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
         pairs=dict(options.pairs),
         creates=options.creates,
         added=dict(options.added),
+        maps_empty_columns=choices.maps_empty_columns,
         file=options.file,
         has_own_extension=extension_file.name != EXTENSION_FILE,
         kinds=scaffold.kinds,
@@ -234,9 +240,16 @@ class OtherOwners:
 
 @asynccontextmanager
 async def open_both_ends(
-    source: Source, source_name: str, infrahub: InfrahubSettings, owners: OtherOwners, report_progress: ProgressCallback
+    source: Source,
+    source_name: str,
+    requested: Collection[str],
+    infrahub: InfrahubSettings,
+    owners: OtherOwners,
+    report_progress: ProgressCallback,
 ) -> AsyncIterator[Ends]:
     """Yield the source and the destination as scaffolding reads them, and close both on exit.
+
+    Of the endpoints that are only mapped on request, the source then has the ``requested`` ones.
 
     Raises:
         ApplyLedgerError: The source or the destination cannot be read.
@@ -249,7 +262,7 @@ async def open_both_ends(
     try:
         async with open_gateway(infrahub, timeout=infrahub.read_timeout) as gateway:
             schema = Schema(await gateway.fetch_schema_document())
-            inventory = await asyncio.to_thread(Inventory, source, load_catalog(source_name), count_row)
+            inventory = await asyncio.to_thread(Inventory, source, load_catalog(source_name), count_row, requested)
             yield Ends(inventory, schema, gateway, owners.read)
     finally:
         close_source(source)
@@ -315,10 +328,11 @@ async def report_on_mapping(
 ) -> MappingReport:
     """Read both ends in full, and return what a sync would bring and leave out. Nothing is saved."""
     config = loaded.config
-    inventory = await asyncio.to_thread(Inventory, source, load_catalog(config.source.name))
+    endpoints = {entry.endpoint for entry in mapping.entries}
+    inventory = await asyncio.to_thread(Inventory, source, load_catalog(config.source.name), requested=endpoints)
 
     def observe_rows() -> None:
-        for endpoint in {entry.endpoint for entry in mapping.entries}:
+        for endpoint in endpoints:
             for row in inventory.read(endpoint):
                 watch.observe(endpoint, row)
 

@@ -16,7 +16,7 @@ import yaml
 
 from ledger.app.context import Context, ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, resolve_sync_destination
-from ledger.app.init.advice import require_known_fields
+from ledger.app.init.advice import check_added
 from ledger.app.init.scaffold import InitOptions, OtherOwners, open_both_ends
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
@@ -42,7 +42,13 @@ from producers.scaffold.pipeline import Choices, Ends, Scaffold, build_scaffold
 from producers.scaffold.render import remove_comments
 from producers.scaffold.schema import Schema
 from producers.scaffold.tables import list_tables
-from producers.scaffold.update import find_malformed_list, merge_configuration, merge_extension, retain_known
+from producers.scaffold.update import (
+    find_malformed_list,
+    merge_configuration,
+    merge_extension,
+    remove_entries,
+    retain_known,
+)
 from producers.sources import Source, open_source
 from producers.sources.context import SourceContext
 from producers.sources.object_types import normalize_endpoint
@@ -58,6 +64,7 @@ class UpdateResult:
         extension_file: The extension, if Infrahub has yet to load it.
         is_checked: False if Infrahub could not check the changes to the extension.
         omissions: A sentence for each table that the update had to leave out.
+        offered: The number of rows of each endpoint that is only mapped on request, and has not been requested.
         had_lock: Whether the user's edits could be told from what ``init`` wrote.
         has_invalid_rows: Whether a sync would need ``--continue-on-error``, as far as the generated mapping shows.
         sandbox: The files of the destination, if it is the sandbox.
@@ -70,6 +77,7 @@ class UpdateResult:
     extension_file: Path | None
     is_checked: bool
     omissions: Sequence[str]
+    offered: Mapping[str, int]
     had_lock: bool
     has_invalid_rows: bool
     sandbox: SandboxFiles | None
@@ -99,7 +107,10 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
     infrahub = build_infrahub_settings(context.settings, destination, fallback=token)
     owners = OtherOwners(context, destination.binding, loaded.config.name)
     source = _open_source(loaded, lock)
-    async with open_both_ends(source, loaded.config.source.name, infrahub, owners, report_progress) as ends:
+    mapped = [entry.mapping for entry in loaded.config.schema_mapping if entry.mapping]
+    requested = [*mapped, *lock.added, *lock.pairs]
+    async with open_both_ends(source, loaded.config.source.name, requested, infrahub, owners, report_progress) as ends:
+        lock = _forget_removed_tables(lock, ends.inventory, mapped, options)
         scaffold, omissions = await _scaffold_again(ends, loaded.config, lock, options)
         generics = {name for kind in ends.schema.kinds for name in kind.inherit_from}
         empty = {endpoint for endpoint, count in ends.inventory.counts.items() if not count}
@@ -129,6 +140,7 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
         extension_file=None if is_extension_loaded(extension_file, ends.schema.parsed) else extension_file,
         is_checked=is_checked,
         omissions=omissions,
+        offered=scaffold.report.offered,
         had_lock=earlier is not None,
         has_invalid_rows=scaffold.report.has_invalid_rows,
         sandbox=sandbox,
@@ -164,11 +176,24 @@ def _open_source(loaded: LoadedConfiguration, lock: InitLock) -> Source:
     )
 
 
+def _forget_removed_tables(
+    lock: InitLock, inventory: Inventory, mapped: Sequence[str], options: InitOptions
+) -> InitLock:
+    """Return a lock that lets the tables of ``--add`` come back, although the user has removed or excluded them."""
+    endpoints = set(map(inventory.find_name, options.added)).difference(map(inventory.find_name, mapped))
+    if inventory.has_files or not endpoints:
+        return lock
+    pairs = {name: kind for name, kind in lock.pairs.items() if name not in endpoints or kind != NO_KIND}
+    kinds = {endpoint: tables for endpoint, tables in lock.kinds.items() if endpoint not in endpoints}
+    configuration = remove_entries(lock.configuration, endpoints)
+    return lock.model_copy(update={"pairs": pairs, "kinds": kinds, "configuration": configuration})
+
+
 async def _scaffold_again(
     ends: Ends, config: SyncConfiguration, lock: InitLock, options: InitOptions
 ) -> tuple[Scaffold, list[str]]:
     """Return what ``init`` would write today with the pairs that the file has, and what it has to leave out."""
-    require_known_fields(options.added, ends.schema)
+    check_added(options.added, ends)
     endpoints = [entry.mapping for entry in config.schema_mapping if entry.mapping]
     await asyncio.to_thread(ends.inventory.require_files, endpoints)
 
@@ -181,7 +206,16 @@ async def _scaffold_again(
     # An edit stays in any case, so the lock tells best which spellings init has chosen.
     written = SyncConfiguration.model_validate(yaml.safe_load(lock.configuration)) if lock.configuration else config
     update_only = _list_update_only_entries(ends.inventory, config)
-    choices = Choices(can_extend, pairs, creates, update_only, written.schema_mapping, options.added, lock.added)
+    choices = Choices(
+        can_extend=can_extend,
+        pairs=pairs,
+        creates=creates,
+        mapped=update_only,
+        written=written.schema_mapping,
+        added=options.added,
+        added_before=lock.added,
+        maps_empty_columns=lock.maps_empty_columns,
+    )
     scaffold = await build_scaffold(header, ends, choices)
 
     omissions = []

@@ -15,12 +15,16 @@ withheld: [extras.config-contexts, extras.image-attachments, extras.notes, extra
            local_config_context_data]
 # An app can hold anything, such as configuration backups with their keys. Contacts are personal data.
 on_request: [plugins.*, extras.contact*, extras.team*]
+specialist_columns: ["*:breakout_*", "*:*_image", "*:*_image_files", "*-templates:*", "*:contact_*", "*:*_contact"]
 owners: [device, virtual_machine, device_type, power_panel, circuit, provider, location, manufacturer]
 
 # The definition of a column that a table lists without one, or does not list.
 columns:
   description: {type: text}
   comments: {type: longtext}
+  serial: {}
+  asset_tag: {}
+  mtu: {type: integer}
   location_type: {peers: [dcim.location-types], choices: []}
   u_height: {quantity: height, unit: U, is_usual_unit: true}
   outer_width: &outer {quantity: length, unit_column: outer_unit.value}
@@ -42,8 +46,8 @@ columns:
                repeats: [primary_ip4, primary_ip6]}
   admin_status: {value: "'up' if enabled else 'down'", choices: [up, down], derived: true, repeats: [enabled],
                  fields: [status, admin_state]}
-  primary_ip4: &address {peers: [ipam.ip-addresses]}
-  primary_ip6: *address
+  primary_ip4: &primary {peers: [ipam.ip-addresses], needs_exact_field: true}  # A device can have both.
+  primary_ip6: *primary
   namespace: {peers: [ipam.namespaces], fields: [ip_namespace]}
   untagged_vlan: {peers: [ipam.vlans]}
   tagged_vlans: {peers: [ipam.vlans], many: true}
@@ -64,6 +68,8 @@ tables:
   - {name: manufacturer, endpoint: dcim.manufacturers, columns: {name, description}}
   - {name: provider, endpoint: circuits.providers, columns: {name, tags}}
   - {name: rir, endpoint: ipam.rirs, columns: {name, description, is_private}}
+  - {name: contact, endpoint: extras.contacts, namespace: Tenancy, columns: {name}}  # As from NetBox.
+  - {name: team, endpoint: extras.teams, namespace: Tenancy, columns: {name}}
 
   - name: location
     endpoint: dcim.locations
@@ -171,7 +177,7 @@ tables:
     guesses: [interface l3, interface l2]
     columns:
       <<: *interface
-      lag: {peers: [dcim.interfaces], fields: [bundle]}
+      lag: {peers: [dcim.interfaces], fields: [bundle], needs_exact_field: true}  # It can be on another member of a stack.
   - {name: console port, endpoint: dcim.console-ports, columns: &port {name, device, label, description, type, tags}}
   - {name: power port, endpoint: dcim.power-ports, columns: *port}
   - {name: power outlet, endpoint: dcim.power-outlets, columns: *port}
@@ -189,8 +195,9 @@ tables:
     key: [name]
     qualified: {current: ["$name ~ ' (' ~ cluster.name ~ ')'"]}
     columns:
-      {name, status, role, platform, primary_ip, tenant, tags, vcpus, memory: {quantity: memory, unit: MB},
-       disk: {quantity: storage, unit: GB}, cluster: {peers: [virtualization.clusters], fields: [host]}}
+      {name, status, role, platform, primary_ip, tenant, tags, vcpus: {type: integer},
+       memory: {quantity: memory, unit: MB}, disk: {quantity: storage, unit: GB},
+       cluster: {peers: [virtualization.clusters], fields: [host]}}
   - name: vm interface
     endpoint: virtualization.interfaces
     shares_kind: true

@@ -18,6 +18,8 @@ withheld: [extras.config-contexts, extras.config-templates, extras.image-attachm
            local_context_data]
 # A plug-in can hold anything, such as configuration backups with their keys. Contacts are personal data.
 on_request: [plugins.*, tenancy.contact*]
+specialist_columns: ["*:rf_*", "*:tx_power", "*:wireless_lans", "*:poe_*", "*:cooling_*", "*:channel*", "*:qinq_*",
+                     "*:vlan_translation_policy", "*:*_image", "*-templates:*"]
 owners: [device, virtual_machine, device_type, power_panel, circuit, virtual_circuit, provider, site, manufacturer]
 
 # The definition of a column that a table lists without one, or does not list.
@@ -25,6 +27,9 @@ columns:
   slug: {derived: true, as_text: {current: [$name, name]}}  # Nautobot may have filled the attribute with names.
   description: {type: text}
   comments: {type: longtext}
+  serial: {}
+  asset_tag: {}
+  mtu: {type: integer}
   prefix: {type: network}
   tags: {peers: [extras.tags], many: true}
   tenant: {peers: [tenancy.tenants], fields: [organization, owner]}
@@ -42,9 +47,9 @@ columns:
   device: {peers: [dcim.devices]}
   device_type: {peers: [dcim.device-types], fields: [model, type]}
   primary_ip: {peers: [ipam.ip-addresses], derived: true, repeats: [primary_ip4, primary_ip6]}
-  primary_ip4: &address {peers: [ipam.ip-addresses]}
-  primary_ip6: *address
-  oob_ip: *address
+  primary_ip4: &primary {peers: [ipam.ip-addresses], needs_exact_field: true}  # A device can have both.
+  primary_ip6: *primary
+  oob_ip: {peers: [ipam.ip-addresses]}
   vrf: {peers: [ipam.vrfs], fields: [ip_namespace]}
   vlan: {peers: [ipam.vlans]}
   untagged_vlan: {peers: [ipam.vlans]}
@@ -219,7 +224,7 @@ tables:
     guesses: [interface l3, interface l2]
     columns:
       <<: *interface
-      lag: {peers: [dcim.interfaces], fields: [bundle]}
+      lag: {peers: [dcim.interfaces], fields: [bundle], needs_exact_field: true}  # It can be on another member of a stack.
   - {name: console port, endpoint: dcim.console-ports, columns: &port {name, device, label, description, type, tags}}
   - {name: power port, endpoint: dcim.power-ports, columns: *port}
   - {name: power outlet, endpoint: dcim.power-outlets, columns: *port}
@@ -280,7 +285,7 @@ tables:
   - name: aggregate
     endpoint: ipam.aggregates
     key: [prefix]
-    columns: {prefix, description, date_added, rir, tenant, tags}
+    columns: {prefix, description, date_added: {type: datetime}, rir, tenant, tags}
   - name: prefix
     endpoint: ipam.prefixes
     generic: BuiltinIPPrefix
