@@ -1,13 +1,14 @@
-"""The advice to run ``init --update`` once a column that was empty or absent has a value."""
+"""Empty columns: those that ``init`` maps, and the advice to run ``init --update`` once another has a value."""
 
 from __future__ import annotations
 
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
 import yaml
 
-from tests.scaffold.conftest import Trial, choice, kind, row
+from tests.scaffold.conftest import Trial, choice, kind, load_library, read_values, row
 from tests.support.plans.lab_schema import attribute, relationship
 from tests.support.servers.logged_source import LoggedServer
 from tests.support.servers.rest_source import serve_rows
@@ -15,6 +16,8 @@ from tests.support.servers.rest_source import serve_rows
 pytestmark = pytest.mark.slow
 
 CSV = ("--source", "csv", "--source-setting", "directory=.")
+ADDRESSES = ((1, "192.0.2.1/24"), (2, "2001:db8::1/64"))
+FLAG = "maps_empty_columns: true\n"
 
 
 @pytest.fixture(autouse=True)
@@ -36,24 +39,166 @@ def read_advice(trial: Trial, command: str = "plan") -> str:
     return columns
 
 
+def read_fields(trial: Trial, kind_name: str) -> set[str]:
+    entries = yaml.safe_load(trial.read())["schema_mapping"]
+    return {field["name"] for entry in entries if entry["name"] == kind_name for field in entry["fields"]}
+
+
+# Columns that are mapped from the start
+
+
 @pytest.mark.parametrize("source", ["netbox", "nautobot"])
-def test_empty_column_of_a_server_is_named_until_the_update(trial: Trial, source: str) -> None:
-    device = row("dcim.devices", 1, "sw1", serial="", comments="", last_updated=None)
+def test_first_values_in_ordinary_columns_need_no_update(trial: Trial, source: str) -> None:
+    sw1, sw2 = (
+        row("dcim.devices", number, f"sw{number}", asset_tag=None, primary_ip=None, primary_ip4=None, primary_ip6=None)
+        for number in (1, 2)
+    )
+    lag = row("dcim.interfaces", 1, "po1", device=dict(sw1), type=choice("lag"), enabled=True, lag=None, speed=None)
+    member = lag | row("dcim.interfaces", 2, "eth0", type=choice("1000base-t"), lag=dict(lag), tags=[])
+    port = member | row("dcim.interfaces", 3, "eth0", device=dict(sw2), lag=None)
+    v4, v6 = (row("ipam.ip-addresses", number, None, address=text, tenant=None) for number, text in ADDRESSES)
+    for address in (v4, v6):
+        address |= {"parent": {"namespace": None}, "interfaces": [], "vm_interfaces": []}
+    tag, tenant = row("extras.tags", 1, "uplink"), row("tenancy.tenants", 1, "Retail")
+    module = row("dcim.modules", 1, "M1", serial="")
+    rows = {"dcim.devices": [sw1, sw2], "dcim.interfaces": [lag | {"tags": []}, member, port], "dcim.modules": [module]}
+    rows |= {"ipam.ip-addresses": [v4, v6], "extras.tags": [tag], "tenancy.tenants": [tenant]}
+    trial.serve_source(rows, source)
+    trial.serve_schema(load_library())
+    init(trial, "--source", source)
+
+    sw2 |= {"asset_tag": "A-7", "primary_ip": dict(v6), "primary_ip4": dict(v4), "primary_ip6": dict(v6)}
+    port |= {"speed": 1_000_000, "tags": [tag], "lag": lag}
+    v4["tenant"], module["serial"] = tenant, "S-9"
+
+    written = defaultdict(list)
+    for operation in trial.plan():
+        for name, value in (operation.payload or {}).items():
+            written[operation.kind, name].append(value)
+        for link in operation.relationships or ():
+            written[operation.kind, link.field] += [peer.get("name") or peer["address"] for peer in link.peers]
+    expected = {
+        ("DcimDevice", "asset_tag"): ["A-7"],
+        ("DcimDevice", "primary_ip4"): ["192.0.2.1/24"],
+        ("DcimDevice", "primary_ip6"): ["2001:db8::1/64"],
+        ("InterfacePhysical", "speed"): [1_000_000],
+        ("InterfacePhysical", "tags"): ["uplink"],
+        ("InterfacePhysical", "bundle"): ["po1"],  # The schema's own field takes only a LAG of the same device.
+        ("InterfacePhysical", "lag"): ["po1", "po1"],
+        ("IpamIPAddress", "tenant"): ["Retail"],
+        ("DcimModule", "serial"): ["S-9"],
+    }
+    assert {key: written[key] for key in expected} == expected
+    assert not read_advice(trial)
+
+
+def test_empty_custom_fields_are_mapped_unless_they_may_hold_a_secret(trial: Trial) -> None:
+    types = {"tier": "select", "zone": "select", "load": "decimal", "extra": "json", "community": "text"}
+    tiers = row("extras.custom-field-choice-sets", 1, "tiers", extra_choices=[["gold", "Gold"]])
+    definitions = [
+        row(
+            "extras.custom-fields", number, name, type=choice(type_name), object_types=["dcim.device"], choice_set=tiers
+        )
+        for number, (name, type_name) in enumerate(types.items(), start=1)
+    ]
+    device = row("dcim.devices", 1, "sw1", custom_fields=dict.fromkeys(types))
+    rows = {"extras.custom-fields": definitions, "extras.custom-field-choice-sets": [tiers], "dcim.devices": [device]}
+    trial.serve_source(rows)
+    trial.serve_kinds(kind("Device"))
+    init(trial)
+
+    # Some versions of NetBox send a selection with its label, and others without.
+    device["custom_fields"] |= {"tier": choice("gold"), "zone": "gold", "load": 0.5, "extra": {"a": 1}}
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"tier": "gold", "zone": "gold", "cf_load": "0.5"}}
+    assert read_fields(trial, "AcmeDevice") == {"name", "tier", "zone", "cf_load"}
+    assert read_advice(trial) == "custom_fields.extra of dcim.devices (such as 'sw1', id 1)"
+
+    trial.run("init", "--update")
+    trial.load_extension()
+    assert trial.list_creates("AcmeDevice")["sw1"] == {
+        "tier": "gold",
+        "zone": "gold",
+        "cf_load": "0.5",
+        "extra": {"a": 1},
+    }
+
+    device["custom_fields"]["tier"] = choice("silver")
+    assert "silver" in trial.run("plan", "--continue-on-error")
+
+
+def test_sheet_fills_a_field_that_netbox_leaves_empty(trial: Trial) -> None:
+    device = row("dcim.devices", 1, "sw1", asset_tag=None, serial="A1")
+    trial.serve_source({"dcim.devices": [device]})
+    trial.serve_kinds(kind("Device"))
+    trial.run("init")
+    sandbox = trial.load_extension()
+    trial.run("sync", "--yes")
+    (trial.folder / "assets.csv").write_text("name,asset tag\nsw1,A-7\n")
+    trial.run("init", "assets.csv")
+    output = trial.run("sync", "assets", "--yes")
+
+    device["serial"] = "A2"
+    assert "Nothing is new." in trial.run("init", "--update", "--name", "netbox")
+    output += trial.run("sync", "netbox", "--yes")
+
+    assert "conflict" not in output
+    assert read_values(sandbox, "AcmeDevice", "serial") == {"sw1": "A2"}
+    assert read_values(sandbox, "AcmeDevice", "asset_tag") == {"sw1": "A-7"}
+
+
+def test_empty_column_is_not_mapped_to_a_field_that_has_values(trial: Trial) -> None:
+    device = row("dcim.devices", 1, "sw1", asset_tag=None, serial="", mtu=None)
+    texts = [attribute(name, optional=True) for name in ("asset_tag", "serial")]
+    sandbox = trial.serve_kinds(kind("Device", *texts, attribute("mtu", "Number", optional=True, default_value=1500)))
+    (trial.folder / "devices.csv").write_text("name,asset tag\nsw1,A-7\n")
+    trial.run("init", "devices.csv", "--config-file", "sheet/config.yml")
+    trial.run("sync", "--config-file", "sheet/config.yml", "--yes")
+    trial.serve_source({"dcim.devices": [device]})
+    trial.run("init")
+    trial.run("sync", "--yes")
+
+    assert read_fields(trial, "AcmeDevice") == {"name", "serial", "mtu"}
+    assert read_values(sandbox, "AcmeDevice", "asset_tag") == {"sw1": "A-7"}
+    device["asset_tag"] = "A-7"
+    assert read_advice(trial) == "asset_tag of dcim.devices (such as 'sw1', id 1)"
+
+
+@pytest.mark.parametrize(("is_earlier", "added"), [(True, {"serial"}), (False, {"serial", "asset_tag"})])
+def test_update_adds_empty_columns_only_if_the_first_init_did(trial: Trial, is_earlier: bool, added: set[str]) -> None:
+    device = row("dcim.devices", 1, "sw1")
+    trial.serve_source({"dcim.devices": [device]})
+    trial.serve_kinds(kind("Device"))
+    init(trial)
+    if is_earlier:
+        (trial.folder / "config.init.lock").write_text(trial.read("config.init.lock").replace(FLAG, ""))
+    device |= {"serial": "A1", "asset_tag": None}
+
+    for _ in range(2):
+        init(trial, "--update")
+        assert read_fields(trial, "AcmeDevice") == {"name", *added}
+
+
+# Columns that wait for a value
+
+
+@pytest.mark.parametrize("source", ["netbox", "nautobot"])
+def test_specialist_column_is_named_until_the_update(trial: Trial, source: str) -> None:
+    device = row("dcim.devices", 1, "sw1", front_image="", comments="", last_updated=None)
     trial.serve_source({"dcim.devices": [device]}, source)
     trial.serve_kinds(kind("Device"))
     init(trial, "--source", source)
     assert not read_advice(trial)
 
-    device |= {"serial": "A1", "last_updated": "2026-01-01"}
-    assert read_advice(trial) == read_advice(trial, "doctor") == "serial of dcim.devices (such as 'sw1', id 1)"
+    device |= {"front_image": "a.png", "last_updated": "2026-01-01"}
+    assert read_advice(trial) == read_advice(trial, "doctor") == "front_image of dcim.devices (such as 'sw1', id 1)"
     init(trial, "--update")
     assert not read_advice(trial)
-    assert trial.list_creates("AcmeDevice")["sw1"]["serial"] == "A1"
+    assert trial.list_creates("AcmeDevice")["sw1"]["front_image"] == "a.png"
 
 
 def test_column_stays_named_until_a_full_read_finds_it_empty(trial: Trial) -> None:
     server = LoggedServer("netbox")
-    first, second = server.create("dcim.sites", [{"name": name, "facility": ""} for name in ("ams", "fra")])
+    first, second = server.create("dcim.sites", [{"name": name, "cooling_method": ""} for name in ("ams", "fra")])
     without_log = trial.serve_source({"dcim.sites": server.read("dcim.sites")})  # Only this one lists its endpoints.
     trial.serve_kinds(kind("Site"))
     init(trial)
@@ -62,30 +207,30 @@ def test_column_stays_named_until_a_full_read_finds_it_empty(trial: Trial) -> No
     (trial.folder / "config.yml").write_text(trial.read().replace(without_log.url, server.url))
     assert not read_advice(trial)
 
-    server.update("dcim.sites", {"id": first, "facility": "AM7"})
-    assert read_advice(trial) == "facility of dcim.sites (such as 'ams', id 1)"
+    server.update("dcim.sites", {"id": first, "cooling_method": "air"})
+    assert read_advice(trial) == "cooling_method of dcim.sites (such as 'ams', id 1)"
     for name in ("fra2", "fra3"):
         server.update("dcim.sites", {"id": second, "name": name})
-        assert read_advice(trial) == "facility of dcim.sites (such as 'ams', id 1)"
+        assert read_advice(trial) == "cooling_method of dcim.sites (such as 'ams', id 1)"
 
-    server.update("dcim.sites", {"id": first, "facility": ""})
+    server.update("dcim.sites", {"id": first, "cooling_method": ""})
     assert read_advice(trial)  # Another row may have a value, for all that an incremental read knows.
-    assert "facility" not in trial.run("plan", "--config-file", "config.yml", "--full-extract")
+    assert "cooling_method" not in trial.run("plan", "--config-file", "config.yml", "--full-extract")
     assert not read_advice(trial)
 
 
 def test_column_is_watched_for_each_kind_of_an_endpoint(trial: Trial) -> None:
     device = row("dcim.devices", 1, "sw1")
-    port = row("dcim.interfaces", 1, "eth0", device=device, type=choice("1000base-t"), mtu=1500)
-    lag = row("dcim.interfaces", 2, "po1", device=device, type=choice("lag"), mtu=None)
+    port = row("dcim.interfaces", 1, "eth0", device=device, type=choice("1000base-t"), tx_power=15)
+    lag = row("dcim.interfaces", 2, "po1", device=device, type=choice("lag"), tx_power=None)
     trial.serve_source({"dcim.devices": [device], "dcim.interfaces": [port, lag]})
     parent = relationship("device", "AcmeDevice")
     trial.serve_kinds(kind("Device"), kind("Interface", parent), kind("Lag", parent))
     init(trial)
     assert not read_advice(trial)
 
-    lag["mtu"] = 9000
-    assert read_advice(trial) == "mtu of dcim.interfaces (such as 'sw1 / po1', id 2)"
+    lag["tx_power"] = 9
+    assert read_advice(trial) == "tx_power of dcim.interfaces (such as 'sw1 / po1', id 2)"
 
 
 def test_columns_of_a_file_are_named_if_they_have_a_field_and_the_user_has_not_decided(trial: Trial) -> None:

@@ -117,7 +117,7 @@ def test_tables_of_a_plug_in_get_keys_from_their_names_links_or_ids(trial: Trial
     tables = {"contracts": contracts, "clauses": clauses, "invoices": invoices}
     trial.serve_source({f"plugins.contracts.{name}": rows for name, rows in tables.items()})
     trial.serve_kinds()
-    kinds = extend(trial)
+    kinds = extend(trial, *(f"--add=plugins.contracts.{name}" for name in tables))
 
     assert {name: definition["uniqueness_constraints"] for name, definition in kinds.items()} == {
         "ContractsContract": [["name__value"]],

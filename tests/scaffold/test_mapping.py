@@ -331,7 +331,7 @@ def test_endpoint_of_a_plug_in_is_matched_by_name(trial: Trial) -> None:
     contract = row("plugins.contracts.contracts", 1, "C1", site=FRA, term=36)
     trial.serve_source(SITES | {"plugins.contracts.contracts": [contract]})
     trial.serve_kinds(kind("Site"), kind("Contract", SITE, attribute("term", "Number")))
-    trial.run("init")
+    trial.run("init", "--add", "plugins.contracts.contracts")
 
     assert trial.list_creates("AcmeContract") == {"C1": {"term": 36, "site": "FRA"}}
 
@@ -437,7 +437,7 @@ def test_later_twin_in_an_unknown_endpoint_is_qualified_by_its_id(trial: Trial) 
     contracts = [row(endpoint, 1, "C1", term=12)]
     trial.serve_source({endpoint: contracts})
     store = trial.serve_kinds(kind("Contract", attribute("term", "Number"))).store
-    trial.run("init")
+    trial.run("init", "--add", endpoint)
     store.create("AcmeContract", {"name": "C1", "term": 12})
     contracts.insert(0, row(endpoint, 0, "C1", term=36))
 

@@ -48,6 +48,7 @@ columns:
                  fields: [status, admin_state]}
   primary_ip4: &primary {peers: [ipam.ip-addresses], needs_exact_field: true}  # A device can have both.
   primary_ip6: *primary
+  nat_inside: {peers: [ipam.ip-addresses]}
   namespace: {peers: [ipam.namespaces], fields: [ip_namespace]}
   untagged_vlan: {peers: [ipam.vlans]}
   tagged_vlans: {peers: [ipam.vlans], many: true}
@@ -159,7 +160,7 @@ tables:
       <<: &interface
         {name, device, label, description, type, enabled, mgmt_only, mtu, mac_address, mode, untagged_vlan,
          tagged_vlans, role, tags, speed: {quantity: speed, unit: kbps}, vrf: {peers: [ipam.vrfs]}, status,
-         admin_status, parent_interface: {peers: [dcim.interfaces]}}
+         admin_status, parent_interface: {peers: [dcim.interfaces]}, bridge: {peers: [dcim.interfaces]}}
       bundle_number:
         value: "name | select('in', '0123456789') | join | int"
         fields: [lag_id, lag_number]

@@ -16,6 +16,8 @@ RowKey = tuple[str, str]
 
 _NOT_INVENTORY = (
     "apps.* core.* extras.* ui.* users.* dcim.connected-device dcim.module-type-profiles "
+    # These are listed beside the percentage, and only synced on request.
+    "tenancy.contact* "
     # These repeat links that the rows at their ends have.
     "dcim.*-connections dcim.*cable-terminations ipam.ip-address-to-interface ipam.*-location-assignments "
     "vpn.*-policy-assignments"
