@@ -62,6 +62,10 @@ class FieldHistory:
         """Return the names that no field of a kind has any more, each with the field's name now, or None if removed."""
         return self.kinds[self.kind_ids[kind]].former_names if kind in self.kind_ids else {}
 
+    def has_had_field(self, kind: str, name: str) -> bool:
+        """Return whether any record of a kind has a field of that name."""
+        return kind in self.kind_ids and name in self.kinds[self.kind_ids[kind]].last_id_by_name
+
     def get_relationships(self, kind: str) -> Mapping[str, RecordedRelationship]:
         """Return the present and former relationships of a kind, by name."""
         return self.kinds[self.kind_ids[kind]].relationships if kind in self.kind_ids else {}

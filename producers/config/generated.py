@@ -47,6 +47,7 @@ class InitLock(BaseModel):
         has_own_extension: Whether the extension is named after the configuration, as another sync shares the folder.
         kinds: The kind that each table got, by endpoint and table.
         columns: The columns of each mapped endpoint.
+        empty_endpoints: The unmapped endpoints that had no rows, and that an update would map if they had some.
         custom_fields: The object types of each custom field. Release 0.4.0 recorded these instead of ``columns``.
         configuration, extension: The two files as they would be without edits. They are empty if that is unknown.
     """
@@ -61,6 +62,7 @@ class InitLock(BaseModel):
     has_own_extension: bool = False
     kinds: dict[str, dict[str, str]] = {}
     columns: dict[str, KnownColumns] = {}
+    empty_endpoints: list[str] = []
     custom_fields: dict[str, list[str]] = Field(default={}, exclude=True)
     configuration: str = ""
     extension: str = ""
@@ -69,7 +71,8 @@ class InitLock(BaseModel):
         """Return the text of the file."""
         comment = f"{SIGNATURE} Keep it with the configuration, and do not edit it.\n"
         comment += "# `apply-ledger init --update` compares the files with it to find your edits.\n"
-        content = self.model_dump(exclude={name for name in ("added", "file") if not getattr(self, name)})
+        unused = {name for name in ("added", "file", "empty_endpoints") if not getattr(self, name)}
+        content = self.model_dump(exclude=unused)
         return comment + yaml.dump(content, Dumper=_BlockDumper, sort_keys=False, allow_unicode=True)
 
 

@@ -37,6 +37,7 @@ from producers.planner.claim_index import ClaimIndex
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.exclusions import ExcludedPeer, Exclusions
 from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.extract.narrowing import WaitingParts
 from producers.planner.extract.records import MissingList, NodeRecord, ObjectRef, SourceRecord
 from producers.planner.problems import Problems
 from producers.planner.request import LedgerState, PlanOptions
@@ -73,6 +74,9 @@ class SyncContext:
         missing_lists: The nested lists that rows lack.
         unreadable_rows: For each host whose file is broken, a record that has only the error and is not planned.
         schema_advice: The next step for a value that is not among the schema's choices, if there is a special one.
+        waiting: What is left out of the mapping until the schema extension is loaded.
+        loading_advice: The next step for a reference to a row that is left out.
+        advise_on_field: Returns that step for a kind and a field, if the extension would let the field take more.
         read_cascades: Needed to plan deletes. Documents and reverts plan theirs outside the pipeline.
     """
 
@@ -88,6 +92,9 @@ class SyncContext:
     missing_lists: Sequence[MissingList] = ()
     unreadable_rows: Sequence[SourceRecord] = ()
     schema_advice: str | None = None
+    waiting: WaitingParts = field(default_factory=WaitingParts)
+    loading_advice: str | None = None
+    advise_on_field: Callable[[tuple[str, str]], str | None] = lambda _: None
     read_cascades: ReadCascades | None = None
 
 
@@ -265,9 +272,9 @@ class Matches:
         warnings: One for each former name by which the source still refers to a node, and those about what merged
             duplicates lose.
         needs_second_pass: Whether a row refers to an object that Infrahub has yet to copy from a template.
-        protected: The ids of the nodes that skipped rows of ``update_only`` entries may describe, and of those
-            that a missing nested list may hold.
-        unlisted: The latter alone. The source is silent about them.
+        protected: The ids of the nodes that skipped rows of ``update_only`` entries may describe, of those whose
+            rows wait for the schema extension, and of those that a missing nested list may hold.
+        unlisted: The last of these alone. The source is silent about them.
         unmatched_rows: The names of the ``update_only`` rows that have no object, by their position.
         former_nodes: For each node to which such a row has followed its name, the one that it described so far.
     """

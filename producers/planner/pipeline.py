@@ -17,7 +17,7 @@ from ledger.plan.coverage import UnchangedLine
 from ledger.plan.ids import TargetId
 from ledger.plan.manifest import Lineage
 from ledger.plan.report import Omissions, Problem, SelectedObject
-from producers.planner.deletes.excluded import iter_parent_needs, settle_exclusions
+from producers.planner.deletes.excluded import iter_parent_needs, protect_waiting_nodes, settle_exclusions
 from producers.planner.deletes.unlinks import find_unlinks, keep_unlinked_peers, list_unlink_needs, skip_unlinks
 from producers.planner.extract.records import SourceRecord
 from producers.planner.match.absent_row_ids import compute_missed_nodes
@@ -341,5 +341,6 @@ def _match(context: PlanningContext, extracted: Extracted, problems: Problems) -
     skip_rows_with_several_nodes(context, source.rows, problems)
     matches = add_enriching_rows(match_rows(context, source, problems), source.enrichment, enriching_rows)
     report_unreadable_rows(context, matches, problems)
+    matches = protect_waiting_nodes(context, source.index, matches, problems)
     matches = protect_missing_lists(context, source, matches, problems)
     return settle_exclusions(context, source.index, matches, problems)

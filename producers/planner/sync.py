@@ -10,17 +10,18 @@ import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
-from functools import partial
+from functools import cache, partial
 
 from diffsync.enum import DiffSyncFlags
 from pydantic import SecretStr
 
-from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count
 from ledger.infrahub.cascades import read_graph_for_review
+from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.canonical import config_version
 from ledger.plan.coverage import Providers
 from ledger.plan.errors import SchemaMismatchError
+from producers.config.extension import SchemaExtension
 from producers.config.model import IncrementalTable, LoadedConfiguration, SyncConfiguration
 from producers.config.settings import expand_variables
 from producers.errors import PlanningError, PlanRefusedError
@@ -28,6 +29,7 @@ from producers.planner.authors.source_edits import mark_source_edits
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.loading import load_sides
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
+from producers.planner.extract.narrowing import WaitingParts, narrow_configuration
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import SourceSide, load_source
 from producers.planner.match.missing_nodes import add_default_branch
@@ -36,7 +38,13 @@ from producers.planner.model import PlanningContext, SyncContext
 from producers.planner.ownership.drift import collect_drift_policies, collect_mapped_fields
 from producers.planner.ownership.lineage import resolve_lineage
 from producers.planner.pipeline import decide_plan
-from producers.planner.report.mapping_warnings import ColumnWatch, advise_loading, advise_updating
+from producers.planner.report.mapping_warnings import (
+    ColumnWatch,
+    advise_loading,
+    advise_on_field,
+    advise_updating,
+    build_waiting_problem,
+)
 from producers.planner.request import PlanRequest, make_blocking
 from producers.planner.result import Plan
 from producers.planner.run import PlanningRun, open_run
@@ -104,10 +112,21 @@ async def _plan(
     if options.prune_mode:
         _require_prunable(config)
     schema = await request.reader.schema()
-    loading_advice = await advise_loading(loaded, request.reader)
-    mapping = _compile(config, schema, loading_advice)
+    extension = SchemaExtension(loaded.path, schema)
+    config, waiting = await run.reporter.run_in_thread(
+        narrow_configuration, config, schema, extension, request.ledger.ownership
+    )
+    mapping = await _compile(config, extension, request.reader)
+    loading_advice = await advise_loading(extension, request.reader) if waiting else None
+    schema_problems = [build_waiting_problem(waiting, loading_advice)] if loading_advice else []
+    if schema_problems and not options.continue_on_error:
+        raise PlanRefusedError(
+            f"A part of the mapping of {config.name} cannot be planned yet.",
+            findings=schema_problems,
+            next_action="load the schema extension, or plan the rest with --continue-on-error",
+        )
     lineage = await resolve_lineage(config, request.reader, environ, run.warnings.append)
-    fingerprints = compute_fingerprints(loaded, settings, mapping)
+    fingerprints = compute_fingerprints(replace(loaded, config=config), settings, mapping)
     if isinstance(source, LoggedSource) and run.cache_policy is not None:
         run.source_cache = CachingSource(source, run.cache_policy, watch.observe)
         await run.reporter.run_in_thread(run.source_cache.open, {**fingerprints, "mapping": loaded.config_version})
@@ -124,22 +143,26 @@ async def _plan(
             concurrent=options.concurrent_load,
             explain=request.explain,
         )
-        if run.source_cache is not None:
-            watch.recall(run.source_cache.earlier_lost_columns)
-            await run.reporter.run_in_thread(run.source_cache.save, watch.list_lost_columns())
+        await run.reporter.run_in_thread(_finish_reading, source, run.source_cache, watch)
         run.details.filtered_rows = {entry.label: extracted.filtered[entry.index] for entry in mapping.entries}
         run.details.source_rows = extracted.rows
         if extracted.has_list_filter:
             fingerprints |= LIST_FILTER_FINGERPRINT
 
-        advice = loading_advice or advise_updating(loaded.config, loaded.path, schema)
-        context = await _build_context(run, config, mapping, extracted, destination, fingerprints, advice)
+        schema_gaps = SyncContext(
+            schema_advice=advise_updating(config, loaded.path, schema),
+            waiting=waiting,
+            loading_advice=loading_advice,
+            advise_on_field=cache(make_blocking(partial(advise_on_field, extension, request.reader))),
+        )
+        context = await _build_context(run, config, mapping, extracted, destination, fingerprints, schema_gaps)
         if context.sync.track_renames:
             run.warnings += check_missing_ids(context, extracted.records, extracted.without_id)
         decided = await decide_plan(context, extracted.records, request, run.reporter, lineage=lineage)
+        decided = replace(decided, problems=[*schema_problems, *decided.problems])
         source_snapshot = await run.reporter.run_in_thread(snapshots.close)
 
-    mapping_version = config_version({"schema_mapping": loaded.document["schema_mapping"]})
+    mapping_version = _compute_mapping_version(loaded, waiting)
     is_mapping_changed = request.ledger.mapping_version not in (None, mapping_version)
     if isinstance(source, LoggedSource):
         decided = await mark_source_edits(
@@ -170,6 +193,16 @@ async def _plan(
     )
 
 
+def _finish_reading(source: Source, source_cache: CachingSource | None, watch: ColumnWatch) -> None:
+    """Look for rows in the endpoints that were empty, and save the cache with what the watch has found."""
+    if source_cache is None:
+        watch.count_rows(source)
+        return
+    watch.recall(source_cache.earlier_lost_columns)
+    watch.count_rows(source, source_cache.changed_types)
+    source_cache.save(watch.list_lost_columns())
+
+
 async def _read_log_time(run: PlanningRun, source: Source) -> datetime | None:
     """Return the end of the source's change log, if it has one. Call this before reading the rows."""
     if not isinstance(source, LoggedSource):
@@ -180,11 +213,12 @@ async def _read_log_time(run: PlanningRun, source: Source) -> datetime | None:
     return None if cursor is None else cursor.time
 
 
-def _compile(config: SyncConfiguration, schema: DestinationSchema, advice: str | None) -> CompiledMapping:
-    """Compile the mapping. ``advice`` is given if the schema lacks a part of the extension."""
+async def _compile(config: SyncConfiguration, extension: SchemaExtension, reader: InfrahubReader) -> CompiledMapping:
+    """Compile the mapping. If that fails while the schema lacks a part of the extension, say how to load it."""
     try:
-        return compile_mapping(config, schema)
+        return compile_mapping(config, await reader.schema())
     except PlanRefusedError as error:
+        advice = await advise_loading(extension, reader)
         if advice is None:
             raise
         # Every kind and field of the extension has a finding of its own, but they share one cause.
@@ -194,8 +228,14 @@ def _compile(config: SyncConfiguration, schema: DestinationSchema, advice: str |
             checked=f"the mapping of {config.name}",
             expected="kinds and fields that the destination's schema has",
             found=f"{format_count(len(error.findings), 'problem')}, such as: {' '.join(examples)}",
-            next_action=advice,
+            next_action=f"{advice}, and try again",
         ) from error
+
+
+def _compute_mapping_version(loaded: LoadedConfiguration, waiting: WaitingParts) -> str:
+    """Return the digest of the mapping in use. It changes when the parts that have waited arrive."""
+    mapping = {"schema_mapping": loaded.document["schema_mapping"]}
+    return config_version({**mapping, "waiting": list(waiting.names)} if waiting else mapping)
 
 
 def _require_prunable(config: SyncConfiguration) -> None:
@@ -212,13 +252,15 @@ async def _build_context(
     extracted: SourceSide,
     destination: DestinationSide,
     fingerprints: Mapping[str, str],
-    schema_advice: str | None,
+    schema_gaps: SyncContext,
 ) -> PlanningContext:
+    """Return the input of the pipeline. ``schema_gaps`` has only what concerns the parts that the schema lacks."""
     providers = Providers(source=config.source.name, destination=config.destination.name)
     await run.check_server(destination)
     context = await run.reporter.run_in_thread(run.build_context, mapping, destination, providers)
     context = await add_default_branch(context, run.request)
-    sync = SyncContext(
+    sync = replace(
+        schema_gaps,
         flags=config.flags,
         track_renames=config.is_tracking_renames,
         ignore_unclaimed=config.ignore_unclaimed or run.request.options.ignore_unclaimed,
@@ -230,7 +272,6 @@ async def _build_context(
         exclusions=extracted.exclusions,
         missing_lists=extracted.missing_lists,
         unreadable_rows=extracted.unreadable_rows,
-        schema_advice=schema_advice,
         read_cascades=make_blocking(partial(read_graph_for_review, run.request.reader, mapping.schema)),
     )
     return replace(context, is_sync=True, sync=sync)

@@ -32,7 +32,7 @@ from producers.config.secret_names import may_be_secret
 from producers.planner.extract.mapping import compile_mapping
 from producers.planner.report.mapping_warnings import advise_updating, list_columns
 from producers.scaffold import fits
-from producers.scaffold.catalog import Table
+from producers.scaffold.catalog import Table, list_nouns
 from producers.scaffold.draft import Constant, DraftEntry
 from producers.scaffold.enrichment import EnrichmentFinder
 from producers.scaffold.entries import MappingDraft, Trial, draft_entries, pair_tables
@@ -46,7 +46,7 @@ from producers.scaffold.extension import (
     propose_kinds,
 )
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.naming import name_fields
+from producers.scaffold.naming import name_fields, name_object
 from producers.scaffold.pairing import NEW_KIND, Overrides, Pair
 from producers.scaffold.render import render_configuration, render_extension
 from producers.scaffold.report import MappingReport, build_report, read_objects
@@ -106,7 +106,7 @@ class Scaffold:
     ``pairs`` has the kind of each mapped table, and ``new_kinds`` those that the extension adds. ``rejected`` has the
     schema's own kinds that were considered for the tables that have none of them. ``columns`` is for the lock.
     ``files`` has the entries of files, without derived ones. ``added_fields`` has the kinds and fields of ``--add``.
-    ``secret_columns`` has the columns of each file that are named like secrets.
+    ``secret_columns`` has the columns of each file that are named like secrets. ``empty_endpoints`` is for the lock.
     """
 
     configuration: str
@@ -121,6 +121,7 @@ class Scaffold:
     files: Sequence[DraftEntry]
     added_fields: Set[tuple[str, str]]
     secret_columns: Mapping[str, Sequence[str]]
+    empty_endpoints: list[str]
 
     @property
     def kinds(self) -> dict[str, dict[str, str]]:
@@ -223,7 +224,22 @@ async def build_scaffold(
         files=files,
         added_fields=added_fields,
         secret_columns={entry.row_set: _list_secret_columns(entry, inventory) for entry in files},
+        empty_endpoints=_list_empty_endpoints(ends, mapped | excluded, choices),
     )
+
+
+def _list_empty_endpoints(ends: Ends, decided: Set[str], choices: Choices) -> list[str]:
+    """Return the endpoints without rows that would get an entry if they had some, except the ``decided`` ones."""
+    inventory, schema = ends.inventory, ends.schema
+    gets_new_kinds = choices.can_extend and not inventory.has_files
+    kind_names = {name for kind in schema.kinds for name in schema.list_kind_names(kind)}
+    endpoints = []
+    for endpoint, count in inventory.counts.items():
+        if count or endpoint in decided or inventory.catalog.is_on_request(endpoint):
+            continue
+        if gets_new_kinds or not kind_names.isdisjoint(list_nouns(name_object(endpoint))):
+            endpoints.append(endpoint)
+    return endpoints
 
 
 def _require_added_values(entry: DraftEntry, report: MappingReport, added_fields: Set[tuple[str, str]]) -> None:

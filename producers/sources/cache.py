@@ -14,7 +14,7 @@ from __future__ import annotations
 import json
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import datetime
 from typing import Any, Literal
 
@@ -39,15 +39,16 @@ class LostColumn(BaseModel):
 
     Attributes:
         entry: The position of the entry in the mapping.
-        cause: ``filled`` if the column is not mapped, or ``outgrown`` if a value does not fit its field.
+        cause: ``filled`` if the column is not mapped, or ``outgrown`` if a value does not fit its field. With
+            ``first_row``, all columns of an endpoint that was empty are lost, so there is no entry, path or example.
         example: The name of a row that has such a value.
     """
 
     endpoint: str
-    entry: int
-    path: str
-    cause: Literal["filled", "outgrown"]
-    example: str
+    entry: int | None = None
+    path: str = ""
+    cause: Literal["filled", "outgrown", "first_row"]
+    example: str = ""
 
 
 class _Cache(CacheFile):
@@ -106,6 +107,11 @@ class CachingSource:
             self._continue_previous(self._current)
         except FullReadRequiredError as exc:
             self._full_reason = exc.reason
+
+    @property
+    def changed_types(self) -> Collection[str] | None:
+        """The content types that the log names since the previous read, or None if this read is a full one."""
+        return self._changes.keys() if self.mode == "incremental" else None
 
     def count(self, endpoint: str) -> int | None:
         """Return the number of rows. Ask the server, unless the log shows that the cached number still holds."""

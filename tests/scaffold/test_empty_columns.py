@@ -74,6 +74,66 @@ def test_column_stays_named_until_a_full_read_finds_it_empty(trial: Trial) -> No
     assert not read_advice(trial)
 
 
+def read_tables(trial: Trial, *options: str, command: str = "plan") -> str:
+    """Return the endpoints for which a command names ``init --update``."""
+    output = " ".join(trial.run(command, "--config-file", "config.yml", *options).split())
+    return output.partition("now have rows are not mapped: ")[2].partition(". Add them")[0]
+
+
+@pytest.mark.parametrize("source", ["netbox", "nautobot"])
+def test_first_object_of_a_type_is_named_until_the_update(trial: Trial, source: str) -> None:
+    empty = ("wireless.wireless-lans", "vpn.tunnels", "plugins.backup.configs", "users.groups")
+    server = trial.serve_source({"dcim.sites": [row("dcim.sites", 1, "AMS")]} | {name: [] for name in empty}, source)
+    trial.serve_kinds(kind("Site"))
+    init(trial, "--source", source)
+    assert not read_tables(trial)
+
+    server.rows |= {name: [row(name, 1, "staff")] for name in empty}
+    del server.rows["vpn.tunnels"]
+    assert read_tables(trial) == read_tables(trial, command="doctor") == "wireless.wireless-lans"
+    init(trial, "--update")
+    assert not read_tables(trial)
+    assert "wireless.wireless-lans" in trial.read()
+
+
+def test_first_object_stays_named_without_further_requests_until_it_is_gone(trial: Trial) -> None:
+    server = LoggedServer("netbox")
+    (site,) = server.create("dcim.sites", [{"name": "ams"}])
+    without_log = trial.serve_source({"dcim.sites": server.read("dcim.sites"), "dcim.racks": []})
+    trial.serve_kinds(kind("Site"))
+    init(trial)
+    trial.stack.enter_context(serve_rows(server))
+    (trial.folder / "config.yml").write_text(trial.read().replace(without_log.url, server.url))
+    assert not read_tables(trial)
+
+    (rack,) = server.create("dcim.racks", [{"name": "r1"}])
+    assert read_tables(trial) == "dcim.racks"
+    server.requests.clear()
+    server.update("dcim.sites", {"id": site, "name": "fra"})
+    assert read_tables(trial) == "dcim.racks"
+    assert not any("racks" in request.url.path for request in server.requests)
+    assert read_tables(trial, "--full-extract") == "dcim.racks"
+
+    server.delete("dcim.racks", {"id": rack})
+    assert not read_tables(trial)
+
+
+def test_first_row_of_a_file_is_named_if_a_kind_fits_even_with_an_older_lock(trial: Trial) -> None:
+    files = {"devices.csv": "name\nsw1\n", "sites.csv": "name\n", "wishes.csv": "name\n"}
+    for name, text in files.items():
+        (trial.folder / name).write_text(text)
+    trial.serve_kinds(kind("Device"), kind("Site"))
+    init(trial, *CSV)
+    lock = yaml.safe_load(trial.read("config.init.lock"))
+    del lock["empty_endpoints"]
+    (trial.folder / "config.init.lock").write_text(yaml.safe_dump(lock))
+    init(trial, "--update")
+    for name in ("sites.csv", "wishes.csv"):
+        (trial.folder / name).write_text("name\nAMS\n")
+
+    assert read_tables(trial) == "sites"
+
+
 def test_column_is_watched_for_each_kind_of_an_endpoint(trial: Trial) -> None:
     device = row("dcim.devices", 1, "sw1")
     port = row("dcim.interfaces", 1, "eth0", device=device, type=choice("1000base-t"), mtu=1500)

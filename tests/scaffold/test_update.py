@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from ledger.plan.files import DurableFile
-from tests.scaffold.conftest import Row, Trial, choice, dropdown, kind, row
+from tests.scaffold.conftest import Row, Trial, choice, dropdown, kind, read_values, row
 from tests.support.plans.lab_schema import attribute, relationship
 from tests.support.proxies.tls import serve_tls, write_certificates
 from tests.support.servers.rest_source import RestServer
@@ -214,6 +214,31 @@ def test_plan_names_each_next_step(trial: Trial, cli_database: Path) -> None:
     assert load in plan(3)
     trial.load_extension()
     assert "init --update" not in plan(0)
+
+
+def test_rest_of_a_sheet_syncs_until_the_extension_is_loaded(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    sheet = trial.folder / "devices.csv"
+    sheet.write_text("Name,Serial\nsw1,A1\n")
+    sandbox = trial.serve_kinds(kind("Device", attribute("serial", optional=True)))
+    trial.run("init", "devices.csv")
+    sheet.write_text("Name,Serial,Cost centre\nsw1,A1,CC-1\nsw2,A2,\n")
+    trial.run(*UPDATE, "--add", "Cost centre")
+    trial.run("sync", "--config-file", "config.yml", "--continue-on-error", code=7)
+
+    assert read_values(sandbox, "AcmeDevice", "serial") == {"sw1": "A1", "sw2": "A2"}
+    status = " ".join(trial.run("status", "devices", code=7).split())
+    assert "Not synced yet: AcmeDevice.cost_centre." in status
+    assert "infrahubctl schema load schema-extension.yml" in status
+
+
+def test_row_that_needs_a_relaxed_link_names_the_extension(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    trial.serve_source({"tenancy.tenants": [RETAIL], "dcim.devices": [row("dcim.devices", 1, "sw1", tenant=None)]})
+    trial.serve_kinds(kind("Tenant"), kind("Device", relationship("tenant", "AcmeTenant", optional=False)))
+    trial.run("init")
+
+    assert "infrahubctl schema load" in " ".join(trial.run(*PLAN, code=3).split())
 
 
 def test_entries_for_peers_and_nested_rows_stay_as_they_are(trial: Trial) -> None:

@@ -43,6 +43,7 @@ from ledger.store.ledger import Ledger
 from ledger.store.lost_events import select_highest
 from producers import sources
 from producers.cache import FullReadRequiredError
+from producers.config.extension import SchemaExtension
 from producers.config.model import LoadedConfiguration
 from producers.documents.model import Document
 from producers.documents.parser import parse_document
@@ -222,7 +223,7 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
             async for result in _check_permissions(gateway, schema, _list_document_kinds(document, schema), delivery):
                 yield result
             return
-        if advice := await advise_loading(resolved.content, reader):
+        if advice := await advise_loading(SchemaExtension(resolved.content.path, schema), reader):
             yield _warn("Infrahub lacks a part of the schema extension.", format_sentence(advice))
         mapping = compile_mapping(resolved.content.config, schema)
         kinds = sorted(mapping.kinds)

@@ -174,6 +174,7 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
         has_own_extension=extension_file.name != EXTENSION_FILE,
         kinds=scaffold.kinds,
         columns=scaffold.columns,
+        empty_endpoints=scaffold.empty_endpoints,
         configuration=scaffold.configuration,
         extension=scaffold.extension or "",
     )
@@ -321,6 +322,7 @@ async def report_on_mapping(
         for endpoint in {entry.endpoint for entry in mapping.entries}:
             for row in inventory.read(endpoint):
                 watch.observe(endpoint, row)
+        watch.count_rows(source)
 
     await asyncio.to_thread(observe_rows)
     destination = await read_objects(reader, mapping)

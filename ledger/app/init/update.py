@@ -7,7 +7,7 @@ import difflib
 import os
 import stat
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -23,6 +23,7 @@ from ledger.core.errors import ConfigurationError, UsageError
 from ledger.core.text import escape_text
 from ledger.infrahub.server import SandboxFiles, check_schema_file, read_sandbox_files
 from ledger.plan.files import DurableFile, translate_write_errors
+from producers.config.extension import SchemaExtension
 from producers.config.generated import (
     DEFAULT_CONFIG_FILE,
     INIT_SOURCES,
@@ -34,7 +35,6 @@ from producers.config.generated import (
 from producers.config.model import EntryTable, LoadedConfiguration, SyncConfiguration
 from producers.config.settings import expand_variables, list_secrets, redact_secrets, resolve_file_token
 from producers.config_loader import load_configuration, read_yaml_document
-from producers.planner.report.mapping_warnings import is_extension_loaded
 from producers.scaffold.catalog import KNOWN_SOURCES
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pairing import NEW_KIND, NO_KIND
@@ -119,14 +119,14 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
         sandbox = await read_sandbox_files(ends.gateway)
 
     # The lock comes last. If it stays behind, the next update finds the same changes, and that the files have them.
-    new_lock = _advance_lock(lock, scaffold)
+    new_lock = _advance_lock(lock, scaffold, ends.inventory.unreadable)
     _replace_files(changed if new_lock == earlier else {**changed, get_lock_path(config_file): new_lock.render()})
     return UpdateResult(
         name=loaded.config.name,
         binding=destination.binding,
         diff="".join(_build_diff(path, old[path], text, loaded) for path, text in reversed(changed.items())),
         conflicts=[*retained.conflicts, *configuration.conflicts, *extension.conflicts],
-        extension_file=None if is_extension_loaded(extension_file, ends.schema.parsed) else extension_file,
+        extension_file=None if SchemaExtension(config_file, ends.schema.parsed).is_loaded() else extension_file,
         is_checked=is_checked,
         omissions=omissions,
         had_lock=earlier is not None,
@@ -271,7 +271,7 @@ def _fit_to_schema(kind: str, schema: Schema, *, can_extend: bool) -> str:
 # The files
 
 
-def _advance_lock(lock: InitLock, scaffold: Scaffold) -> InitLock:
+def _advance_lock(lock: InitLock, scaffold: Scaffold, unreadable: Collection[str]) -> InitLock:
     """Return the lock with what has been generated. It forgets nothing, so that what was removed stays away."""
     configuration = scaffold.configuration
     if lock.configuration:
@@ -279,8 +279,10 @@ def _advance_lock(lock: InitLock, scaffold: Scaffold) -> InitLock:
     kinds = {endpoint: dict(tables) for endpoint, tables in lock.kinds.items()}
     for endpoint, tables in scaffold.kinds.items():
         kinds.setdefault(endpoint, {}).update(tables)
+    empty_endpoints = set(scaffold.empty_endpoints) | set(lock.empty_endpoints).intersection(unreadable)
     changes = {
         "kinds": kinds,
+        "empty_endpoints": sorted(empty_endpoints - kinds.keys()),
         "columns": {**lock.columns, **scaffold.columns},
         "configuration": configuration,
         "extension": merge_extension(lock.extension, lock.extension, scaffold.extension or "").text,

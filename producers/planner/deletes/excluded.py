@@ -54,6 +54,27 @@ def settle_exclusions(context: PlanningContext, index: PeerIndex, matches: Match
     )
 
 
+def protect_waiting_nodes(context: PlanningContext, index: PeerIndex, matches: Matches, problems: Problems) -> Matches:
+    """Return the matches with the nodes among the ``protected`` ones whose rows wait for the schema extension.
+
+    Those are the nodes that the waiting entries have synced so far, and those whose rows a filter may have passed on
+    to such an entry. A filter may also have ended a placeholder, because a skipped row now has a real peer that waits.
+    """
+    waiting = context.sync.waiting
+    if not waiting.row_sets:
+        return matches
+    skipped = {record.position for record in matches.unidentified}
+    skipped.update(row.record.position for row in matches.rows if problems.is_skipped(row.record))
+    passed_on = []
+    for row in context.sync.exclusions or ():
+        filtered = row.ancestor or row
+        if filtered.entry.row_set in waiting.row_sets or filtered.position in skipped:
+            passed_on.append(row)
+    node_ids = {node_id for node_id in waiting.nodes if matches.get_row(node_id) is None}
+    node_ids |= _find_nodes(context, index, matches, passed_on)
+    return replace(matches, protected=matches.protected | node_ids)
+
+
 def iter_parent_needs(context: PlanningContext, matches: Matches, deletes: DeletePlan) -> Iterator[Need]:
     """Yield that the delete of a port needs that of its excluded device, even if the schema has no cascade."""
     for node in matches.unmatched:

@@ -54,6 +54,14 @@ def find_naming_fields(kind: Kind) -> tuple[str, ...]:
     return (*key, NAMESPACE_FIELD) if has_namespace(kind) and NAMESPACE_FIELD not in key else key
 
 
+def can_refer(schema: DestinationSchema, relationship: Relationship, reference: str) -> bool:
+    """Return whether a relationship can have peers of a kind, or of any kind that inherits a generic."""
+    if relationship.peer not in schema.kinds:  # A saved schema may omit core generics.
+        return True
+    kinds = schema.concrete_kinds(reference) or (reference,)
+    return not set(kinds).isdisjoint(schema.concrete_kinds(relationship.peer))
+
+
 @dataclass(frozen=True, slots=True)
 class FieldMapping:
     """A mapped field: the origin of its value and its definition in the schema.
@@ -629,12 +637,9 @@ class _Compiler:
                 found="none",
             )
             return False
-        # A saved schema may omit core generics, in which case any kind is accepted.
-        if relationship.peer not in self._schema.kinds:
+        if can_refer(self._schema, relationship, table.reference):
             return True
         allowed = self._schema.concrete_kinds(relationship.peer)
-        if set(self._expand_generic(table.reference)) & set(allowed):
-            return True
         self._add_error(
             f"The field {location} must refer to {relationship.peer}, not {table.reference}.",
             checked=location,

@@ -289,7 +289,12 @@ class _Resolver:
     def _report(self, link: _Link, candidates: Sequence[str]) -> None:
         """Add the error of a reference that fits no object, or several. ``candidates`` are their labels."""
         name = link.field.name
-        diagnosis = _diagnose(self._context, self._index, link, candidates)
+        sync = self._context.sync
+        may_wait = not sync.waiting.references.isdisjoint([link.field.reference, *link.peer_kinds])
+        if may_wait and sync.loading_advice and not candidates:
+            diagnosis = _Diagnosis("waits", ", which may be waiting for the schema extension", sync.loading_advice)
+        else:
+            diagnosis = _diagnose(self._context, self._index, link, candidates)
         message = f"{self._index.describe(link.record)} refers to {name} {link.reference.text!r}{diagnosis.detail}."
         error = UnresolvedReferenceError(message, next_action=diagnosis.advice).about(name)
         _add_error(self._context, link.record, error, self._problems, subject=f"{name} {diagnosis.cause}")

@@ -389,10 +389,13 @@ def _carry_over(
 def _list_possible_setters(context: PlanningContext, node_id: str, name: str, peer_id: str) -> list[str]:
     """Return the nodes whose rows could have set a recorded link. The claim does not say, but the mapping does."""
     node, peer = context.destination.nodes.get(node_id), context.destination.nodes.get(peer_id)
+    is_mapped = node is not None and context.mapping.has_field(node.kind, name)
+    if peer_id in context.sync.waiting.nodes and not is_mapped:  # The mapping lacks the peer's entry for now.
+        return [node_id, peer_id]
     if node is None or peer is None:
         return [node_id]
     reverse = context.mapping.get_reverse(node.kind, name, peer.kind)
     if reverse is None or not context.mapping.has_field(peer.kind, reverse.name):
         return [node_id]
     # The peer's row sets the link, as that of a site does if it lists devices.
-    return [node_id, peer_id] if context.mapping.has_field(node.kind, name) else [peer_id]
+    return [node_id, peer_id] if is_mapped else [peer_id]

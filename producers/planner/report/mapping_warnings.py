@@ -3,7 +3,7 @@
 This module only words advice and warnings. Nothing in it changes what a plan writes.
 
 *Ahead of the schema.* ``init`` has written a schema extension with the attribute ``rack_unit``, and nobody has loaded
-it. The mapping then fails to compile, and :func:`advise_loading` gives the command that loads the extension.
+it. That field then waits (see ``extract.narrowing``), and :func:`advise_loading` gives the command that loads it.
 
 *Behind the source.* When ``init`` ran, no device had an ``asset_tag``, so it mapped no such field. Its lock file
 records that the column was empty. A month later, a row has an asset tag. Only a sync reads all rows, so each sync shows
@@ -14,6 +14,8 @@ them to a :class:`ColumnWatch`, which warns that ``init --update`` would now map
    *outgrown*, which are mapped and now have a value that does not fit their field. An incremental read shows
    only the changed rows, so it also recalls what the earlier reads have noted.
 3. Warn about both, with an example of each, except where the user has decided about the column by editing the mapping.
+
+The lock also lists the endpoints that had no rows. The watch counts those, and also warns about a *first row*.
 """
 
 from __future__ import annotations
@@ -21,7 +23,8 @@ from __future__ import annotations
 import os
 import shlex
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Collection, Iterable, Mapping, Set
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from pathlib import Path
@@ -36,16 +39,12 @@ from ledger.core.schema import DestinationSchema, Kind
 from ledger.core.text import escape_text, shorten_text
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.server import SandboxFiles
+from ledger.plan.errors import SchemaMismatchError
+from ledger.plan.report import Problem
 from ledger.plan.values import is_blank
+from producers.config.extension import SchemaExtension
 from producers.config.filters import CompiledFilter, compile_filter
-from producers.config.generated import (
-    BUILT_IN_KINDS,
-    INIT_SOURCES,
-    InitLock,
-    KnownColumns,
-    find_extension_path,
-    read_lock,
-)
+from producers.config.generated import BUILT_IN_KINDS, INIT_SOURCES, InitLock, KnownColumns, read_lock
 from producers.config.model import EntryTable, LoadedConfiguration, SyncConfiguration, TransformTable
 from producers.config.paths import split_path
 from producers.config.secret_names import find_secret_key, is_secret_column
@@ -57,12 +56,16 @@ from producers.config.transforms import (
     find_transform_paths,
 )
 from producers.planner.extract.cells import convert_for_filter
+from producers.planner.extract.narrowing import WaitingParts
+from producers.sources import Source
 from producers.sources.cache import LostColumn
 from producers.sources.context import find_entry_paths
 from producers.sources.object_types import is_same_type, normalize_endpoint
 
 _CUSTOM_FIELDS = "custom_fields"
 CUSTOM_PREFIX = f"{_CUSTOM_FIELDS}."
+
+_MAX_WAITING_NAMES = 10
 
 _NAME_COLUMNS = ("device", "virtual_machine", "name", "address", "prefix", "cid", "model")
 """The columns that name a row of NetBox or Nautobot, with the parents first."""
@@ -71,22 +74,38 @@ _NAME_COLUMNS = ("device", "virtual_machine", "name", "address", "prefix", "cid"
 # Advice for errors
 
 
-async def advise_loading(loaded: LoadedConfiguration, reader: InfrahubReader) -> str | None:
-    """Return the next step if the schema lacks a part of the extension beside a configuration."""
-    try:
-        extension_file = find_extension_path(loaded.path)
-    except ApplyLedgerError:  # The error that needs this advice matters more.
-        return None
-    if is_extension_loaded(extension_file, await reader.schema()):
+async def advise_loading(extension: SchemaExtension, reader: InfrahubReader) -> str | None:
+    """Return the next step if the schema lacks a part of an extension."""
+    if extension.is_loaded():
         return None
     if sandbox := await reader.read_sandbox_files():
-        restart = shlex.join(build_restart_command(sandbox, reader.binding.url, extension_file))
+        restart = shlex.join(build_restart_command(sandbox, reader.binding.url, extension.path))
         return escape_text(f"stop the sandbox, which discards its data, and start it again with `{restart}`")
     branch = reader.binding.branch
-    command = build_load_command(_shorten(extension_file))
+    command = build_load_command(_shorten(extension.path))
     if branch != DEFAULT_BRANCH:
         command += ["--branch", branch]
-    return f"load the schema extension with `{shlex.join(command)}`, and try again"
+    return f"load the schema extension with `{shlex.join(command)}`"
+
+
+async def advise_on_field(extension: SchemaExtension, reader: InfrahubReader, place: tuple[str, str]) -> str | None:
+    """Return the next step if an extension changes a field of a kind, as by adding a choice."""
+    if extension.find_unloaded_field(*place) is None:
+        return None
+    return await advise_loading(extension, reader)
+
+
+def build_waiting_problem(waiting: WaitingParts, advice: str) -> Problem:
+    """Return the problem that names the entries and fields which wait for the extension."""
+    names = list(waiting.names[:_MAX_WAITING_NAMES])
+    if omitted := len(waiting.names) - len(names):
+        names.append(f"and {omitted:,} more")
+    return Problem(
+        code=SchemaMismatchError.code,
+        message=escape_text(f"Infrahub lacks a part of the schema extension. Not synced yet: {', '.join(names)}."),
+        next_action=advice,
+        key=f"{SchemaMismatchError.code}:schema extension",
+    )
 
 
 def build_load_command(schema_file: str) -> list[str]:
@@ -126,42 +145,6 @@ def _list_choice_columns(config: SyncConfiguration, schema: DestinationSchema) -
             paths = find_column_paths(transform) if transform else {split_path(mapped.mapping)}
             columns.update(".".join(path) for path in paths)
     return sorted(columns)
-
-
-def is_extension_loaded(extension_file: Path, schema: DestinationSchema) -> bool:
-    """Return whether a schema has the kinds, fields and choices of an extension. A file that is unusable adds none."""
-    try:
-        document = yaml.safe_load(extension_file.read_text(encoding="utf-8"))
-        for change in _list_schema_changes(document):
-            if not _has_fields(schema.kinds.get(change["kind"]), change):
-                return False
-    except (OSError, ValueError, yaml.YAMLError, AttributeError, KeyError, TypeError):
-        return True
-    return True
-
-
-def _list_schema_changes(document: Any) -> list[Mapping[str, Any]]:
-    """Return the new and the extended kinds of an extension, each with its full name as ``kind``."""
-    changes: list[Mapping[str, Any]] = []
-    generics = document.get("generics") or ()
-    nodes = document.get("nodes") or ()
-    for definition in (*generics, *nodes):
-        changes.append({**definition, "kind": definition["namespace"] + definition["name"]})
-    extensions = document.get("extensions") or {}
-    changes += extensions.get("nodes") or ()
-    return changes
-
-
-def _has_fields(kind: Kind | None, change: Mapping[str, Any]) -> bool:
-    if kind is None:
-        return False
-    for definition in change.get("attributes") or ():
-        attribute = kind.attributes.get(definition["name"])
-        choices = {choice["name"] for choice in definition.get("choices") or ()}
-        if attribute is None or not choices.issubset(attribute.choices or ()):
-            return False
-    relationships = change.get("relationships") or ()
-    return all(definition["name"] in kind.relationships for definition in relationships)
 
 
 # Watching the columns of the source
@@ -234,6 +217,10 @@ class ColumnWatch:
             watched = self._watch(entry, position, entry.mapping)
             if watched is not None:
                 self._entries.setdefault(entry.mapping, []).append(watched)
+
+        mapped = {normalize_endpoint(entry.mapping or "") for entry in loaded.config.schema_mapping}
+        self._empty_endpoints = [name for name in self._lock.empty_endpoints if normalize_endpoint(name) not in mapped]
+        self._with_first_rows: set[str] = set()
 
     # Step 1: what init saw
 
@@ -310,6 +297,8 @@ class ColumnWatch:
     def recall(self, columns: Iterable[LostColumn]) -> None:
         """Note what an earlier read with the same mapping has found, unless the lock has changed for that column."""
         for column in columns:
+            if column.cause == "first_row" and column.endpoint in self._empty_endpoints:
+                self._with_first_rows.add(column.endpoint)
             for watched in self._entries.get(column.endpoint, ()):
                 if watched.position != column.entry:
                     continue
@@ -318,9 +307,24 @@ class ColumnWatch:
                 elif column.cause == "outgrown" and any(test.field == column.path for test in watched.misfit_tests):
                     watched.outgrown.setdefault(column.path, column.example)
 
+    def count_rows(self, source: Source, changed_types: Collection[str] | None = None) -> None:
+        """Note which of the endpoints that were empty have rows now. This blocks. Call it after :meth:`recall`.
+
+        Each count is a request. So an incremental read passes the ``changed_types`` that its change log names, and
+        only their endpoints are counted.
+        """
+        for endpoint in self._empty_endpoints:
+            if changed_types is not None and not any(is_same_type(name, endpoint) for name in changed_types):
+                continue
+            with suppress(ApplyLedgerError):  # The sync needs neither the endpoint nor the permission to read it.
+                if source.count(endpoint):
+                    self._with_first_rows.add(endpoint)
+                else:
+                    self._with_first_rows.discard(endpoint)
+
     def list_lost_columns(self) -> list[LostColumn]:
         """Return all that is noted, for :meth:`recall` in the next read."""
-        columns = []
+        columns = [LostColumn(endpoint=endpoint, cause="first_row") for endpoint in sorted(self._with_first_rows)]
         for endpoint, entries in self._entries.items():
             for watched in entries:
                 build_column = partial(LostColumn, endpoint=endpoint, entry=watched.position)
@@ -368,12 +372,12 @@ class ColumnWatch:
     # Step 3: the warnings
 
     def list_warnings(self, schema: DestinationSchema) -> list[str]:
-        """Return a warning if ``init --update`` would map some of the columns that now have values."""
+        """Return a warning if ``init --update`` would map some of the endpoints or columns that now have data."""
         filled: dict[tuple[str, str], str] = {}  # An example, by endpoint and column.
         outgrown: dict[tuple[str, str], str] = {}
         for endpoint, entries in self._entries.items():
             for watched in entries:
-                kind = schema.kinds[watched.entry.name]
+                kind = schema.kinds.get(watched.entry.name) or Kind(watched.entry.name)  # It may not be loaded yet.
                 for path, example in watched.filled.items():
                     is_mappable = path in watched.empty or self._can_map(kind, path)
                     if is_mappable and not self._is_decided(watched.entry, path):
@@ -384,6 +388,9 @@ class ColumnWatch:
 
         command = _format_update_command(self._loaded.path)
         warnings = []
+        if self._with_first_rows:
+            tables = escape_text(", ".join(sorted(self._with_first_rows)))
+            warnings.append(f"Tables that now have rows are not mapped: {tables}. Add them with `{command}`.")
         if filled:
             columns = _format_columns(filled)
             warnings.append(f"Columns that now have values are not mapped: {columns}. Add them with `{command}`.")

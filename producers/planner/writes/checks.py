@@ -37,7 +37,7 @@ def skip_missing_choices(context: PlanningContext, drafts: Sequence[Draft], prob
             continue
         for error in check_operation_values(draft.operation, context.schema):
             if error.field in names:
-                problems.add_value_error(draft.record, _with_advice(error, context.sync.schema_advice))
+                problems.add_value_error(draft.record, _with_advice(context, draft, error))
                 has_skipped = True
     return has_skipped
 
@@ -64,14 +64,19 @@ def check_drafts(context: PlanningContext, drafts: Sequence[Draft], problems: Pr
     for draft in drafts:
         reported = draft.row.invalid_fields
         for error in validate_operation(draft.operation, context.schema, planning=True, ignored_fields=reported):
-            attribute = draft.desired.kind.attributes.get(error.field)
-            value = draft.desired.values.get(error.field)
-            is_new_choice = attribute is not None and attribute.choices is not None and value is not None
-            advice = context.sync.schema_advice if is_new_choice else None
-            problems.add_error(draft.record, _with_advice(error, advice))
+            problems.add_error(draft.record, _with_advice(context, draft, error))
 
 
-def _with_advice(error: RefusalError, advice: str | None) -> RefusalError:
+def _with_advice(context: PlanningContext, draft: Draft, error: RefusalError) -> RefusalError:
+    """Return an error with a better next step, if a change of the schema can add the choice or relax the link."""
+    kind = draft.desired.kind
+    attribute = kind.attributes.get(error.field)
+    has_value = draft.desired.values.get(error.field) is not None
+    advice = None
+    if attribute is not None and attribute.choices is not None and has_value:
+        advice = context.sync.advise_on_field((kind.kind, error.field)) or context.sync.schema_advice
+    elif error.field in kind.relationships:
+        advice = context.sync.advise_on_field((kind.kind, error.field))
     if not advice:
         return error
     details = {"checked": error.checked, "expected": error.expected, "found": error.found}
