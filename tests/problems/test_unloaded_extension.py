@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
 from ledger.plan import read_saved_plan
 from ledger.plan.errors import SchemaMismatchError
 from producers.config.extension import SchemaExtension
@@ -85,7 +86,8 @@ async def plan(lab: Lab, rows: Mapping[str, list[Row]], mapping: list[Row], **op
 
 async def sync(lab: Lab, rows: Mapping[str, list[Row]], mapping: list[Row]) -> Plan:
     run = await plan(lab, rows, mapping, continue_on_error=True, prune=True)
-    assert await lab.apply(run) is ExitCode.DONE
+    outcome = await lab.pipeline.apply(run, policy=Policy(allow_deletes=True), ledger_position=len(lab.pipeline.log))
+    assert outcome.exit_code is ExitCode.DONE
     return run
 
 
@@ -202,7 +204,7 @@ async def test_part_that_was_synced_and_leaves_the_schema_stops_the_sync(lab: La
 
 
 async def test_typo_stops_the_sync_although_other_fields_wait(lab: Lab) -> None:
-    with pytest.raises(SchemaMismatchError, match="has no field.*ntoe"):
+    with pytest.raises(SchemaMismatchError, match=r"has no field.*ntoe"):
         await plan(lab, {"hosts": []}, [build_entry("Host", "hosts", "cost", "ntoe")], continue_on_error=True)
 
 

@@ -103,6 +103,7 @@ def test_first_object_stays_named_without_further_requests_until_it_is_gone(tria
     trial.serve_kinds(kind("Site"))
     init(trial)
     trial.stack.enter_context(serve_rows(server))
+    trial.environment["NETBOX_URL"] = server.url
     (trial.folder / "config.yml").write_text(trial.read().replace(without_log.url, server.url))
     assert not read_tables(trial)
 

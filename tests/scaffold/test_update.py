@@ -224,10 +224,10 @@ def test_rest_of_a_sheet_syncs_until_the_extension_is_loaded(trial: Trial, cli_d
     trial.run("init", "devices.csv")
     sheet.write_text("Name,Serial,Cost centre\nsw1,A1,CC-1\nsw2,A2,\n")
     trial.run(*UPDATE, "--add", "Cost centre")
-    trial.run("sync", "--config-file", "config.yml", "--continue-on-error", code=7)
+    trial.run("sync", "--config-file", "config.yml", "--continue-on-error", "--yes")
 
     assert read_values(sandbox, "AcmeDevice", "serial") == {"sw1": "A1", "sw2": "A2"}
-    status = " ".join(trial.run("status", "devices", code=7).split())
+    status = " ".join(trial.run("status", "devices").split())
     assert "Not synced yet: AcmeDevice.cost_centre." in status
     assert "infrahubctl schema load schema-extension.yml" in status
 
