@@ -63,7 +63,7 @@ def _build_parser() -> argparse.ArgumentParser:
     parser.add_argument("--rounds", type=int, default=5, help="rounds per variant (default 5)")
     parser.add_argument("--smoke", action="store_true", help="use tiny inputs, only to check that the cases run")
     parser.add_argument("--state", type=Path, default=Path(".state/bench"), help="directory for the results")
-    parser.add_argument("--baseline", type=Path, help="passes, scheduled: compare with this apply-ledger executable")
+    parser.add_argument("--baseline", type=Path, help="another apply-ledger executable, for the cases that compare")
     return parser
 
 

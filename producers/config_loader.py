@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +22,7 @@ from producers.config.checks import (
 )
 from producers.config.model import LoadedConfiguration, SyncConfiguration
 from producers.config.settings import find_secret_settings, protect_settings
+from producers.config.yaml_loader import parse_yaml
 from producers.errors import PlanRefusedError
 
 OVERRIDES_KEY = "apply_ledger"
@@ -33,42 +34,14 @@ _URL_WITH_CREDENTIALS = re.compile(r"://([^/]*@|.*\?)")
 _NAME_LINE = re.compile(r"^name: +[\w\"'].*", re.MULTILINE)
 
 
-class _StrictLoader(yaml.SafeLoader):
-    """A safe loader that rejects duplicate keys and reports invalid scalars with their line."""
-
-    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
-        try:
-            return super().construct_object(node, deep=deep)
-        except (ValueError, LookupError, AttributeError, OverflowError):
-            # PyYAML lets the errors of date(), int() and float() escape, for example for 2026-02-30.
-            problem = f"an invalid {node.tag.rpartition(':')[2]} (quote it if it is text)"
-            raise yaml.constructor.ConstructorError(None, None, problem, node.start_mark) from None
-
-    def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Hashable, Any]:
-        if isinstance(node, yaml.MappingNode):  # A tag such as !!map can put any node here. PyYAML reports that.
-            _require_distinct_keys(node)
-        return super().construct_mapping(node, deep=deep)
-
-
-def _require_distinct_keys(node: yaml.MappingNode) -> None:
-    seen: set[str] = set()
-    for key, _ in node.value:
-        name = str(key.value)
-        is_merge = key.tag == "tag:yaml.org,2002:merge"  # "<<" may be repeated.
-        if name in seen and not is_merge:
-            raise yaml.constructor.ConstructorError(None, None, f"the key {name!r} is written twice", key.start_mark)
-        seen.add(name)
-
-
 def read_yaml_document(path: Path) -> dict[str, Any]:
-    """Return the top-level mapping of a YAML file.
+    """Return the top-level mapping of a YAML file. Other callers share it, so do not change it.
 
     Raises:
         ConfigurationError: The file is missing, unreadable, invalid YAML, or not a mapping with string keys.
     """
     try:
-        text = path.read_text(encoding="utf-8")
-        document = yaml.load(text, Loader=_StrictLoader)  # noqa: S506  It is a SafeLoader.
+        document = parse_yaml(path.read_text(encoding="utf-8"))
     except OSError as exc:
         raise _build_unreadable_error(path, exc.strerror or type(exc).__name__) from exc
     except UnicodeDecodeError as exc:
@@ -77,7 +50,7 @@ def read_yaml_document(path: Path) -> dict[str, Any]:
         # The exception quotes the file, which may contain a credential, so report only the line and the problem.
         where = f" in line {exc.problem_mark.line + 1}" if exc.problem_mark is not None else ""
         raise _build_unreadable_error(path, f"{exc.problem}{where}") from None
-    except (yaml.YAMLError, RecursionError, ValueError, OverflowError):
+    except (yaml.YAMLError, ValueError):
         raise _build_unreadable_error(path, "it is not valid YAML") from None
     if not isinstance(document, dict) or not all(isinstance(key, str) for key in document):
         raise _build_unreadable_error(path, "its top level is not a mapping with text keys")
@@ -132,7 +105,7 @@ def read_sync_name(path: Path) -> str | None:
         if not path.is_file():  # Reading a pipe would block.
             return None
         line = _NAME_LINE.search(path.read_text(encoding="utf-8"))
-        document = yaml.safe_load(line[0]) if line else read_yaml_document(path)
+        document = parse_yaml(line[0]) if line else read_yaml_document(path)
         return TypeAdapter(SourceName).validate_python(document.get("name"))
     except (OSError, ValueError, yaml.YAMLError, ConfigurationError):
         return None

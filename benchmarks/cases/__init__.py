@@ -2,7 +2,19 @@
 
 from __future__ import annotations
 
-from benchmarks.cases import apply, costs, destinations, history, million, passes, plan_rows, scheduled, storage, verify
+from benchmarks.cases import (
+    apply,
+    costs,
+    destinations,
+    history,
+    init_mapping,
+    million,
+    passes,
+    plan_rows,
+    scheduled,
+    storage,
+    verify,
+)
 from benchmarks.model import Case
 
 CASES: tuple[Case, ...] = (
@@ -10,6 +22,7 @@ CASES: tuple[Case, ...] = (
     *costs.CASES,
     destinations.CASE,
     history.CASE,
+    init_mapping.CASE,
     million.CASE,
     passes.CASE,
     plan_rows.CASE,

@@ -8,6 +8,7 @@ import yaml
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from ledger.core.errors import ConfigurationError
+from producers.config.yaml_loader import parse_yaml
 
 DEFAULT_CONFIG_FILE = Path("config.yml")
 EXTENSION_FILE = "schema-extension.yml"
@@ -116,7 +117,7 @@ def read_lock(config_file: Path) -> InitLock | None:
     """
     path = get_lock_path(config_file)
     try:
-        return InitLock.model_validate(yaml.safe_load(path.read_text(encoding="utf-8")))
+        return InitLock.model_validate(parse_yaml(path.read_text(encoding="utf-8")))
     except FileNotFoundError:
         return None
     except (OSError, UnicodeDecodeError, yaml.YAMLError, ValidationError):

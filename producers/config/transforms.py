@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping
 from contextlib import suppress
-from dataclasses import dataclass
-from functools import cache
+from dataclasses import dataclass, replace
+from functools import cache, lru_cache
 from importlib.metadata import entry_points
 from types import BuiltinMethodType
 from typing import Any, NoReturn
@@ -37,6 +37,9 @@ UNAMBIGUOUS_ROW_VARIABLE = "_row"
 _ROW_VARIABLES = (ROW_VARIABLE, UNAMBIGUOUS_ROW_VARIABLE)
 _JINJA_WORDS = ("and", "else", "false", "if", "in", "is", "none", "not", "or", "self", "true")
 _OMIT = StrictUndefined(hint="omit can only be the whole result")
+
+_CACHED_EXPRESSIONS = 2048
+"""How many different expressions a process remembers. The mapping of a whole NetBox has about a tenth of that."""
 
 UNKNOWN_MARKERS = frozenset({"n/a", "#n/a", "-", "--", "unknown", "not available", "not specified", "-1"})
 """What tools and people write for a value that they do not know. A change here changes what existing files mean."""
@@ -171,8 +174,9 @@ class _SandboxedNativeEnvironment(ImmutableSandboxedEnvironment, NativeEnvironme
 @cache
 def _load_environment() -> _SandboxedNativeEnvironment:
     """Return the Jinja environment with the filters of all plug-ins."""
+    # Jinja's optimizer would rewrite the syntax trees that we share, and keep a filter's result beyond its pass.
     environment = _SandboxedNativeEnvironment(
-        undefined=StrictUndefined, finalize=_finalize, trim_blocks=True, lstrip_blocks=True
+        undefined=StrictUndefined, finalize=_finalize, trim_blocks=True, lstrip_blocks=True, optimized=False
     )
     environment.globals["omit"] = _OMIT
     environment.tests["unknown"] = is_unknown
@@ -216,23 +220,33 @@ def compile_transform(transform: TransformTable) -> CompiledTransform:
         ConfigurationError: The expression is not valid Jinja2.
     """
     try:
-        template = _load_environment().from_string(transform.expression)
+        compiled = _compile_expression(transform.expression)
     except TemplateError as exc:
         raise ConfigurationError(
             f"The transform of {transform.field!r} is not a valid Jinja2 expression: {str(exc).rstrip('.')}.",
             next_action="correct the expression",
         ) from exc
-    tree = _load_environment().parse(transform.expression)
-    paths = find_transform_paths(transform)
-    columns = frozenset(path[0] for path in paths).difference(_ROW_VARIABLES)
+    return replace(compiled, field=transform.field)
+
+
+@lru_cache(maxsize=_CACHED_EXPRESSIONS)
+def _compile_expression(expression: str) -> CompiledTransform:
+    """Return what all transforms with this expression have in common, which is everything but ``field``."""
+    tree = _parse_expression(expression)
+    paths = _find_paths(expression)
     return CompiledTransform(
-        transform.field,
-        template,
+        field="",
+        template=_load_environment().from_string(tree),
         looks_into_row=_only_looks_into_row(tree),
-        columns=columns,
+        columns=frozenset(path[0] for path in paths).difference(_ROW_VARIABLES),
         dotted_paths=frozenset(".".join(path) for path in (*paths, *_list_nested_lookups(tree))),
         optional_paths=_list_optional_paths(tree),
     )
+
+
+@lru_cache(maxsize=_CACHED_EXPRESSIONS)
+def _parse_expression(expression: str) -> nodes.Template:
+    return _load_environment().parse(expression)
 
 
 def apply_transforms(transforms: tuple[CompiledTransform, ...], row: Mapping[str, Any]) -> dict[str, Any]:
@@ -330,7 +344,9 @@ def can_see_whole_row(transform: TransformTable) -> bool:
 
 def computes_column_name(transform: TransformTable) -> bool:
     """Return whether an expression uses ``row`` without spelling the column, as in ``row[side ~ '_name']``."""
-    tree = _load_environment().parse(transform.expression)
+    if ROW_VARIABLE not in transform.expression:  # As in most expressions, which saves the search.
+        return False
+    tree = _parse_expression(transform.expression)
     uses = [name for name in tree.find_all(nodes.Name) if name.name in _ROW_VARIABLES]
     spelt = [path for path in _list_paths(tree) if len(path) == 2 and path[0] in _ROW_VARIABLES]
     return len(uses) > len(spelt)
@@ -366,10 +382,15 @@ def _list_nested_lookups(tree: nodes.Template) -> Iterator[ColumnPath]:
 
 def find_transform_paths(transform: TransformTable) -> set[tuple[str, ...]]:
     """Return the paths that a valid expression names, such as ``site.name``."""
-    paths = set(_list_paths(_load_environment().parse(transform.expression)))
+    return set(_find_paths(transform.expression))
+
+
+@lru_cache(maxsize=_CACHED_EXPRESSIONS)
+def _find_paths(expression: str) -> frozenset[ColumnPath]:
+    paths = set(_list_paths(_parse_expression(expression)))
     # Only the rows show whether ``row`` is a column, so both readings count.
     paths |= {split_path(".".join(path[1:])) for path in paths if len(path) > 1 and path[0] in _ROW_VARIABLES}
-    return paths - {()}
+    return frozenset(paths - {()})
 
 
 def find_column_paths(transform: TransformTable) -> set[tuple[str, ...]]:
@@ -446,7 +467,7 @@ def count_indirect_keys(entry: EntryTable) -> Counter[str]:
         if column in results:
             keys += below
     for transform in entry.transforms:
-        tree = _load_environment().parse(transform.expression)
+        tree = _parse_expression(transform.expression)
         variables = results | {name.name for name in tree.find_all(nodes.Name) if name.ctx != "load"}
         for node in tree.find_all((nodes.Getattr, nodes.Getitem, nodes.Filter, nodes.Call)):
             path = _get_path(node)

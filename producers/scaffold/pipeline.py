@@ -18,8 +18,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-import yaml
-
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.gateway import InfrahubGateway
@@ -29,6 +27,7 @@ from ledger.plan.keys import get_candidate_keys
 from producers.config.generated import KnownColumns
 from producers.config.model import EntryTable, SyncConfiguration
 from producers.config.secret_names import may_be_secret
+from producers.config.yaml_loader import parse_yaml
 from producers.planner.extract.mapping import compile_mapping
 from producers.planner.report.mapping_warnings import advise_updating, list_columns
 from producers.scaffold import fits
@@ -442,7 +441,7 @@ def _extend(schema: Schema, extension: Extension) -> Schema:
 
 
 def _parse(text: str) -> SyncConfiguration:
-    return SyncConfiguration.model_validate(yaml.safe_load(text))
+    return SyncConfiguration.model_validate(parse_yaml(text))
 
 
 class _ExtendedReader(InfrahubReader):

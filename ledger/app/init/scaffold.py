@@ -12,8 +12,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-import yaml
-
 from ledger.app.backend import get_backend
 from ledger.app.context import Context, ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, select_destination
@@ -32,6 +30,7 @@ from ledger.plan.files import translate_write_errors
 from producers.config.generated import EXTENSION_FILE, InitLock, get_lock_path
 from producers.config.model import LoadedConfiguration
 from producers.config.settings import find_secret_settings
+from producers.config.yaml_loader import parse_yaml
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.report.mapping_warnings import ColumnWatch, advise_updating
 from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog
@@ -158,7 +157,7 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
         is_checked, sandbox = False, None
         if scaffold.extension is not None:
             _require_no_other_extension(extension_file, scaffold.extension)
-            is_checked = await check_schema_file(ends.gateway, yaml.safe_load(scaffold.extension))
+            is_checked = await check_schema_file(ends.gateway, parse_yaml(scaffold.extension))
             sandbox = await read_sandbox_files(ends.gateway)
     owned = await owners.count(scaffold.report.enriched_fields)
 

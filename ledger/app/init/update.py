@@ -12,8 +12,6 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-import yaml
-
 from ledger.app.context import Context, ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, resolve_sync_destination
 from ledger.app.init.advice import require_known_fields
@@ -33,6 +31,7 @@ from producers.config.generated import (
 )
 from producers.config.model import EntryTable, LoadedConfiguration, SyncConfiguration
 from producers.config.settings import expand_variables, list_secrets, redact_secrets, resolve_file_token
+from producers.config.yaml_loader import parse_yaml
 from producers.config_loader import load_configuration, read_yaml_document
 from producers.planner.report.mapping_warnings import is_extension_loaded
 from producers.scaffold.catalog import KNOWN_SOURCES
@@ -115,7 +114,7 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
         changed = {path: text for path, text in new.items() if text != old[path]}
         is_checked = True
         if extension_file in changed:
-            is_checked = await check_schema_file(ends.gateway, yaml.safe_load(extension.text))
+            is_checked = await check_schema_file(ends.gateway, parse_yaml(extension.text))
         sandbox = await read_sandbox_files(ends.gateway)
 
     # The lock comes last. If it stays behind, the next update finds the same changes, and that the files have them.
@@ -179,7 +178,7 @@ async def _scaffold_again(
     header = {"name": config.name, "source": {"name": config.source.name}, "destination": {"name": "infrahub"}}
     creates = options.creates or lock.creates
     # An edit stays in any case, so the lock tells best which spellings init has chosen.
-    written = SyncConfiguration.model_validate(yaml.safe_load(lock.configuration)) if lock.configuration else config
+    written = SyncConfiguration.model_validate(parse_yaml(lock.configuration)) if lock.configuration else config
     update_only = _list_update_only_entries(ends.inventory, config)
     choices = Choices(can_extend, pairs, creates, update_only, written.schema_mapping, options.added, lock.added)
     scaffold = await build_scaffold(header, ends, choices)
@@ -227,7 +226,7 @@ def _choose_pairs(
     for entry in config.schema_mapping:
         if entry.mapping and not entry.for_each:  # The items of a nested list are not the table's rows.
             entries.add((normalize_endpoint(entry.mapping), entry.name))
-    generated = yaml.safe_load(lock.configuration)["schema_mapping"] if lock.configuration else ()
+    generated = parse_yaml(lock.configuration)["schema_mapping"] if lock.configuration else ()
     own_entries = entries - {(normalize_endpoint(entry["mapping"]), entry["name"]) for entry in generated}
     nested = {(entry.mapping, entry.name) for entry in config.schema_mapping if entry.for_each}
     tables = list_tables(inventory)

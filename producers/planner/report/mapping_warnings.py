@@ -56,6 +56,7 @@ from producers.config.transforms import (
     find_column_paths,
     find_transform_paths,
 )
+from producers.config.yaml_loader import parse_yaml
 from producers.planner.extract.cells import convert_for_filter
 from producers.sources.cache import LostColumn
 from producers.sources.context import find_entry_paths
@@ -131,7 +132,7 @@ def _list_choice_columns(config: SyncConfiguration, schema: DestinationSchema) -
 def is_extension_loaded(extension_file: Path, schema: DestinationSchema) -> bool:
     """Return whether a schema has the kinds, fields and choices of an extension. A file that is unusable adds none."""
     try:
-        document = yaml.safe_load(extension_file.read_text(encoding="utf-8"))
+        document = parse_yaml(extension_file.read_text(encoding="utf-8"))
         for change in _list_schema_changes(document):
             if not _has_fields(schema.kinds.get(change["kind"]), change):
                 return False
@@ -415,7 +416,7 @@ class ColumnWatch:
     def _generated(self) -> list[EntryTable]:
         """The entries as ``init`` wrote them, before the user's edits."""
         try:
-            configuration = yaml.safe_load(self._lock.configuration)
+            configuration = parse_yaml(self._lock.configuration)
             return [EntryTable.model_validate(entry) for entry in configuration["schema_mapping"]]
         except (yaml.YAMLError, ValueError, KeyError, TypeError):
             return []

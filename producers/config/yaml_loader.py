@@ -1,0 +1,83 @@
+"""The YAML loader for configurations, locks and schema extensions.
+
+libyaml is several times faster than PyYAML's own parser. But it crashes the process on deep nesting, and its errors say
+less. So it reads only what is shallow and valid. Anything else is parsed again in Python, which has the last word.
+
+Source files and documents have readers of their own, because they must not guess the types of values as YAML does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from contextlib import suppress
+from functools import lru_cache
+from typing import Any
+
+import yaml
+from yaml.constructor import ConstructorError, SafeConstructor
+
+_MAX_LIBYAML_DEPTH = 100
+_CACHED_TEXTS = 16
+
+
+@lru_cache(maxsize=_CACHED_TEXTS)
+def parse_yaml(text: str) -> Any:
+    """Return the content of a YAML document. Callers with the same text share the result, so do not change it.
+
+    Raises:
+        yaml.YAMLError: The text is invalid, is nested too deeply, repeats a key, or has a tag that is not plain data.
+    """
+    if yaml.__with_libyaml__:
+        with suppress(yaml.YAMLError, RecursionError, ValueError):
+            return yaml.load(text, Loader=_LibyamlLoader)  # noqa: S506  It has a SafeConstructor.
+    try:
+        return yaml.load(text, Loader=_PythonLoader)  # noqa: S506  It has a SafeConstructor.
+    except (RecursionError, ValueError, OverflowError):
+        raise yaml.YAMLError("The text is nested too deeply, or has an invalid escape sequence.") from None
+
+
+class _StrictConstructor(SafeConstructor):
+    """Rejects duplicate keys, and reports invalid scalars with their line."""
+
+    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
+        try:
+            return super().construct_object(node, deep=deep)
+        except (ValueError, LookupError, AttributeError, OverflowError):
+            # PyYAML lets the errors of date(), int() and float() escape, for example for 2026-02-30.
+            problem = f"an invalid {node.tag.rpartition(':')[2]} (quote it if it is text)"
+            raise ConstructorError(None, None, problem, node.start_mark) from None
+
+    def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Hashable, Any]:
+        if isinstance(node, yaml.MappingNode):  # A tag such as !!map can put any node here. PyYAML reports that.
+            _require_distinct_keys(node)
+        return super().construct_mapping(node, deep=deep)
+
+
+def _require_distinct_keys(node: yaml.MappingNode) -> None:
+    seen: set[str] = set()
+    for key, _ in node.value:
+        name = str(key.value)
+        is_merge = key.tag == "tag:yaml.org,2002:merge"  # "<<" may be repeated.
+        if name in seen and not is_merge:
+            raise ConstructorError(None, None, f"the key {name!r} is written twice", key.start_mark)
+        seen.add(name)
+
+
+class _PythonLoader(_StrictConstructor, yaml.SafeLoader):
+    pass
+
+
+if yaml.__with_libyaml__:
+
+    class _LibyamlLoader(_StrictConstructor, yaml.CSafeLoader):
+        """Counts the levels of nesting. PyYAML calls these two methods around each node, before it recurses in C."""
+
+        _depth = 0
+
+        def descend_resolver(self, _parent: yaml.Node | None, _index: object) -> None:
+            self._depth += 1
+            if self._depth > _MAX_LIBYAML_DEPTH:
+                raise RecursionError
+
+        def ascend_resolver(self) -> None:
+            self._depth -= 1
