@@ -168,5 +168,5 @@ def _compare(name: str, seconds: dict[str, tuple[float, ...]], target: Target | 
 
 
 CASE = Case(
-    "init-mapping", "the first load and a scheduled edit, with the mapping that init writes for NetBox", measure
+    "init-mapping", "a first load and a scheduled edit, with init's mapping of NetBox", measure
 )

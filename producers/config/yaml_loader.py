@@ -8,6 +8,7 @@ Source files and documents have readers of their own, because they must not gues
 
 from __future__ import annotations
 
+import re
 from collections.abc import Hashable
 from contextlib import suppress
 from functools import lru_cache
@@ -19,6 +20,9 @@ from yaml.constructor import ConstructorError, SafeConstructor
 _MAX_LIBYAML_DEPTH = 100
 _CACHED_TEXTS = 16
 
+_READ_DIFFERENTLY = re.compile(r"[\t\ufeff]|\B!(?![=\w])")
+"""What the two parsers disagree about: tabs, byte order marks, and the tag ``!``, as in ``value: !``."""
+
 
 @lru_cache(maxsize=_CACHED_TEXTS)
 def parse_yaml(text: str) -> Any:
@@ -27,7 +31,7 @@ def parse_yaml(text: str) -> Any:
     Raises:
         yaml.YAMLError: The text is invalid, is nested too deeply, repeats a key, or has a tag that is not plain data.
     """
-    if yaml.__with_libyaml__:
+    if yaml.__with_libyaml__ and not _READ_DIFFERENTLY.search(text):
         with suppress(yaml.YAMLError, RecursionError, ValueError):
             return yaml.load(text, Loader=_LibyamlLoader)  # noqa: S506  It has a SafeConstructor.
     try:
