@@ -128,12 +128,26 @@ def test_syntax_error_is_raised_at_compile_time() -> None:
         compile_transform(TransformTable(field="a", expression="{{ a"))
 
 
+def test_entries_share_a_compiled_expression_but_keep_their_fields() -> None:
+    first, second = (compile_transform(TransformTable(field=name, expression="{{ n + 1 }}")) for name in "ab")
+    assert first.template is second.template
+    assert apply_transforms((first, second), {"n": 1}) == {"n": 1, "a": 2, "b": 2}
+
+
+def test_paths_of_an_expression_do_not_depend_on_whether_it_was_compiled() -> None:
+    transform = TransformTable(field="a", expression="{{ row['first' ~ '_name'] }}")
+    compile_transform(transform)
+    assert transforms.computes_column_name(transform)
+
+
 CUSTOM_FILTER = TransformTable(field="name", expression="{{ name | custom }}")
 
 
 def install_filter(monkeypatch: pytest.MonkeyPatch, name: str, target: str) -> None:
     monkeypatch.setattr(transforms, "entry_points", lambda group: [EntryPoint(name, target, group)])
     monkeypatch.setattr(transforms, "_load_environment", transforms._load_environment.__wrapped__)
+    for name in ("_compile_expression", "_parse_expression"):  # Their results belong to the usual environment.
+        monkeypatch.setattr(transforms, name, getattr(transforms, name).__wrapped__)
 
 
 def test_transform_can_use_a_plugin_filter(monkeypatch: pytest.MonkeyPatch) -> None:

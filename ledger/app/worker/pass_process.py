@@ -45,6 +45,7 @@ PRELOADED_MODULES = (
     "consumers.writer.writer",
     "anyio._backends._asyncio",
     "httpcore",
+    "networkx",
     "typer",
 )
 """What most passes import. None of it may start a thread or load a plug-in."""
@@ -165,6 +166,7 @@ def _run_job(job: bytes, environment: dict[str, str], deadlines: Connection) -> 
     _receive_deadline(deadlines)
     threading.Thread(target=_follow_deadlines, args=(deadlines,), daemon=True).start()
     gc.set_threshold(100_000)  # Collections during imports would dominate a short pass.
+    gc.freeze()  # Otherwise a collection would scan, and thereby copy, all that the fork server has imported.
 
     # Plug-ins must find what a new interpreter would, even if they were installed after the fork server had started.
     os.environ.clear()

@@ -32,6 +32,8 @@ _MAX_TEXT_BITS = 256  # Python refuses to convert very long integers to text.
 
 def convert_value(value: Any, field: FieldMapping, *, is_cell: bool) -> Any:
     """Return a row's value as a value of the field. ``is_cell`` says that the source has no other type than text."""
+    if value is None:  # As in most fields of a wide mapping.
+        return None
     if field.is_transformed and isinstance(value, str):
         value = _read_literal(value, field)
     if is_cell and isinstance(value, str) and not is_blank(value):

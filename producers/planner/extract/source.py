@@ -101,7 +101,7 @@ class SourceSide:
     def collect_warnings(self, mapping: CompiledMapping) -> list[str]:
         """Return warnings about doubtful columns, values that block a merge, and an incomplete read."""
         warnings = [*self._warn_about_fields(mapping), *self.absent_columns, *self.warn_about_secrets(mapping)]
-        warnings += [*self._warn_about_cleared(mapping), *self._warn_about_patterns()]
+        warnings += [*self._warn_about_cleared(mapping), *self._warn_about_patterns(mapping)]
         if self.incomplete_read:
             warnings.append(f"Rows may be missing, so deletes wait for a decision: {self.incomplete_read}")
         return warnings
@@ -136,12 +136,17 @@ class SourceSide:
                 "the result a new column name"
             )
 
-    def _warn_about_patterns(self) -> Iterator[str]:
+    def _warn_about_patterns(self, mapping: CompiledMapping) -> Iterator[str]:
+        with_pattern: dict[int, list[Attribute]] = {}  # By entry index.
+        for entry in mapping.entries:
+            attributes = [mapped.attribute for mapped in entry.fields]
+            with_pattern[entry.index] = [attribute for attribute in attributes if attribute and attribute.regex]
+
         counts: Counter[str] = Counter()
         for record in self.records:
-            for mapped in record.entry.fields:
-                if mapped.attribute and matches_only_at_start(mapped.attribute, record.values.get(mapped.name)):
-                    counts[f"{record.kind}.{mapped.name}"] += 1
+            for attribute in with_pattern[record.entry.index]:
+                if matches_only_at_start(attribute, record.values.get(attribute.name)):
+                    counts[f"{record.kind}.{attribute.name}"] += 1
         for name, count in sorted(counts.items()):
             yield (
                 f"{name}: the schema's pattern matches only the start of {format_count(count, 'value')}. "
@@ -485,6 +490,8 @@ class _RecordBuilder:
     def _parse_references(
         self, mapped: FieldMapping, value: Any, columns: Mapping[str, Any]
     ) -> tuple[Reference, ...] | None:
+        if value is None:
+            return None
         is_many = mapped.relationship is not None and mapped.relationship.cardinality == "many"
         if mapped.reference_by is not None:
             plain = PlainValues(text=mapped.reference_by, number=mapped.reference_by)

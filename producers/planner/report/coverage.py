@@ -172,12 +172,14 @@ class _LineBuilder:
         self._problems = problems
         self._kind_tiers = _compute_kind_tiers(context.mapping)
         # The fields that all lines of a mapping entry share. Most lines are copies of these with an identity.
-        self._base_lines = {entry.index: self._build_base_line(entry) for entry in context.mapping.entries}
+        # Pydantic is slow to fill in the defaults without validation, so that is done only once.
+        blank = CoverageLine.model_construct(kind="", identity={}, action="none", providers=context.providers)
+        self._base_lines = {entry.index: self._build_base_line(blank, entry) for entry in context.mapping.entries}
         self._templates = {index: LineTemplate(line) for index, line in self._base_lines.items()}
         # Documents and reverts add to the lines of unchanged objects, and ``--only`` selects and explains them.
         self._needs_full_lines = not context.is_sync or bool(context.options.only)
 
-    def _build_base_line(self, entry: EntryMapping) -> CoverageLine:
+    def _build_base_line(self, blank: CoverageLine, entry: EntryMapping) -> CoverageLine:
         filters = [
             {
                 "field": ".".join(condition.path),
@@ -186,15 +188,13 @@ class _LineBuilder:
             }
             for condition in entry.filters
         ]
-        return CoverageLine.model_construct(
-            kind=entry.kind,
-            identity={},
-            action="none",
-            tier=self._kind_tiers[entry.kind],
-            entry=MappingEntry(index=entry.index, name=entry.row_set),
-            filters=filters,
-            providers=self._context.providers,
-        )
+        values = {
+            "kind": entry.kind,
+            "tier": self._kind_tiers[entry.kind],
+            "entry": MappingEntry(index=entry.index, name=entry.row_set),
+            "filters": filters,
+        }
+        return blank.model_copy(update=values)
 
     def _build_line(self, entry: EntryMapping, /, **values: Any) -> CoverageLine:
         """Return a line of a mapping entry, from values that are in canonical form already."""

@@ -129,7 +129,7 @@ def _encode_desired(item: DesiredObject, matches: Matches) -> dict[str, str]:
 
 
 def _encode_observed(item: DesiredObject, node: NodeRecord) -> dict[str, str]:
-    fields = {name: encode_node_field(node, name) for name in (*item.values, *item.peers)}
+    fields = {}
     for name, value in item.values.items():
         current = node.values.get(name)
         if is_blank(value):  # Any blank satisfies it, and so does a default or a profile's value.
@@ -138,8 +138,9 @@ def _encode_observed(item: DesiredObject, node: NodeRecord) -> dict[str, str]:
             is_satisfied = False
         else:
             is_satisfied = same_instant(item.kind.attributes[name], value, current)
-        if is_satisfied:
-            fields[name] = canonical_json_text(value)
+        fields[name] = canonical_json_text(value) if is_satisfied else encode_node_field(node, name)
+    for name in item.peers:
+        fields[name] = encode_node_field(node, name)
     return fields
 
 
