@@ -167,6 +167,4 @@ def _compare(name: str, seconds: dict[str, tuple[float, ...]], target: Target | 
     return compute_ratio(name, ours, Series(_THEIRS, "s", seconds[_THEIRS]), target)
 
 
-CASE = Case(
-    "init-mapping", "a first load and a scheduled edit, with init's mapping of NetBox", measure
-)
+CASE = Case("init-mapping", "a first load and a scheduled edit, with init's mapping of NetBox", measure)
