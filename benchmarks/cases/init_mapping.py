@@ -15,7 +15,7 @@ from __future__ import annotations
 import json
 import os
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -160,7 +160,7 @@ def _describe_size(name: str, version: _Version, load: _FirstLoad) -> list[Figur
     ]
 
 
-def _compare(name: str, seconds: dict[str, tuple[float, ...]], target: Target | None = None) -> Figure:
+def _compare(name: str, seconds: Mapping[str, tuple[float, ...]], target: Target | None = None) -> Figure:
     ours = Series(_OURS, "s", seconds[_OURS])
     if _THEIRS not in seconds:
         return Figure(name, ours)

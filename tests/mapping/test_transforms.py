@@ -134,7 +134,7 @@ def test_entries_share_a_compiled_expression_but_keep_their_fields() -> None:
     assert apply_transforms((first, second), {"n": 1}) == {"n": 1, "a": 2, "b": 2}
 
 
-def test_paths_of_an_expression_do_not_depend_on_whether_it_was_compiled() -> None:
+def test_compiling_an_expression_does_not_change_what_it_reads() -> None:
     transform = TransformTable(field="a", expression="{{ row['first' ~ '_name'] }}")
     compile_transform(transform)
     assert transforms.computes_column_name(transform)
@@ -146,8 +146,8 @@ CUSTOM_FILTER = TransformTable(field="name", expression="{{ name | custom }}")
 def install_filter(monkeypatch: pytest.MonkeyPatch, name: str, target: str) -> None:
     monkeypatch.setattr(transforms, "entry_points", lambda group: [EntryPoint(name, target, group)])
     monkeypatch.setattr(transforms, "_load_environment", transforms._load_environment.__wrapped__)
-    for name in ("_compile_expression", "_parse_expression"):  # Their results belong to the usual environment.
-        monkeypatch.setattr(transforms, name, getattr(transforms, name).__wrapped__)
+    for cached in ("_compile_expression", "_parse_expression"):  # Their results belong to the usual environment.
+        monkeypatch.setattr(transforms, cached, getattr(transforms, cached).__wrapped__)
 
 
 def test_transform_can_use_a_plugin_filter(monkeypatch: pytest.MonkeyPatch) -> None:
