@@ -105,7 +105,7 @@ def read_sync_name(path: Path) -> str | None:
         if not path.is_file():  # Reading a pipe would block.
             return None
         line = _NAME_LINE.search(path.read_text(encoding="utf-8"))
-        document = parse_yaml(line[0]) if line else read_yaml_document(path)
+        document = yaml.safe_load(line[0]) if line else read_yaml_document(path)
         return TypeAdapter(SourceName).validate_python(document.get("name"))
     except (OSError, ValueError, yaml.YAMLError, ConfigurationError):
         return None

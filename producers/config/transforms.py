@@ -39,7 +39,7 @@ _JINJA_WORDS = ("and", "else", "false", "if", "in", "is", "none", "not", "or", "
 _OMIT = StrictUndefined(hint="omit can only be the whole result")
 
 _CACHED_EXPRESSIONS = 2048
-"""How many different expressions a process remembers. The mapping of a whole NetBox has about a tenth of that."""
+"""How many different expressions a process remembers. The mapping of a whole NetBox has fewer than 200."""
 
 UNKNOWN_MARKERS = frozenset({"n/a", "#n/a", "-", "--", "unknown", "not available", "not specified", "-1"})
 """What tools and people write for a value that they do not know. A change here changes what existing files mean."""
