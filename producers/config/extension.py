@@ -12,6 +12,7 @@ from pydantic import BaseModel, model_validator
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema, Kind
 from producers.config.generated import find_extension_path
+from producers.config.yaml_loader import parse_yaml
 
 
 class _Definition(BaseModel):
@@ -128,7 +129,7 @@ class SchemaExtension:
     @cached_property
     def _definitions(self) -> list[_KindDefinition]:
         try:
-            document = yaml.safe_load(self.path.read_text(encoding="utf-8"))
+            document = parse_yaml(self.path.read_text(encoding="utf-8"))
             stated = []
             for item in (*(document.get("generics") or ()), *(document.get("nodes") or ())):
                 stated.append({**item, "kind": item["namespace"] + item["name"]})

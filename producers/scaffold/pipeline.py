@@ -18,8 +18,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-import yaml
-
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub.gateway import InfrahubGateway
@@ -29,6 +27,7 @@ from ledger.plan.keys import get_candidate_keys
 from producers.config.generated import KnownColumns
 from producers.config.model import EntryTable, SyncConfiguration
 from producers.config.secret_names import may_be_secret
+from producers.config.yaml_loader import parse_yaml
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import compile_mapping
 from producers.planner.extract.records import NodeRecord
@@ -504,7 +503,7 @@ def _extend(schema: Schema, extension: Extension) -> Schema:
 
 
 def _parse(text: str) -> SyncConfiguration:
-    return SyncConfiguration.model_validate(yaml.safe_load(text))
+    return SyncConfiguration.model_validate(parse_yaml(text))
 
 
 class _ExtendedReader(InfrahubReader):

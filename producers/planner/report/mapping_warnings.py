@@ -55,6 +55,7 @@ from producers.config.transforms import (
     find_column_paths,
     find_transform_paths,
 )
+from producers.config.yaml_loader import parse_yaml
 from producers.planner.extract.cells import convert_for_filter
 from producers.planner.extract.narrowing import WaitingParts
 from producers.sources import Source
@@ -422,7 +423,7 @@ class ColumnWatch:
     def _generated(self) -> list[EntryTable]:
         """The entries as ``init`` wrote them, before the user's edits."""
         try:
-            configuration = yaml.safe_load(self._lock.configuration)
+            configuration = parse_yaml(self._lock.configuration)
             return [EntryTable.model_validate(entry) for entry in configuration["schema_mapping"]]
         except (yaml.YAMLError, ValueError, KeyError, TypeError):
             return []
