@@ -83,10 +83,23 @@ def _check_source(name: str, options: argparse.Namespace, stack: ExitStack) -> l
     if options.sandbox:
         stack.enter_context(check.use_sandbox())
     check.check_first_sync()
-    if not options.sandbox:
-        (NextDay(server) if options.data else inventory).edit()
-        check.check_next_sync(EXPECTED_LOSSES if options.data else Counter())
+    if options.sandbox:
+        return check.problems
+    if options.data:
+        _check_next_day(check, NextDay(server))
+    else:
+        inventory.edit()
+        check.check_next_sync(Counter())
     return check.problems
+
+
+def _check_next_day(check: SourceCheck, day: NextDay) -> None:
+    day.enter_first_values()
+    check.check_unattended_sync()
+    day.add_wireless_lan()
+    check.check_reported("wireless.wireless-lans")
+    day.edit()
+    check.check_next_sync(EXPECTED_LOSSES)
 
 
 if __name__ == "__main__":

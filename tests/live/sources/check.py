@@ -76,6 +76,17 @@ class SourceCheck:
             if share < minimum or abs(share - reported) > 1:
                 self.problems.append(f"{share:.1f}% of the {subject} have arrived. init reported {reported:.1f}%.")
 
+    def check_unattended_sync(self) -> None:
+        """Sync with the mapping and the schema as they are. No further object or value may be missing."""
+        earlier = self._result
+        self._sync()
+        self._check_losses(earlier, Counter())
+
+    def check_reported(self, endpoint: str) -> None:
+        """Read the source in full. The plan must name an endpoint whose rows do not arrive."""
+        if endpoint not in self._run("plan", "--config-file", self._config.name, "--full-extract"):
+            self.problems.append(f"Nothing reports the first row of {endpoint}.")
+
     def check_next_sync(self, expected_losses: Counter[str]) -> None:
         """Edit the mapping by hand, update it and sync. No node may be created again.
 
@@ -89,13 +100,15 @@ class SourceCheck:
             self.problems.append("The edit by hand is gone.")
         self.load_schema([self._extension])
         self._sync()
+        self._check_losses(earlier, expected_losses)
+        self.problems += [f"The node {node_id} is gone." for node_id in earlier_nodes.keys() - self._nodes.keys()]
 
+    def _check_losses(self, earlier: ReadBack, expected_losses: Counter[str]) -> None:
         lost = self._result.missing_objects - earlier.missing_objects
         lost += self._result.missing_values - earlier.missing_values
         for name in sorted(lost | expected_losses):
             if lost[name] != expected_losses[name]:
                 self.problems.append(f"The edits lose {lost[name]} of {name}, instead of {expected_losses[name]}.")
-        self.problems += [f"The node {node_id} is gone." for node_id in earlier_nodes.keys() - self._nodes.keys()]
 
     def _sync(self) -> None:
         """Sync and read back. Nothing may be wrong, and the next plan must be empty (H31, H32)."""

@@ -21,15 +21,34 @@ class NextDay:
         self._akron_router = self._find("dcim.devices", name="dmi01-akron-rtr01")
         self._albany_router = self._find("dcim.devices", name="dmi01-albany-rtr01")
 
+    def enter_first_values(self) -> None:
+        """Fill columns that are empty in the demo data. The mapping of the first day must deliver all of them."""
+        router = self._find("dcim.devices", name="dmi01-buffalo-rtr01")
+        port = self._find("dcim.interfaces", device_id=router, name=_PORT)
+        self._server.update("dcim.devices", {"id": router, "asset_tag": "A-10042"})
+        self._server.update("dcim.interfaces", {"id": port, "speed": 1_000_000, "tags": [{"slug": "alpha"}]})
+        self._add_primary_addresses(router, "203.0.113.2/24", "2001:db8:1::2/64")
+        self._add_stack_lag()
+
+        address = self._find("ipam.ip-addresses", address="172.16.0.1/24")
+        tenant = self._find("tenancy.tenants", slug="dunder-mifflin")
+        self._server.update("ipam.ip-addresses", {"id": address, "tenant": tenant})
+        module = self._server.read("dcim.modules")[0]["id"]
+        self._server.update("dcim.modules", {"id": module, "serial": "JN11E5C42AFA"})
+
+    def add_wireless_lan(self) -> None:
+        """Add the first object of a type that the demo data does not use."""
+        self._create("wireless.wireless-lans", ssid="guests")
+
     def edit(self) -> None:
-        """Make all edits."""
+        """Make the edits of which some need ``init --update``."""
         self._add_console_server()
         self._add_namesake()
         self._add_regional_prefix()
         self._add_shared_address()
         self._add_custom_field()
         self._assign_tenant()
-        self._add_primary_addresses()
+        self._add_primary_addresses(self._akron_router, "198.51.100.2/24", "2001:db8::2/64")
 
     def _add_console_server(self) -> None:
         """Add a device with a new role, and the first console cable."""
@@ -64,10 +83,19 @@ class NextDay:
         tenant = self._find("tenancy.tenants", slug="dunder-mifflin")
         self._server.update("virtualization.virtual-machines", {"id": machine, "tenant": tenant})
 
-    def _add_primary_addresses(self) -> None:
-        ipv4 = self._assign_address("198.51.100.2/24", self._akron_router)
-        ipv6 = self._assign_address("2001:db8::2/64", self._akron_router)
-        self._server.update("dcim.devices", {"id": self._akron_router, "primary_ip4": ipv4, "primary_ip6": ipv6})
+    def _add_primary_addresses(self, device: int, ipv4: str, ipv6: str) -> None:
+        ipv4_id = self._assign_address(ipv4, device)
+        ipv6_id = self._assign_address(ipv6, device)
+        self._server.update("dcim.devices", {"id": device, "primary_ip4": ipv4_id, "primary_ip6": ipv6_id})
+
+    def _add_stack_lag(self) -> None:
+        """Bundle one port of each member of a stack."""
+        stack = self._find("dcim.virtual-chassis", name="r105-torsw")
+        members = self._server.read("dcim.devices", virtual_chassis_id=stack)
+        lag = self._create("dcim.interfaces", device=members[0]["id"], name="ae0", type="lag")
+        for member in members:
+            ports = self._server.read("dcim.interfaces", device_id=member["id"], kind="physical")
+            self._server.update("dcim.interfaces", {"id": ports[0]["id"], "lag": lag})
 
     def _create_device(self, name: str, site: str, role: int, **fields: Any) -> Any:
         device_type = self._find("dcim.device-types", model="AP7901")
