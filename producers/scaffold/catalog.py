@@ -13,6 +13,7 @@ import yaml
 from pydantic import BaseModel, ConfigDict
 
 from producers.config.secret_names import is_secret
+from producers.sources.object_types import normalize_endpoint
 
 MAX_NAME_LENGTH = 64
 """The length of the longest field name that Infrahub accepts."""
@@ -85,6 +86,7 @@ class Column(_Data):
         peer_type: The path of the type of a link's peer: in the row or, for a list, in each peer.
         placeholder: The name of a placeholder, for rows that lack this link.
         as_text: Its value in an attribute of free text, if other sources spell it differently.
+        needs_exact_field: Whether a link gets a field of its own from the start, unless one holds every possible peer.
         required: Whether rows without this link are rather left out than given a placeholder or keyed by their id.
         quantity: What it measures, as a key of ``Vocabulary.units``.
         unit, unit_column: Its unit, or the path of the unit in the row.
@@ -113,6 +115,7 @@ class Column(_Data):
     peer_type: str = ""
     placeholder: Templates = Templates()
     as_text: Templates = Templates()
+    needs_exact_field: bool = False
     required: bool = False
     quantity: str = ""
     unit: str = ""
@@ -201,6 +204,8 @@ class Catalog(_Data):
         columns: The definitions of columns that mean the same in any table.
         counted_columns: Ignored columns that the report counts, because a table reads them in another shape.
         withheld: The ignored endpoints and columns that hold people's own data, so that the report names them.
+        on_request: Patterns for the endpoints that get no entry unless the user asks for one.
+        specialist_columns: Patterns, as ``endpoint:column``, for those that get no new field while they are empty.
     """
 
     title: str = "the source"
@@ -212,6 +217,8 @@ class Catalog(_Data):
     ignored_columns: tuple[str, ...] = ("id",)
     counted_columns: tuple[str, ...] = ()
     withheld: tuple[str, ...] = ()
+    on_request: tuple[str, ...] = ()
+    specialist_columns: tuple[str, ...] = ()
     tables: tuple[Table, ...] = ()
 
     @property
@@ -224,9 +231,17 @@ class Catalog(_Data):
         is_known = any(table.endpoint == endpoint and table.where is None for table in self.tables)
         return is_known or not (_matches_any(endpoint, self.ignored_endpoints) or is_secret(endpoint))
 
+    def is_on_request(self, endpoint: str) -> bool:
+        """Return whether an endpoint is only mapped if the user asks for it, as contacts and plug-ins' tables are."""
+        return _matches_any(normalize_endpoint(endpoint), self.on_request)
+
     def is_secret_endpoint(self, endpoint: str) -> bool:
         """Return whether only its name keeps an endpoint out of the inventory."""
         return not self.is_inventory(endpoint) and not _matches_any(endpoint, self.ignored_endpoints)
+
+    def is_specialist(self, endpoint: str, column: str) -> bool:
+        """Return whether so few teams use a column that it only gets a new field once it has a value."""
+        return _matches_any(f"{endpoint}:{column}", self.specialist_columns)
 
     def is_counted(self, endpoint: str, column: str) -> bool:
         """Return whether a column holds values of its own, which the report must account for."""
