@@ -169,6 +169,7 @@ def test_repeated_apply_is_refused_with_another_delivery_or_branch(cli: CommandL
     lose_next_response(cli)
     apply, other_branch = ("apply", *reviewed(planned)), f"{cli.branch}-other"
     cli.sandbox.store.create_branch(other_branch)
+    cli.declare("[[destination]]", f'url = "{cli.sandbox.url}"', f'branch = "{other_branch}"')
     cli.expect(5, *apply)
 
     assert "committed to write directly" in cli.expect(3, *apply, "--propose")

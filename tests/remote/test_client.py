@@ -14,7 +14,7 @@ from ledger.app.context import Context
 from ledger.app.settings import Settings
 from ledger.core.connection import Route
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
-from ledger.database.errors import ACCEPT_LOSS, LostEventsError
+from ledger.database.errors import ACCEPT_LOSS, LedgerUnavailableError, LostEventsError
 from ledger.plan.errors import PlanArtifactError
 from ledger.web.problems import build_problem
 from producers.planner.result import Plan
@@ -44,6 +44,13 @@ async def test_fault_of_the_server_is_left_to_its_administrator(monkeypatch: pyt
     problem = build_problem(LostEventsError("Events are lost.", next_action=ACCEPT_LOSS))
     client = connect(monkeypatch, httpx.Response(problem.status, json=problem.model_dump()))
     with pytest.raises(LostEventsError, match="Ask the ledger's administrator to do this on the server"):
+        await client.get("runs", object)
+
+
+async def test_rate_limit_of_a_proxy_counts_as_an_outage(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ledger.app.backend.client.RETRY_SECONDS", 0)
+    client = connect(monkeypatch, httpx.Response(429, html="<h1>Too Many Requests</h1>"))
+    with pytest.raises(LedgerUnavailableError, match="HTTP 429"):
         await client.get("runs", object)
 
 

@@ -83,8 +83,6 @@ def test_id_that_is_the_ending_of_another_run_is_ambiguous(scene: Scene) -> None
     whole = f"20270101T0000-{ending}"
     scene.ada.expect(7, "apply", copy_plan(scene.honest, whole), *scene.honest_checksum)
 
-    scene.plant(ending.upper())
-    assert "Several runs" in grace.expect(64, "approve", ending.upper(), *REASON)
     scene.plant(ending)
     for command in ("show", "runs show", "resume", "revert", "apply --dry-run", "approve --reason x"):
         assert whole in grace.expect(64, *command.split(), ending), command
@@ -94,7 +92,9 @@ def test_id_that_is_the_ending_of_another_run_is_ambiguous(scene: Scene) -> None
     assert scene.ada.mutations() == 0
 
     assert f"whole ID is '{ending}'" in grace.expect(0, "reject", ending, *REASON)
-    assert grace.read(0, "runs", "show", f"lab/{ending}")["state"] != "waiting"
+    assert grace.read(0, "runs", "show", f"lab/{ending}")["state"] == "rejected"
+    scene.mallory.expect(0, "commit", copy_plan(scene.hostile, ending.upper()), *scene.hostile_checksum)
+    assert whole in grace.expect(64, "approve", ending.upper(), *REASON)
     assert grace.read(0, "approve", whole, *REASON)["plan_checksum"] == scene.honest["plan_checksum"]
 
 
