@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from producers.planner.decisions import Decisions
+from ledger import Application
 from tests.fuzz.campaign import Campaign, Result
 from tests.fuzz.checks import Allowance, Failure
 from tests.fuzz.steps import SITES_PER_SEED, Step, format_steps, invent_steps, parse_steps
@@ -21,7 +21,7 @@ def campaign(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Campaign]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("seed", [4, 7], ids="fuzz seed {}".format)
+@pytest.mark.parametrize("seed", [4, 9401], ids="fuzz seed {}".format)
 async def test_random_histories_harm_no_object_and_end_equal_to_the_rows(
     campaign: Campaign, seed: int, record_property: Callable[[str, object], None]
 ) -> None:
@@ -38,7 +38,7 @@ async def test_random_histories_harm_no_object_and_end_equal_to_the_rows(
 @pytest.mark.slow
 async def test_history_fails_if_an_approval_also_deletes_a_rejected_switch(campaign: Campaign) -> None:
     steps = parse_steps("delete 100 10; pass east; reject; delete 200 7; pass east; approve")
-    with mock.patch.object(Decisions, "list_rejected_items", return_value=[]):  # The planner forgets the rejection.
+    with mock.patch.object(Application, "reject"):  # The rejection is lost, so the switch goes with the tag.
         result = await campaign.run(steps)
     assert [failure.check for failure in result.failures] == ["a rejected delete is not made"]
 
