@@ -268,7 +268,7 @@ def _doubt_lost_objects(
 def _find_pruned_kinds(context: PlanningContext, computed: ComputedPlan, content: PlanContent) -> set[str]:
     """Return the kinds in which a loss is doubted however small it is."""
     if not context.is_sync:  # To remove one entry from a document is an ordinary edit, even if it was the last one.
-        members = [item for delete in content.deletes for item in delete.cascade]
+        members = [item for change in content.changes for item in change.cascade]
         counts = Counter(item.kind for item in members if item.id in computed.omitted)
         return {kind for kind, count in counts.items() if count > 1}
     if not context.options.prune_mode:
