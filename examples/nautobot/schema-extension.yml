@@ -14,6 +14,10 @@ nodes:
     generate_profile: false
     attributes:
       - {name: name, kind: Text, optional: false, unique: true}
+      - {name: description, kind: Text, optional: true}
+      - {name: comments, kind: TextArea, optional: true}
+    relationships:
+      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: organizationtenant__tags}
   - name: Location
     namespace: Dcim
     label: Location
@@ -27,6 +31,31 @@ nodes:
     attributes:
       - {name: status, kind: Text, optional: true}
       - {name: location_type, kind: Text, optional: true}
+      - {name: facility, kind: Text, optional: true}
+      - {name: time_zone, kind: Text, optional: true}
+      - {name: physical_address, kind: Text, optional: true}
+      - {name: latitude, kind: Text, optional: true}
+      - {name: longitude, kind: Text, optional: true}
+      - {name: comments, kind: TextArea, optional: true}
+      # Custom field (multi-select).
+      - {name: compliance, kind: List, optional: true, label: compliance}
+      # Custom field (date).
+      - {name: contract_end, kind: DateTime, optional: true, label: contract_end}
+      # Custom field (text).
+      - {name: cost_center, kind: Text, optional: true, label: cost_center}
+      # Custom field (integer).
+      - {name: power_budget, kind: Number, optional: true, label: power_budget}
+      # Custom field (select).
+      - name: support_tier
+        kind: Dropdown
+        optional: true
+        label: support_tier
+        choices:
+          - {name: gold}
+          - {name: next-day}
+          - {name: silver}
+    relationships:
+      - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimlocation__tenant}
   - name: CircuitType
     namespace: Circuits
     label: Circuit type
@@ -38,6 +67,7 @@ nodes:
     generate_profile: false
     attributes:
       - {name: name, kind: Text, optional: false, unique: true}
+      - {name: description, kind: Text, optional: true}
   - name: ProviderNetwork
     namespace: Circuits
     label: Provider network
@@ -49,8 +79,11 @@ nodes:
     generate_profile: false
     attributes:
       - {name: name, kind: Text, optional: false}
+      - {name: description, kind: Text, optional: true}
+      - {name: comments, kind: TextArea, optional: true}
     relationships:
       - {name: provider, peer: OrganizationProvider, kind: Parent, cardinality: one, optional: false, identifier: circuitsprovidernetwork__provider}
+      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: circuitsprovidernetwork__tags}
   - name: CableType
     namespace: Dcim
     label: Cable type
@@ -71,6 +104,9 @@ nodes:
       - {name: total_lanes, kind: Number, optional: true}
       - {name: is_shuffle, kind: Boolean, optional: true}
       - {name: strands_per_lane, kind: Number, optional: true}
+    relationships:
+      - {name: manufacturer, peer: OrganizationManufacturer, kind: Attribute, cardinality: one, optional: true, identifier: dcimcabletype__manufacturer}
+      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcabletype__tags}
   - name: ClusterType
     namespace: Virtualization
     label: Cluster type
@@ -82,6 +118,7 @@ nodes:
     generate_profile: false
     attributes:
       - {name: name, kind: Text, optional: false, unique: true}
+      - {name: description, kind: Text, optional: true}
   - name: Phase1Policy
     namespace: Vpn
     label: VPN phase 1 policy
@@ -100,6 +137,9 @@ nodes:
       - {name: ike_version, kind: Text, optional: true}
       - {name: aggressive_mode, kind: Boolean, optional: true}
       - {name: lifetime_seconds, kind: Number, optional: true}
+    relationships:
+      - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: vpnphase1policy__tenant}
+      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: vpnphase1policy__tags}
   - name: Phase2Policy
     namespace: Vpn
     label: VPN phase 2 policy
@@ -116,6 +156,9 @@ nodes:
       - {name: pfs_group, kind: List, optional: true}
       - {name: description, kind: Text, optional: true}
       - {name: lifetime, kind: Number, optional: true}
+    relationships:
+      - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: vpnphase2policy__tenant}
+      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: vpnphase2policy__tags}
   - name: Profile
     namespace: Vpn
     label: VPN profile
@@ -135,9 +178,16 @@ nodes:
     relationships:
       - {name: vpn_phase1_policies, peer: VpnPhase1Policy, kind: Attribute, cardinality: many, optional: true, identifier: vpnprofile__vpn_phase1_policies}
       - {name: vpn_phase2_policies, peer: VpnPhase2Policy, kind: Attribute, cardinality: many, optional: true, identifier: vpnprofile__vpn_phase2_policies}
+      - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: vpnprofile__tenant}
+      - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: vpnprofile__tags}
 
 extensions:
   nodes:
+    - kind: ClusterHosting
+      attributes:
+        - {name: comments, kind: TextArea, optional: true}
+      relationships:
+        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: clusterhosting__tenant}
     - kind: DcimCable
       attributes:
         - {name: total_lanes, kind: Number, optional: true}
@@ -161,8 +211,11 @@ extensions:
           optional: true
           choices:
             - {name: ffffff}
+      relationships:
+        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcable__tags}
     - kind: DcimCircuit
       attributes:
+        - {name: comments, kind: TextArea, optional: true}
         # Adds choices to the existing ones.
         - name: status
           kind: Dropdown
@@ -174,9 +227,15 @@ extensions:
             - {name: planned}
       relationships:
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuit__tenant}
+        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcircuit__tags}
     - kind: DcimCircuitEndpoint
+      attributes:
+        - {name: xconnect_id, kind: Text, optional: true}
+        - {name: port_speed, kind: Number, optional: true, label: Port speed (kbps)}
+        - {name: upstream_speed, kind: Number, optional: true, label: Upstream speed (kbps)}
       relationships:
         - {name: provider_network, peer: CircuitsProviderNetwork, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuitendpoint__provider_network}
+        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcircuitendpoint__tags}
         # Becomes optional, because the source can leave it empty. Load this file whenever you load yours.
         - {name: location, peer: LocationHosting, kind: Attribute, cardinality: one, identifier: circuit_endpoint__location, direction: bidirectional, max_count: 1, optional: true, min_count: 0}
     - kind: DcimDevice
@@ -198,6 +257,8 @@ extensions:
             - {name: gold}
             - {name: next-day}
             - {name: silver}
+        - {name: asset_tag, kind: Text, optional: true}
+        - {name: comments, kind: TextArea, optional: true}
         # Adds choices to the existing ones.
         - name: status
           kind: Dropdown
@@ -222,6 +283,13 @@ extensions:
         # The kind's own location cannot hold all of the source's location.
         - {name: nautobot_location, peer: LocationGeneric, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__nautobot_location}
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__tenant}
+        - {name: primary_ip4, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__primary_ip4}
+        - {name: primary_ip6, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__primary_ip6}
+    - kind: DcimDeviceType
+      attributes:
+        - {name: comments, kind: TextArea, optional: true}
+      relationships:
+        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimdevicetype__tags}
     - kind: DcimInterface
       attributes:
         # Adds choices to the existing ones.
@@ -236,16 +304,39 @@ extensions:
         - {name: type, kind: Text, optional: true}
         - {name: enabled, kind: Boolean, optional: true}
         - {name: mgmt_only, kind: Boolean, optional: true}
+        - {name: nautobot_label, kind: Text, optional: true}
+        - {name: speed, kind: Number, optional: true, label: Speed (kbps)}
+      relationships:
+        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: interfacelag__tags}
+        - {name: vrf, peer: IpamVRF, kind: Attribute, cardinality: one, optional: true, identifier: interfacelag__vrf}
+        - {name: parent_interface, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacelag__parent_interface, direction: outbound}
+        - {name: bridge, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacelag__bridge, direction: outbound}
+        - {name: lag, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacelag__lag, direction: outbound}
     - kind: InterfacePhysical
       attributes:
         - {name: type, kind: Text, optional: true}
         - {name: enabled, kind: Boolean, optional: true}
         - {name: mgmt_only, kind: Boolean, optional: true}
+        - {name: nautobot_label, kind: Text, optional: true}
+        - {name: speed, kind: Number, optional: true, label: Speed (kbps)}
+      relationships:
+        - {name: lag, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacephysical__lag, direction: outbound}
+        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: interfacephysical__tags}
+        - {name: vrf, peer: IpamVRF, kind: Attribute, cardinality: one, optional: true, identifier: interfacephysical__vrf}
+        - {name: parent_interface, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacephysical__parent_interface, direction: outbound}
+        - {name: bridge, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacephysical__bridge, direction: outbound}
     - kind: InterfaceVirtual
       attributes:
         - {name: type, kind: Text, optional: true}
         - {name: enabled, kind: Boolean, optional: true}
         - {name: mgmt_only, kind: Boolean, optional: true}
+        - {name: nautobot_label, kind: Text, optional: true}
+        - {name: speed, kind: Number, optional: true, label: Speed (kbps)}
+      relationships:
+        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: interfacevirtual__tags}
+        - {name: vrf, peer: IpamVRF, kind: Attribute, cardinality: one, optional: true, identifier: interfacevirtual__vrf}
+        - {name: bridge, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacevirtual__bridge, direction: outbound}
+        - {name: lag, peer: DcimInterface, kind: Attribute, cardinality: one, optional: true, identifier: interfacevirtual__lag, direction: outbound}
     - kind: IpamIPAddress
       attributes:
         - {name: type, kind: Text, optional: true}
@@ -259,20 +350,34 @@ extensions:
             - {name: hsrp}
             - {name: vip}
             - {name: vrrp}
+      relationships:
+        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: ipamipaddress__tenant}
+        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: ipamipaddress__tags}
+        - {name: nat_inside, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: ipamipaddress__nat_inside, direction: outbound}
     - kind: IpamPrefix
       attributes:
         - {name: type, kind: Text, optional: true}
+      relationships:
+        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: ipamprefix__tenant}
+        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: ipamprefix__tags}
     - kind: IpamVLAN
       relationships:
         - {name: locations, peer: LocationGeneric, kind: Attribute, cardinality: many, optional: true, identifier: ipamvlan__locations}
+        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: ipamvlan__tenant}
+        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: ipamvlan__tags}
     - kind: IpamVRF
       relationships:
         - {name: namespace, peer: IpamNamespace, kind: Attribute, cardinality: one, optional: true, identifier: ipamvrf__namespace}
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: ipamvrf__tenant}
+        - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: ipamvrf__tags}
     - kind: LocationRack
       attributes:
         - {name: width, kind: Number, optional: true, label: Width (in)}
         - {name: desc_units, kind: Boolean, optional: true}
+        - {name: type, kind: Text, optional: true}
+        - {name: comments, kind: TextArea, optional: true}
+      relationships:
+        - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: locationrack__tenant}
     - kind: LocationSite
       attributes:
         - {name: location_type, kind: Text, optional: true}
@@ -293,6 +398,9 @@ extensions:
             - {name: gold}
             - {name: next-day}
             - {name: silver}
+        - {name: latitude, kind: Text, optional: true}
+        - {name: longitude, kind: Text, optional: true}
+        - {name: comments, kind: TextArea, optional: true}
         # Adds choices to the existing ones.
         - name: status
           kind: Dropdown
@@ -302,6 +410,8 @@ extensions:
       relationships:
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: locationsite__tenant}
     - kind: OrganizationProvider
+      attributes:
+        - {name: comments, kind: TextArea, optional: true}
       relationships:
         - {name: provider_networks, peer: CircuitsProviderNetwork, kind: Component, cardinality: many, optional: true, identifier: circuitsprovidernetwork__provider}
     - kind: VirtualizationVirtualMachine
@@ -311,5 +421,8 @@ extensions:
         - {name: nautobot_memory, kind: Number, optional: true, label: Nautobot memory (MB)}
         # The kind's own disk cannot hold all of the source's disk.
         - {name: nautobot_disk, kind: Number, optional: true, label: Nautobot disk (GB)}
+        - {name: comments, kind: TextArea, optional: true}
       relationships:
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__tenant}
+        - {name: primary_ip4, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__primary_ip4}
+        - {name: primary_ip6, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__primary_ip6}
