@@ -276,7 +276,8 @@ def test_document_retires_a_switch_with_its_cable_only_as_a_whole(site: Site) ->
 def test_link_that_another_source_claims_keeps_the_cable(site: Site, way: str, code: int) -> None:
     site.sync(way, CABLES)
     site.claim_link()
-    assert "refers to DcimCable 'a'" in " ".join(site.sync(way, WITHOUT_A, code=code).split())
+    output = site.sync(way, WITHOUT_A, code=code)
+    assert "according to other, refers to DcimCable 'a'" in " ".join(output.split())
     assert site.read_cables() == CABLES
 
 

@@ -28,8 +28,12 @@ def omit_cable_ends(context: PlanningContext, matches: Matches, graph: DeleteGra
             continue
         _, port_end = link.list_ends(context.schema)
         row = matches.get_row(link.peer.id)
-        is_stated_by_port = row is not None and port_end.field in row.peers
-        if not is_stated_by_port and not _is_claimed_by_others(context, port_end):
+        if row is not None and port_end.field in row.peers:
+            continue
+        if others := _list_other_keepers(context, port_end):
+            # The message of the blocked delete must name them, because nothing in this source can remove the link.
+            graph.labels[link.peer.id] = f"{graph.get_label(link.peer.id)}, according to {' and '.join(others)},"
+        else:
             graph.remove_links([link])
 
 
@@ -61,8 +65,8 @@ def _iter_cable_ends(graph: DeleteGraph) -> Iterator[Link]:
         yield from filter(composition.is_cable_end, iter_links(item))
 
 
-def _is_claimed_by_others(context: PlanningContext, port_end: Link) -> bool:
+def _list_other_keepers(context: PlanningContext, port_end: Link) -> list[str]:
     # A source that lists the port under the cable also claims the cable, which blocks its delete anyway.
     state = context.claims.get(port_end.holder.id)
     keepers = [] if state is None else state.list_link_keepers(port_end.field, port_end.peer.id)
-    return any(source != context.source for source in keepers)
+    return [source for source in keepers if source != context.source]

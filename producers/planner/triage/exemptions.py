@@ -32,7 +32,7 @@ def hold_parts_of_dropped_objects(wanted: WantedPlan, content: PlanContent) -> I
     """Hold each exempt delete in ``content`` whose object belongs to one that only a later plan could delete."""
     context, computed = wanted.context, wanted.computed
     exempt_kinds = get_exempt_kinds(context.ledger.approval)
-    if not exempt_kinds or not context.is_sync:  # A document spells out what it deletes.
+    if not exempt_kinds or not context.is_sync:  # A document has no grace period, so it postpones no delete.
         return
     composition = Composition(context.schema)
     dropped = DroppedNodes(context, computed.matches, computed.problems)
