@@ -123,9 +123,9 @@ def _find_cables_of_new_ports(context: PlanningContext, content: PlanContent, re
         cable, port = writes.get(writer), writes.get(peer)
         if cable is None or port is None or port.action != "create":
             continue
-        is_cable_end = composition.is_component(port.kind) and not composition.is_component(cable.kind)
+        only_port_is_component = composition.is_component(port.kind) and not composition.is_component(cable.kind)
         is_written_by_port = _Relink(writer=peer, peer=writer) in relinks
-        if is_cable_end and not is_written_by_port:
+        if only_port_is_component and not is_written_by_port:
             needless.add(Need(dependant=port.target, needed=cable.target))
     return needless
 
