@@ -49,10 +49,10 @@ def read_fields(trial: Trial, kind_name: str) -> set[str]:
 
 @pytest.mark.parametrize("source", ["netbox", "nautobot"])
 def test_first_values_in_ordinary_columns_need_no_update(trial: Trial, source: str) -> None:
-    sw1, sw2 = (
-        row("dcim.devices", number, f"sw{number}", asset_tag=None, primary_ip=None, primary_ip4=None, primary_ip6=None)
-        for number in (1, 2)
-    )
+    column, sites = {"netbox": ("site", "dcim.sites"), "nautobot": ("location", "dcim.locations")}[source]
+    site = row(sites, 1, "ams", location_type=row("dcim.location-types", 1, "Site"))
+    empty = dict.fromkeys(["asset_tag", "primary_ip", "primary_ip4", "primary_ip6"])
+    sw1, sw2 = (row("dcim.devices", number, f"sw{number}", **{column: site}, **empty) for number in (1, 2))
     lag = row("dcim.interfaces", 1, "po1", device=dict(sw1), type=choice("lag"), enabled=True, lag=None, speed=None)
     member = lag | row("dcim.interfaces", 2, "eth0", type=choice("1000base-t"), lag=dict(lag), tags=[])
     port = member | row("dcim.interfaces", 3, "eth0", device=dict(sw2), lag=None)
@@ -62,7 +62,7 @@ def test_first_values_in_ordinary_columns_need_no_update(trial: Trial, source: s
     tag, tenant = row("extras.tags", 1, "uplink"), row("tenancy.tenants", 1, "Retail")
     module = row("dcim.modules", 1, "M1", serial="")
     rows = {"dcim.devices": [sw1, sw2], "dcim.interfaces": [lag | {"tags": []}, member, port], "dcim.modules": [module]}
-    rows |= {"ipam.ip-addresses": [v4, v6], "extras.tags": [tag], "tenancy.tenants": [tenant]}
+    rows |= {"ipam.ip-addresses": [v4, v6], "extras.tags": [tag], "tenancy.tenants": [tenant], sites: [site]}
     trial.serve_source(rows, source)
     trial.serve_schema(load_library())
     init(trial, "--source", source)

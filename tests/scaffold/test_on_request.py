@@ -33,6 +33,9 @@ def serve(trial: Trial, source: str = "netbox") -> None:
         link = {"type": choice("object"), "object_types": ["dcim.device"], "related_object_type": "tenancy.contact"}
         rows["extras.custom-fields"] = [row("extras.custom-fields", 1, "keeper", **link)]
         rows["dcim.devices"] = [SW1 | {"custom_fields": {"keeper": dana}}]
+    else:  # Nautobot has no slugs, so it would take them for ordinary columns.
+        for endpoint, (item,) in rows.items():
+            rows[endpoint] = [{name: value for name, value in item.items() if name != "slug"}]
     trial.serve_source(rows, source)
     trial.serve_kinds(kind("Device"))
 
