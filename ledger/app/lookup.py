@@ -85,9 +85,11 @@ async def find_run(
     is_plain = _NAME_PART.fullmatch(ending) and (not separator or _NAME_PART.fullmatch(sync))
     if not is_plain or is_unmistakable(name, root):
         return name
-    run_ids = set() if root is None else _list_saved_run_ids(root, ending, sync)
-    if index is not None:
-        run_ids.update(await index.list_run_ids(ending, sync or None))
+    run_ids = await _list_run_ids(root, index, ending, sync)
+    # Who copies an ID from the end of a sentence may take the full stop too, and somebody can commit a run as that.
+    without_full_stop = ending.rstrip(".")
+    if without_full_stop and without_full_stop != ending:
+        run_ids |= await _list_run_ids(root, index, without_full_stop, sync)
 
     if has_whole_run_id(name):
         run_ids &= {ending}
@@ -97,7 +99,7 @@ async def find_run(
         run_ids = {ending, *same_plan}
     if len(run_ids) > 1:
         examples = escape_text(", ".join(sorted(run_ids, reverse=True)[:MAX_SUGGESTIONS]))
-        message = f"Several runs have an ID that ends with {ending!r}, such as {examples}."
+        message = f"Several runs fit {ending!r}, such as {examples}."
         if on_exact_match is None or ending not in run_ids:
             raise UsageError(message, next_action=_advise_on_ambiguity(ending, run_ids))
         on_exact_match(f"{message} This command takes the one whose whole ID is {ending!r}.")
@@ -120,6 +122,13 @@ def is_unmistakable(name: str, root: Path | None) -> bool:
     if not has_whole_run_id(name):
         return False
     return "/" not in name or (root is not None and os.path.isdir(root / name))
+
+
+async def _list_run_ids(root: Path | None, index: RunIndex | None, ending: str, sync: str) -> set[str]:
+    run_ids = set() if root is None else _list_saved_run_ids(root, ending, sync)
+    if index is not None:
+        run_ids.update(await index.list_run_ids(ending, sync or None))
+    return run_ids
 
 
 def _list_saved_run_ids(root: Path, ending: str, sync: str) -> set[str]:
