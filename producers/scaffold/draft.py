@@ -50,7 +50,7 @@ class Expression:
     def from_column(cls, column: Column) -> Expression:
         """Return the value of a column."""
         if column.custom_type and column.value.removesuffix(".value") == f"custom_fields.{column.name}":
-            return cls(column.value, is_path=True)
+            return cls(column.value, is_path=True, needs_lookup=True)  # Deleting it must not make every row invalid.
         if column.value not in ("", f"{column.name}.value"):  # It is computed.
             return cls.parse(column.value)
         needs_lookup = column.sparse or not is_variable(column.name)

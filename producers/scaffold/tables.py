@@ -620,7 +620,7 @@ def _spell_custom_value(name: str, definition: Row, values: Sequence[Any]) -> st
     if any(map(_is_choice, values)):
         return f"{path}.value"
     if not values and definition["type"]["value"] == "select" and definition.get("choice_set"):
-        cell = Expression(path, is_path=True)
+        cell = Expression(path, is_path=True, needs_lookup=True)
         return f"{cell}.value if {cell} is mapping else {cell}"  # It depends on the version of NetBox.
     return path
 

@@ -125,6 +125,10 @@ def test_empty_custom_fields_are_mapped_unless_they_may_hold_a_secret(trial: Tri
     device["custom_fields"]["tier"] = choice("silver")
     assert "silver" in trial.run("plan", "--continue-on-error")
 
+    for name in ("tier", "load"):  # Somebody deletes these custom fields in NetBox.
+        del device["custom_fields"][name]
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"zone": "gold", "extra": {"a": 1}}}
+
 
 def test_sheet_fills_a_field_that_netbox_leaves_empty(trial: Trial) -> None:
     device = row("dcim.devices", 1, "sw1", asset_tag=None, serial="A1")
