@@ -33,6 +33,8 @@ def serve(trial: Trial, source: str = "netbox") -> None:
         link = {"type": choice("object"), "object_types": ["dcim.device"], "related_object_type": "tenancy.contact"}
         rows["extras.custom-fields"] = [row("extras.custom-fields", 1, "keeper", **link)]
         rows["dcim.devices"] = [SW1 | {"custom_fields": {"keeper": dana}}]
+    else:  # Nautobot has no slugs, so init would map them like any unknown column.
+        rows = {endpoint: [item | {"slug": None} for item in items] for endpoint, items in rows.items()}
     trial.serve_source(rows, source)
     trial.serve_kinds(kind("Device"))
 
