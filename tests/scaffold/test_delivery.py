@@ -43,7 +43,7 @@ def test_ids_counts_and_unset_flags_are_no_values_but_those_of_absent_rows_are(t
     output = init(trial)
 
     assert "1 of 2 objects will arrive (50%), with 2 of 5 values (40%) and 0 of 1 link (0%)." in output
-    assert "not mapped: dcim.sites: custom_fields.a (1) Created" in output
+    assert "not mapped: dcim.sites: custom_fields.a (1) Free text" in output
 
 
 def test_blank_text_is_no_value(trial: Trial) -> None:
@@ -66,7 +66,7 @@ def test_cable_end_that_does_not_arrive_is_lost(trial: Trial) -> None:
     trial.serve_source({"dcim.interfaces": [uplink], "dcim.front-ports": [panel], "dcim.cables": [cable]})
     trial.serve_kinds(kind("Interface"), kind("Cable", relationship("endpoints", "AcmeInterface", cardinality="many")))
 
-    assert f"{DISCARDED} dcim.cables: b_terminations (1) Created" in init(trial)
+    assert f"{DISCARDED} dcim.cables: b_terminations (1) Free text" in init(trial)
 
 
 def test_value_that_gives_way_to_a_default_or_a_stand_in_is_lost(trial: Trial) -> None:
