@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import cache, partial
 
@@ -56,6 +56,17 @@ from producers.sources.custom_fields import select_custom_fields
 from producers.sources.rest import LoggedSource
 
 _MAX_EXAMPLES = 3
+
+
+@dataclass(frozen=True, slots=True)
+class _MappingInUse:
+    """A configuration without the parts that wait for its extension, and the next step if there are any."""
+
+    config: SyncConfiguration
+    compiled: CompiledMapping
+    extension: SchemaExtension
+    waiting: WaitingParts
+    loading_advice: str | None
 
 
 async def make_plan(
@@ -106,25 +117,21 @@ async def _open_and_plan(run: PlanningRun, loaded: LoadedConfiguration, source_c
 async def _plan(
     run: PlanningRun, loaded: LoadedConfiguration, source: Source, environ: Mapping[str, str], watch: ColumnWatch
 ) -> Plan:
-    config, request, options = loaded.config, run.request, run.request.options
+    request, options = run.request, run.request.options
     run.details.source_location = get_location(source)
     # A source may complete its settings from the environment, such as its address.
-    settings = getattr(source, "effective_settings", None) or expand_variables(config.source.settings, environ)
+    settings = getattr(source, "effective_settings", None) or expand_variables(loaded.config.source.settings, environ)
     if options.prune_mode:
-        _require_prunable(config)
+        _require_prunable(loaded.config)
     schema = await request.reader.schema()
-    extension = SchemaExtension(loaded.path, schema)
-    config, waiting = await run.reporter.run_in_thread(
-        narrow_configuration, config, schema, extension, request.ledger.ownership
-    )
-    mapping = await _compile(config, extension, request.reader)
-    loading_advice = await advise_loading(extension, request.reader) if waiting else None
-    schema_problems = [build_waiting_problem(waiting, loading_advice)] if loading_advice else []
+    in_use = await _narrow_and_compile(run, loaded)
+    config, mapping = in_use.config, in_use.compiled
+    schema_problems = [build_waiting_problem(in_use.waiting, in_use.loading_advice)] if in_use.loading_advice else []
     if schema_problems and not options.continue_on_error:
         raise PlanRefusedError(
             f"A part of the mapping of {config.name} cannot be planned yet.",
             findings=schema_problems,
-            next_action="load the schema extension, or plan the rest with --continue-on-error",
+            next_action="until then, plan the rest with --continue-on-error",
         )
     lineage = await resolve_lineage(config, request.reader, environ, run.warnings.append)
     fingerprints = compute_fingerprints(replace(loaded, config=config), settings, mapping)
@@ -151,20 +158,14 @@ async def _plan(
         if extracted.has_list_filter:
             fingerprints |= LIST_FILTER_FINGERPRINT
 
-        schema_gaps = SyncContext(
-            schema_advice=advise_updating(config, loaded.path, schema),
-            waiting=waiting,
-            loading_advice=loading_advice,
-            advise_on_field=cache(make_blocking(partial(advise_on_field, extension, request.reader))),
-        )
-        context = await _build_context(run, config, mapping, extracted, destination, fingerprints, schema_gaps)
+        context = await _build_context(run, loaded, in_use, extracted, destination, fingerprints)
         if context.sync.track_renames:
             run.warnings += check_missing_ids(context, extracted.records, extracted.without_id)
         decided = await decide_plan(context, extracted.records, request, run.reporter, lineage=lineage)
         decided = replace(decided, problems=[*schema_problems, *decided.problems])
         source_snapshot = await run.reporter.run_in_thread(snapshots.close)
 
-    mapping_version = _compute_mapping_version(loaded, waiting)
+    mapping_version = _compute_mapping_version(loaded, in_use.waiting)
     is_mapping_changed = request.ledger.mapping_version not in (None, mapping_version)
     if isinstance(source, LoggedSource):
         decided = await mark_source_edits(
@@ -215,8 +216,27 @@ async def _read_log_time(run: PlanningRun, source: Source) -> datetime | None:
     return None if cursor is None else cursor.time
 
 
-async def _compile(config: SyncConfiguration, extension: SchemaExtension, reader: InfrahubReader) -> CompiledMapping:
-    """Compile the mapping. If that fails while the schema lacks a part of the extension, say how to load it."""
+async def _narrow_and_compile(run: PlanningRun, loaded: LoadedConfiguration) -> _MappingInUse:
+    reader = run.request.reader
+    schema = await reader.schema()
+    extension = SchemaExtension(loaded.path, schema)
+    config, waiting = await run.reporter.run_in_thread(
+        narrow_configuration, loaded.config, schema, extension, run.request.ledger.ownership
+    )
+    compiled = await compile_with_advice(config, extension, reader)
+    loading_advice = await advise_loading(extension, reader) if waiting else None
+    return _MappingInUse(config, compiled, extension, waiting, loading_advice)
+
+
+async def compile_with_advice(
+    config: SyncConfiguration, extension: SchemaExtension, reader: InfrahubReader
+) -> CompiledMapping:
+    """Compile a mapping against the destination's schema.
+
+    Raises:
+        PlanRefusedError: The mapping is invalid.
+        SchemaMismatchError: It is invalid while the schema lacks a part of the extension. This says how to load that.
+    """
     try:
         return compile_mapping(config, await reader.schema())
     except PlanRefusedError as error:
@@ -249,20 +269,18 @@ def _require_prunable(config: SyncConfiguration) -> None:
 
 async def _build_context(
     run: PlanningRun,
-    config: SyncConfiguration,
-    mapping: CompiledMapping,
+    loaded: LoadedConfiguration,
+    in_use: _MappingInUse,
     extracted: SourceSide,
     destination: DestinationSide,
     fingerprints: Mapping[str, str],
-    schema_gaps: SyncContext,
 ) -> PlanningContext:
-    """Return the input of the pipeline. ``schema_gaps`` has only what concerns the parts that the schema lacks."""
+    config, mapping = in_use.config, in_use.compiled
     providers = Providers(source=config.source.name, destination=config.destination.name)
     await run.check_server(destination)
     context = await run.reporter.run_in_thread(run.build_context, mapping, destination, providers)
     context = await add_default_branch(context, run.request)
-    sync = replace(
-        schema_gaps,
+    sync = SyncContext(
         flags=config.flags,
         track_renames=config.is_tracking_renames,
         ignore_unclaimed=config.ignore_unclaimed or run.request.options.ignore_unclaimed,
@@ -274,6 +292,10 @@ async def _build_context(
         exclusions=extracted.exclusions,
         missing_lists=extracted.missing_lists,
         unreadable_rows=extracted.unreadable_rows,
+        schema_advice=advise_updating(config, loaded.path, mapping.schema),
+        waiting=in_use.waiting,
+        loading_advice=in_use.loading_advice,
+        advise_on_field=cache(make_blocking(partial(advise_on_field, in_use.extension, run.request.reader))),
         read_cascades=make_blocking(partial(read_graph_for_review, run.request.reader, mapping.schema)),
     )
     return replace(context, is_sync=True, sync=sync)

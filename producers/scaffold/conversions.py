@@ -7,7 +7,6 @@ so. Nothing here changes the entry.
 
 from __future__ import annotations
 
-import math
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -75,6 +74,7 @@ class _Conversion:
     comments: Sequence[str] = ()
     new_choices: Sequence[str] = ()
     is_lossy: bool = False
+    rounding_test: Expression | None = None
     spellings: Sequence[Spelling] = ()
 
 
@@ -104,6 +104,7 @@ def build_field(candidate: Candidate) -> Field:
         comments=comments,
         new_choices=conversion.new_choices,
         is_lossy=conversion.is_lossy,
+        rounding_test=conversion.rounding_test,
         spellings=conversion.spellings,
     )
 
@@ -359,10 +360,11 @@ def _convert_unit(candidate: Candidate, value: Expression, unit: str) -> _Conver
     else:
         converted = f"{value} / {_round_factor(sizes[unit] / sizes[column.unit])}"
     comment = f"Converted to {unit} and rounded. What would become 0 stays empty."
-    exact = Expression(f"({converted}) | round(6) if {value} else 0").evaluate(candidate.entry.rows)
-    is_lossy = not all(math.isclose(number, round(number), rel_tol=_ROUNDING_TOLERANCE) for number in exact)
+    relative_error = f"(({converted}) | round / ({converted}) - 1) | abs"
+    rounding_test = Expression(f"{value} and {relative_error} > {_ROUNDING_TOLERANCE}")
+    is_lossy = any(rounding_test.evaluate(candidate.entry.rows))
     rounded = Expression(f"(({converted}) | round | int or none) if {value} else none")
-    return _Conversion(rounded, [comment], is_lossy=is_lossy)
+    return _Conversion(rounded, [comment], is_lossy=is_lossy, rounding_test=rounding_test)
 
 
 def _round_factor(factor: float) -> float:

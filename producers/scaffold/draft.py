@@ -49,7 +49,8 @@ class Expression:
     @classmethod
     def from_column(cls, column: Column) -> Expression:
         """Return the value of a column."""
-        if column.custom_type and column.value.removesuffix(".value") == f"custom_fields.{column.name}":
+        custom_path = f"custom_fields.{column.name}"
+        if column.custom_type and column.value in (custom_path, f"{custom_path}.value"):
             return cls(column.value, is_path=True, needs_lookup=True)  # Deleting it must not make every row invalid.
         if column.value not in ("", f"{column.name}.value"):  # It is computed.
             return cls.parse(column.value)
@@ -76,9 +77,7 @@ class Expression:
         operand, *keys = self.text.split(".")
         guard = ""
         for key in keys:
-            is_never_null = operand == "custom_fields"
-            if not is_never_null:
-                guard += f"{operand} and "
+            guard += f"{operand} and "
             is_dict_method = hasattr(dict, key)  # To Jinja, ``site.items`` would mean the method.
             operand += f".{key}" if key.isidentifier() and not is_dict_method else f"[{key!r}]"
         return guard, operand
@@ -147,6 +146,7 @@ class Field:
         column: The column that ``value`` is based on. Of several links, it is the first.
         fallbacks: The other links, which serve in the rows that lack the first.
         is_lossy: Whether an attribute loses or changes some of the values that the rows have today.
+        rounding_test: For a value that is converted to another unit, what is true if rounding changes it too much.
         peers: The endpoints of its links whose peers are all of a kind that it allows.
         is_relaxed: Whether the extension must make a mandatory relationship optional.
         reference: The kind of a relationship's peers.
@@ -171,6 +171,7 @@ class Field:
     qualify: Expression | bool = False
     fallbacks: Sequence[Column] = ()
     is_lossy: bool = False
+    rounding_test: Expression | None = None
     peers: frozenset[str] = frozenset()
     is_relaxed: bool = False
     match: MatchRule | None = None

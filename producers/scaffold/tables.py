@@ -354,7 +354,9 @@ def record_columns(
         described = {_get_path(column): column for column in entry.table.columns if not inventory.has_files}
         names[endpoint].update(path for path, column in described.items() if not column.derived)
 
-        waiting = names[endpoint] - _list_mapped_paths(entry)
+        # A unit only gets a field together with its quantity, so that is the one to watch.
+        units = {column.unit_column.partition(".")[0] for column in entry.table.columns}
+        waiting = names[endpoint] - _list_mapped_paths(entry) - units
         for row in entry.rows:
             cells = list_columns(row, is_text=inventory.yields_text)
             waiting -= {path for path in waiting if has_data(cells.get(path))}
@@ -383,25 +385,27 @@ def _build_misfit_tests(entry: DraftEntry) -> dict[str, str]:
     """
     tests = {}
     for column in entry.table.columns:
-        value = Expression.from_column(column)
         fields = [field for field in entry.fields.values() if field.reads(column)]
         if not fields or not all(_may_lose_values(entry, column, field) for field in fields):
             continue
-        held = ", ".join(str(field.value) for field in fields)
-        test = Expression(f"{value} and {value} not in [{held}]")
+        conditions = [str(field.rounding_test) for field in fields if field.rounding_test]
+        if held := ", ".join(str(field.value) for field in fields if not field.rounding_test):
+            value = Expression.from_column(column)
+            conditions.append(f"{value} and {value} not in [{held}]")
+        test = Expression(" and ".join(conditions))
         if not any(test.evaluate(entry.rows)):
             tests[_get_path(column)] = f"{{{{ {test.text} }}}}"
     return tests
 
 
 def _may_lose_values(entry: DraftEntry, column: Column, field: Field) -> bool:
-    """Return whether a field passes on some values of a column unchanged, and drops or rounds the others."""
+    """Return whether a field holds some values of a column, and drops or rounds the others."""
     if field.value == Expression.from_column(column):
         return False
     if field.reference is not None:
         return bool(column.peers)
     is_number = entry.kind.attributes[field.name].kind == "Number"
-    return is_number and column.fractional and not column.unit_column
+    return field.rounding_test is not None or (is_number and column.fractional)
 
 
 def _list_mapped_paths(entry: DraftEntry) -> set[str]:

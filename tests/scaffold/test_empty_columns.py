@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from pathlib import Path
 
@@ -128,6 +129,23 @@ def test_empty_custom_fields_are_mapped_unless_they_may_hold_a_secret(trial: Tri
     for name in ("tier", "load"):  # Somebody deletes these custom fields in NetBox.
         del device["custom_fields"][name]
     assert trial.list_creates("AcmeDevice") == {"sw1": {"zone": "gold", "extra": {"a": 1}}}
+
+
+def test_update_respells_the_custom_fields_of_an_earlier_release_without_a_write(trial: Trial) -> None:
+    definition = row("extras.custom-fields", 1, "load", type=choice("decimal"), object_types=["dcim.device"])
+    device = row("dcim.devices", 1, "sw1", custom_fields={"load": 1.0})
+    trial.serve_source({"extras.custom-fields": [definition], "dcim.devices": [device]})
+    trial.serve_kinds(kind("Device"))
+    init(trial)
+    earlier = "{{ none if custom_fields.load is none else custom_fields.load | string }}"
+    for name in ("config.yml", "config.init.lock"):
+        (trial.folder / name).write_text(re.sub(r"(?s)\{\{[^}]*custom_fields[^}]*\}\}", earlier, trial.read(name)))
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"cf_load": "1.0"}}
+    trial.run("sync", "--yes")
+
+    trial.run("init", "--update")
+    assert "_row.get('custom_fields.load')" in trial.read()
+    assert trial.plan() == ()
 
 
 def test_sheet_fills_a_field_that_netbox_leaves_empty(trial: Trial) -> None:

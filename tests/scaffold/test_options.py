@@ -267,7 +267,7 @@ def test_sandbox_is_restarted_with_its_earlier_extensions_and_the_new_one(trial:
     output = init(trial, "devices.csv", "name,owner\nsw1,Kim\n", "--add", "owner")
     restart = f"--extension /first.yml --extension {trial.folder / 'schema-extension.yml'}"
 
-    for text in (output, " ".join(trial.run("doctor", "--config-file", "config.yml", code=1).split())):
+    for text in (output, " ".join(trial.run("doctor", "--config-file", "config.yml").split())):
         assert restart in text
         assert "discards its data" in text
         assert "infrahubctl" not in text

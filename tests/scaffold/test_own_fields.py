@@ -159,18 +159,43 @@ def test_plan_names_the_update_once_a_value_does_not_fit_its_field(trial: Trial,
     trial.serve_source({"ipam.ip-addresses": [v4, v6], "dcim.devices": [switch]})
     fields = attribute("position", "Number", optional=True), relationship("primary_address", "AcmeIPAddress")
     trial.serve_kinds(kind("IPAddress"), kind("Device", *fields))
-    init_without_additions(trial)
+    extend(trial)
 
     switch |= {"position": 4.5, "primary_ip": v6, "primary_ip6": v6}
     output = " ".join(trial.run("plan", "--config-file", "config.yml").split())
-    assert "fields: position, primary_ip4 of dcim.devices (such as 'sw1', id 1)." in output
+    assert "fields: position of dcim.devices (such as 'sw1', id 1)." in output
     assert "Add fields for them with `apply-ledger init --update" in output
 
     trial.run("init", "--update")
     trial.load_extension()
     assert "init --update" not in trial.run("plan", "--config-file", "config.yml")
-    expected = {"netbox_position": "4.5", "primary_address": "v6", "primary_ip4": "v4"}
+    expected = {"netbox_position": "4.5", "primary_address": "v6", "primary_ip4": "v4", "primary_ip6": "v6"}
     assert trial.list_creates("AcmeDevice") == {"sw1": expected}
+
+
+@pytest.mark.parametrize(("name", "stored"), [("weight_kg", 5), ("weight", 11)])
+def test_first_weight_is_only_named_if_its_field_cannot_hold_it(
+    trial: Trial, cli_database: Path, name: str, stored: int
+) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    model = row("dcim.device-types", 1, None, model="MX", weight=None, weight_unit=None)
+    trial.serve_source({"dcim.device-types": [model]})
+    unit = [attribute("weight_unit", optional=True)] if name == "weight" else []
+    trial.serve_kinds(kind("DeviceType", attribute(name, "Number", optional=True), *unit))
+    init_without_additions(trial)
+
+    model |= {"weight": 11.0, "weight_unit": choice("lb")}
+    assert trial.list_creates("AcmeDeviceType")["MX"][name] == stored
+    assert "init --update" not in trial.run("plan", "--config-file", "config.yml")
+
+    model |= {"weight": 2.5, "weight_unit": choice("kg")}
+    output = " ".join(trial.run("plan", "--config-file", "config.yml").split())
+    assert "do not fit their fields: weight of dcim.device-types" in output
+
+    trial.run("init", "--update")
+    trial.load_extension()
+    assert "init --update" not in trial.run("plan", "--config-file", "config.yml")
+    assert {"2.5", "kg"} <= set(trial.list_creates("AcmeDeviceType")["MX"].values())
 
 
 # The report

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import httpx
 import pytest
 import yaml
 
+from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.files import DurableFile
+from producers.scaffold.schema import Schema
 from tests.scaffold.conftest import Row, Trial, choice, dropdown, kind, read_values, row
 from tests.support.plans.lab_schema import attribute, relationship
 from tests.support.proxies.tls import serve_tls, write_certificates
@@ -18,6 +21,7 @@ pytestmark = pytest.mark.slow
 
 FILES = ("config.yml", "schema-extension.yml", "config.init.lock")
 UPDATE = ("init", "--update")
+DOCTOR = ("doctor", "--config-file", "config.yml")
 PLAN = ("plan", "--config-file", "config.yml")
 AMS = row("dcim.sites", 1, "AMS")
 RETAIL = row("tenancy.tenants", 1, "Retail")
@@ -216,7 +220,9 @@ def test_plan_names_each_next_step(trial: Trial, cli_database: Path) -> None:
     assert "init --update" not in plan(0)
 
 
-def test_rest_of_a_sheet_syncs_until_the_extension_is_loaded(trial: Trial, cli_database: Path) -> None:
+def test_rest_of_a_sheet_syncs_until_the_extension_is_loaded(
+    trial: Trial, cli_database: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     sheet = trial.folder / "devices.csv"
     sheet.write_text("Name,Serial\nsw1,A1\n")
@@ -230,6 +236,25 @@ def test_rest_of_a_sheet_syncs_until_the_extension_is_loaded(trial: Trial, cli_d
     status = " ".join(trial.run("status", "devices").split())
     assert "Not synced yet: AcmeDevice.cost_centre." in status
     assert "infrahubctl schema load schema-extension.yml" in status
+
+    checks = " ".join(trial.run(*DOCTOR).split())
+    assert "Not synced yet: AcmeDevice.cost_centre." in checks
+    assert "2 of 2 objects will arrive" in checks
+    assert "Map those" not in checks
+
+    # Only the ledger knows that a field has been removed from Infrahub, and so cannot wait.
+    extension = trial.folder / "schema-extension.yml"
+    document = yaml.safe_load(extension.read_text())
+    document["extensions"]["nodes"][0]["attributes"].append({"name": "serial", "kind": "Text", "optional": True})
+    extension.write_text(yaml.safe_dump(document))
+    without_serial = Schema({"nodes": [kind("Device")], "generics": []}).parsed
+    monkeypatch.setattr(InfrahubReader, "schema", AsyncMock(return_value=without_serial))
+    assert "FAIL  Infrahub lacks a part of the schema extension." in trial.run(*DOCTOR, code=1)
+
+    del trial.environment["APPLY_LEDGER_DATA_DIR"]
+    output = " ".join(trial.run(*DOCTOR).split())
+    assert "Not synced yet: AcmeDevice.serial, AcmeDevice.cost_centre." in output
+    assert not (trial.folder / "ledger").exists()
 
 
 def test_row_that_needs_a_relaxed_link_names_the_extension(trial: Trial, cli_database: Path) -> None:

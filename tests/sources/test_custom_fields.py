@@ -16,6 +16,7 @@ from producers.sources.custom_fields import select_custom_fields
 ATTRIBUTES = {"note": Attribute("note", "Text"), "data": Attribute("data", "JSON")}
 SCHEMA = DestinationSchema({"LabHost": Kind("LabHost", attributes=ATTRIBUTES)})
 EVERYTHING = "cost pw door owner color"
+COST = "_row.get('custom_fields.cost')"
 
 
 def prune(**keys: Any) -> dict[str, Any]:
@@ -60,6 +61,9 @@ def test_paths_keep_only_what_they_read(keys: dict[str, Any], kept: str) -> None
         ("note", "{{ custom_fields.cost | upper }}", "cost"),
         ("note", "{{ custom_fields['cost'] ~ row['rack.custom_fields.owner'] }}", "cost owner"),
         ("data", "{{ custom_fields.get('cost', []) }}", "cost"),
+        ("data", "{{ _row.get('custom_fields.cost') }}", "cost"),  # These three are how init spells them.
+        ("note", "{{ (_row.get('custom_fields.cost.value') or '') | lower }}", "cost"),
+        ("note", f"{{{{ {COST}.value if {COST} is mapping else {COST} }}}}", "cost"),
         ("note", "{{ 'racked' if rack else 'loose' }}", ""),
         ("note", "{% for tag in tags %}{{ tag.custom_fields.color }}{% endfor %}", "color"),
         ("data", "{{ tags | map(attribute='name') | list }}", ""),

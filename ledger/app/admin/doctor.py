@@ -7,6 +7,7 @@ import os
 import shlex
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
 from importlib import metadata
 from pathlib import Path
 from typing import Literal
@@ -17,10 +18,12 @@ from pydantic import BaseModel
 from consumers.writer.policy import describe_leftover_settings
 from ledger.app.admin.permissions import RequiredPermission, SyncKinds, iter_required_permissions
 from ledger.app.backend.remote import RemoteBackend
+from ledger.app.backend.state import read_ownership
 from ledger.app.context import Context, describe_ledger, get_embedded_server, is_occupied, ledger_exists
 from ledger.app.destinations import build_infrahub_settings, list_credentials, open_infrahub_connector
 from ledger.app.init.scaffold import report_on_mapping
 from ledger.app.planning.inputs import ResolvedSource, Source, get_scheduled_source, resolve_source
+from ledger.app.planning.plans import read_ledger_state
 from ledger.app.policy import read_recorded_policy
 from ledger.app.settings import DestinationSettings, NotificationSettings, SyncSettings
 from ledger.app.tokens import list_expiring_tokens
@@ -41,6 +44,7 @@ from ledger.infrahub.versions import NEWEST_TESTED_SERIES, format_series, parse_
 from ledger.lifecycle.approval_rules import get_exempt_kinds, validate_approval_kinds
 from ledger.lifecycle.scopes import list_unknown_entries
 from ledger.ownership.precedence import resolve_precedence
+from ledger.ownership.rules import Ownership
 from ledger.store.ledger import Ledger
 from ledger.store.lost_events import select_highest
 from producers import sources
@@ -51,8 +55,10 @@ from producers.config.model import LoadedConfiguration
 from producers.documents.model import Document
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
-from producers.planner.extract.mapping import CompiledMapping, compile_mapping
-from producers.planner.report.mapping_warnings import ColumnWatch, advise_loading
+from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.extract.narrowing import WaitingParts, narrow_configuration
+from producers.planner.report.mapping_warnings import ColumnWatch, advise_loading, build_waiting_problem
+from producers.planner.sync import compile_with_advice
 from producers.scaffold.catalog import load_catalog
 from producers.scaffold.report import MappingReport, describe_offer
 from producers.sources.context import SourceContext
@@ -229,9 +235,15 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
             async for result in _check_permissions(gateway, schema, _list_document_kinds(document, schema), delivery):
                 yield result
             return
-        if advice := await advise_loading(SchemaExtension(resolved.content.path, schema), reader):
-            yield _warn("Infrahub lacks a part of the schema extension.", format_sentence(advice))
-        mapping = compile_mapping(resolved.content.config, schema)
+        extension = SchemaExtension(resolved.content.path, schema)
+        advice = await advise_loading(extension, reader)
+        ownership = await _read_ownership(context, resolved, reader) if advice else Ownership()
+        config, waiting = await asyncio.to_thread(
+            narrow_configuration, resolved.content.config, schema, extension, ownership
+        )
+        mapping = await compile_with_advice(config, extension, reader)
+        if advice:
+            yield _describe_unloaded_extension(waiting, advice)
         kinds = sorted(mapping.kinds)
         yield _ok(f"The mapping of {format_count(len(kinds), 'kind')} matches the schema.")
         deletable = [kind for kind in kinds if not mapping.kinds[kind].update_only]
@@ -245,9 +257,31 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
             if in_depth:
                 reader = InfrahubReader(gateway, schema=schema)
                 watch = ColumnWatch(resolved.content)
-                report = await report_on_mapping(resolved.content, mapping, opened, reader, watch)
-                for result in (*_judge_report(report, watch.list_warnings(schema)), *_judge_requests(resolved.content)):
+                narrowed = replace(resolved.content, config=config)
+                report = await report_on_mapping(narrowed, mapping, opened, reader, watch)
+                results = _judge_report(report, watch.list_warnings(schema), waiting)
+                for result in (*results, *_judge_requests(resolved.content)):
                     yield result
+
+
+def _describe_unloaded_extension(waiting: WaitingParts, advice: str) -> CheckResult:
+    if not waiting:
+        return _warn("Infrahub lacks a part of the schema extension.", format_sentence(advice))
+    problem = build_waiting_problem(waiting, advice)
+    return _warn(problem.message, f"{format_sentence(advice)} Until then, a sync needs --continue-on-error.")
+
+
+async def _read_ownership(context: Context, resolved: ResolvedSource, reader: InfrahubReader) -> Ownership:
+    """Return what tells a new field from a removed one. Without a ledger, every field is new."""
+    if context.settings.server is not None:
+        return (await read_ledger_state(context, resolved, reader)).ownership
+    # To read the whole state here would create a ledger, and record the checks that are pending.
+    ledger = await _find_ledger(context)
+    if ledger is None:
+        return Ownership()
+    binding, branch = resolved.destination.binding, await reader.read_branch()
+    base = None if branch.base is None else await ledger.get_binding(binding.with_branch(branch.base))
+    return await read_ownership(context, binding, base=base)
 
 
 def _find_schedule(context: Context, resolved: ResolvedSource) -> SyncSettings | None:
@@ -370,7 +404,7 @@ async def _check_change_log(source: LoggedSource, mapping: CompiledMapping) -> C
     return _ok("The source can be read incrementally.")
 
 
-def _judge_report(report: MappingReport, warnings: Sequence[str]) -> Iterator[CheckResult]:
+def _judge_report(report: MappingReport, warnings: Sequence[str], waiting: WaitingParts) -> Iterator[CheckResult]:
     yield _ok(report.summary)
     for row_set, count in report.matches.items():
         yield _ok(f"{row_set}: {' '.join(count.describe())}")
@@ -380,8 +414,9 @@ def _judge_report(report: MappingReport, warnings: Sequence[str]) -> Iterator[Ch
         yield _ok(f"{describe_offer(report.offered)} To add one, run `init --update --add TABLE`.")
     for problem in report.problems:
         yield _warn(f"{problem.message} {problem.extent}".rstrip(), format_sentence(problem.next_action))
+    advice = "Load the schema extension, and check again." if waiting else "Map those that you need."
     for heading, lines in report.list_lost_values().items():
-        yield _warn(f"{heading}: {'; '.join(lines)}.", "Map those that you need.")
+        yield _warn(f"{heading}: {'; '.join(lines)}.", advice)
     for warning in warnings:
         yield _warn(warning, "")
 
