@@ -18,7 +18,7 @@ from ledger.app.lookup import require_kind
 from ledger.app.planning.inputs import DocumentSource
 from ledger.app.planning.review import Review, review_plan
 from ledger.app.planning.selection import Overrides, SelectedSync, SyncQuery, add_defaults, get_source_name, select_sync
-from ledger.app.runs.execution import format_apply_command, format_run_arguments
+from ledger.app.runs.execution import format_apply_command
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import (
     OBJECT_FORMS,
@@ -377,7 +377,7 @@ async def print_saved_plan(
     """Print a new plan with the commands that can follow. They repeat ``policy`` and ``target``."""
     if view.output is OutputFormat.TABLE:
         for part in saved.parts:
-            view.print(await review_plan(app, part.run), get_stdout_console())
+            view.print(await review_plan(app, part.run, is_new=True), get_stdout_console())
         print_unclaimed(saved)
     write_result(saved.model_dump(mode="json"), view.output, stream="planned-run")
     for part in saved.parts:
@@ -442,15 +442,17 @@ def show(
 
 def _suggest_next_step(review: Review) -> None:
     saved = review.plan
-    binding = saved.manifest.destination_binding
+    binding = review.ledger.other_destination or saved.manifest.destination_binding
     target = suggest_target(binding.url) if binding else Target()
     if review.ledger.successor is not None:
         print_next(suggest_successor(review.ledger.successor))
     elif review.ledger.committed:
         decisions = []
-        if approval := review.ledger.approval:
+        approval = review.ledger.approval
+        if approval and binding:
             labels = label_plan(saved.content, approval.request.holds)
-            decisions = suggest_decisions(approval, labels, format_run_arguments(review.run, target))
+            destination = Target(binding.url, binding.branch)
+            decisions = suggest_decisions(approval, labels, review.run, target, destination)
         for command in decisions or [f"apply-ledger runs show {review.run}"]:
             print_next(command)
     elif review.needs_replan:

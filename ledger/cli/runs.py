@@ -338,18 +338,24 @@ def suggest_successor(successor: str) -> str:
     return f"apply-ledger show {successor}   (the successor of this superseded run)"
 
 
-def suggest_decisions(approval: Approval, labels: RequestLabels, name: str) -> list[str]:
-    """Return the commands that move a waiting, narrowed or rejected plan on. There are none in other states."""
+def suggest_decisions(
+    approval: Approval, labels: RequestLabels, name: str, target: Target, destination: Target
+) -> list[str]:
+    """Return the commands that move a waiting, narrowed or rejected plan on. There are none in other states.
+
+    They repeat ``target``, or have the run's whole ``destination`` if ``approve`` requires that.
+    """
     if approval.remainder:
         return [f"apply-ledger show {approval.remainder}   (the rest of this plan)"]
+    selection = _format_selection(name, destination if approval.request.policy.allow_destination_change else target)
     role = "as an approver; " if approval.needs_token else ""
     if approval.state == "waiting":
         return [
-            f"apply-ledger approve {name} --reason TEXT   ({role}to {labels.approve})",
-            f"apply-ledger reject {name} --reason TEXT   ({role}to {labels.reject})",
+            f"apply-ledger approve {selection} --reason TEXT   ({role}to {labels.approve})",
+            f"apply-ledger reject {selection} --reason TEXT   ({role}to {labels.reject})",
         ]
     if approval.state == "rejected":
-        return [f"apply-ledger approve {name} --reason TEXT --yes   ({role}lifts the rejection)"]
+        return [f"apply-ledger approve {selection} --reason TEXT --yes   ({role}lifts the rejection)"]
     return []
 
 
@@ -378,7 +384,8 @@ def suggest_commands(
         return [f"apply-ledger show {run.successor or run.duplicate_of}"]
     if run.successor:
         return [suggest_successor(run.successor)]
-    if run.approval and (decisions := suggest_decisions(run.approval, run.request_labels, selection)):
+    destination = Target(run.url, run.branch)
+    if run.approval and (decisions := suggest_decisions(run.approval, run.request_labels, name, target, destination)):
         return decisions
     resume = f"apply-ledger resume {selection} --reason TEXT"
     return _suggest_recovery(run, resume, plan_command)

@@ -137,6 +137,16 @@ class Approval(BaseModel):
         return self.request.needs_approver or (self.rejection is not None and self.rejection.token_id is not None)
 
     @property
+    def waivers(self) -> list[str]:
+        """A sentence for each check that the committer has waived. The plan's checksum does not cover these."""
+        waivers = []
+        if self.request.policy.allow_stale:
+            waivers.append("The commit allows a stale plan: it runs even if its source has applied another plan since.")
+        if self.request.policy.allow_destination_change:
+            waivers.append("The commit allows another destination than the one that the plan was made for.")
+        return waivers
+
+    @property
     def causes(self) -> set[HoldCause]:
         """The causes of the request's holds."""
         return {hold.cause for hold in self.request.holds}

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.core.text import sanitize_message
 from ledger.lifecycle.approvals import Approval
@@ -26,6 +27,7 @@ class ReviewContext:
         rejected: The targets of the changes whose rejection still holds.
         outdated: A warning that the source may no longer ask for the waiting changes.
         successor: The run that now stands for this one, if its request is superseded.
+        other_destination: Where the committed run writes, if the plan names another destination or none.
     """
 
     stale: Sequence[Finding] = ()
@@ -35,6 +37,12 @@ class ReviewContext:
     outdated: str | None = None
     position: int | None = None
     successor: str | None = None
+    other_destination: DestinationBinding | None = None
+
+    @property
+    def waivers(self) -> list[str]:
+        """A sentence for each check that an approval of the run would waive."""
+        return self.approval.waivers if self.approval else []
 
 
 NO_LEDGER = ReviewContext()

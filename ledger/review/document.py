@@ -49,6 +49,8 @@ def build_review_document(
         "problems": [finding.model_dump() for finding in saved.problems],
         "holds": [hold.model_dump() for hold in saved.manifest.holds or ()],
         "stale": [finding.model_dump() for finding in ledger.stale],
+        **({"other_destination": ledger.other_destination.model_dump()} if ledger.other_destination else {}),
+        **({"waivers": ledger.waivers} if ledger.waivers else {}),
         "conflicts": [record for resource in with_claims for record in _build_conflicts(resource)],
         "kind": kind,
         "groups": _build_groups(resources),

@@ -48,6 +48,7 @@ from ledger.review.summary import (
     print_table,
     print_unmatched_rows,
     print_verification_failures,
+    print_waivers,
     print_warnings,
     print_withdrawals,
 )
@@ -118,9 +119,10 @@ def render_review(
     """
     printer = Printer(console)
     resources = saved.resources(kind, unchanged=unchanged or kind is not None)
-    print_header(printer, saved, origin)
+    print_header(printer, saved, origin, ledger)
     print_verification_failures(printer, saved)
     print_stale(printer, ledger.stale)
+    print_waivers(printer, ledger.waivers)
     print_holds(printer, saved, resources, ledger, detail=detail)
     print_warnings(printer, origin)
     print_branch_agnostic(printer, resources, detail=detail)
@@ -176,6 +178,7 @@ def render_markdown(
     with _capture(sections, "Warnings") as printer:
         print_verification_failures(printer, saved)
         print_stale(printer, ledger.stale)
+        print_waivers(printer, ledger.waivers)
         print_warnings(printer, origin)
         print_branch_agnostic(printer, resources, detail=detail)
         print_protected(printer, resources)
@@ -187,7 +190,7 @@ def render_markdown(
     with _capture(sections, "Summary") as printer:
         print_table(printer, saved, kind)
         print_change_groups(printer, resources)
-        print_header(printer, saved, origin)
+        print_header(printer, saved, origin, ledger)
         print_filtered_rows(printer, origin, resources, kind)
         print_unmatched_rows(printer, origin.unmatched_rows if origin else (), detail=detail)
         print_shared(printer, resources)

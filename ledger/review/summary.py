@@ -17,7 +17,7 @@ from ledger.plan.manifest import APPLICABLE_FORMATS, Lineage
 from ledger.plan.model import CoverageAction, collect_removed
 from ledger.plan.report import MAX_EXAMPLES, Problem, SelectedObject
 from ledger.plan.saved import PlanSummary, Resource, SavedPlan, format_counts
-from ledger.review.context import PlanOrigin
+from ledger.review.context import PlanOrigin, ReviewContext
 from ledger.review.printer import Printer
 
 SIGNS: Mapping[CoverageAction, str] = {"create": "+", "update": "~", "remove": "-", "none": "=", "skip": "!"}
@@ -31,18 +31,18 @@ STYLES: Mapping[CoverageAction, str] = {
 _MAX_SELECTION_LENGTH = 500
 
 
-def print_header(printer: Printer, saved: SavedPlan, origin: PlanOrigin | None) -> None:
+def print_header(printer: Printer, saved: SavedPlan, origin: PlanOrigin | None, ledger: ReviewContext) -> None:
     """Print the plan's source, destination, run and checksum."""
     grid = Table.grid(padding=(0, 2))
     grid.add_column(style="bold", no_wrap=True)
     grid.add_column(overflow="fold")
-    for name, value in _describe_plan(saved, origin).items():
+    for name, value in _describe_plan(saved, origin, ledger).items():
         grid.add_row(Text(name), Text(value))
     printer.add_line(Text("Plan", style="bold"))
     printer.add_block(grid, 2)
 
 
-def _describe_plan(saved: SavedPlan, origin: PlanOrigin | None) -> dict[str, str]:
+def _describe_plan(saved: SavedPlan, origin: PlanOrigin | None, ledger: ReviewContext) -> dict[str, str]:
     """Return the rows of the header, by label."""
     manifest, summary = saved.manifest, saved.summary
     binding = manifest.destination_binding
@@ -51,7 +51,12 @@ def _describe_plan(saved: SavedPlan, origin: PlanOrigin | None) -> dict[str, str
         rows["reverts"] = escape_name(manifest.reverts)
     elif origin is not None:
         rows |= origin.format_header()
-    rows["destination"] = escape_name(str(binding)) if binding else "not recorded (an older plan)"
+    planned_for = escape_name(str(binding)) if binding else "not recorded (an older plan)"
+    if ledger.other_destination is None:
+        rows["destination"] = planned_for
+    else:
+        rows["destination"] = escape_name(str(ledger.other_destination))
+        rows["planned for"] = planned_for
     if manifest.only:
         rows["only"] = shorten_text(", ".join(manifest.only), _MAX_SELECTION_LENGTH)
     if manifest.lineage:
@@ -107,6 +112,12 @@ def print_stale(printer: Printer, findings: Sequence[Finding]) -> None:
     """Print a warning if the ledger has changed so that the writer would refuse the plan."""
     lines = [Text(f"!! {finding}", style="yellow") for finding in findings]
     printer.add_section("This plan is stale: `apply` refuses it (exit code 6)", "bold yellow", lines)
+
+
+def print_waivers(printer: Printer, waivers: Sequence[str]) -> None:
+    """Print the checks that the committer has waived, if any."""
+    lines = [Text(f"!! {waiver}", style="yellow") for waiver in waivers]
+    printer.add_section("Checks that the committer has waived", "bold yellow", lines)
 
 
 def print_warnings(printer: Printer, origin: PlanOrigin | None) -> None:

@@ -385,6 +385,8 @@ def test_plan_without_a_binding_goes_to_the_named_destination(
     (folder / "manifest.json").write_bytes(canonical_json_bytes(manifest))
     cli.expect(0, "apply", planned["run"], "--expected-checksum", manifest["plan_checksum"], "--url", other.url)
     assert (cli.mutations(), other.store.count("BuiltinTag", branch=cli.branch)) == (0, 2)
+    review = cli.read(0, "show", planned["run"])
+    assert review["other_destination"] == {"url": other.url, "branch": cli.branch}
 
 
 @pytest.mark.rules("G2", "A64")

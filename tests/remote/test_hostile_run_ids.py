@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -118,7 +119,13 @@ def test_run_on_another_destination_is_approved_only_by_naming_that_and_its_plan
     grace, run_id, other = scene.grace, scene.honest["run_id"], f"{scene.ada.branch}-other"
     grace.sandbox.store.create_branch(other)
     scene.mallory.declare("[[destination]]", f'url = "{grace.sandbox.url}"', f'branch = "{other}"')
-    scene.plant(run_id, "--branch", other, "--allow-destination-change")
+    scene.plant(run_id, "--branch", other, "--allow-destination-change", "--allow-stale")
+    for cache in (grace.folder, scene.mallory.folder):  # The ledger's copy of the plan, and the saved one.
+        review = grace.expect(0, "show", run_id, INFRAHUB_SYNC_CACHE_DIR=str(cache / "runs"))
+        assert f"destination {grace.sandbox.url} [{other}] planned for" in " ".join(review.split())
+        assert "allows a stale plan" in review
+        assert "allows another destination" in review
+    suggested = shlex.split(review.partition("apply-ledger approve")[2].partition("(")[0])
     approve = ("approve", run_id, *REASON)
     assert f"--branch {other}" in grace.expect(64, *approve, *scene.hostile_checksum)
 
@@ -126,7 +133,7 @@ def test_run_on_another_destination_is_approved_only_by_naming_that_and_its_plan
     approve_there = (*approve, "--url", grace.sandbox.url, "--branch", other)
     assert "Different plans" in grace.expect(64, *approve_there)
     assert grace.sandbox.store.count("BuiltinTag", branch=other) == 0
-    assert grace.read(0, *approve_there, *scene.hostile_checksum)["applied"] == 1
+    assert grace.read(0, "approve", *suggested, *scene.hostile_checksum)["applied"] == 1
 
 
 def test_checksum_selects_an_exact_id_unless_a_longer_one_has_the_same_plan(scene: Scene) -> None:

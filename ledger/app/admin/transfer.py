@@ -110,7 +110,7 @@ async def _require_decided(ledger: Ledger, row: BindingRow, source: str) -> None
             run = approval.run_id
             raise ConflictError(
                 f"Ownership was not changed, because run {run} of {source} waits for a decision.",
-                next_action=f"run `apply-ledger approve {run}` or `apply-ledger reject {run}`, then try again",
+                next_action=f"approve or reject it after `apply-ledger show {run}`, then try again",
             )
 
 

@@ -56,8 +56,11 @@ class Review:
         return format_plan_command(self.origin, self.plan.manifest.destination_binding)
 
 
-async def review_plan(context: Context, run: str) -> Review:
+async def review_plan(context: Context, run: str, *, is_new: bool = False) -> Review:
     """Read a saved plan and compare it with the ledger, if there is one. Nothing is written.
+
+    A committed plan is reviewed for the destination of its latest run. ``is_new`` skips the search for that run, for a
+    plan that the caller has just made.
 
     Raises:
         NotFoundError: There is no such plan.
@@ -73,7 +76,8 @@ async def review_plan(context: Context, run: str) -> Review:
             read_run_record(run_dir)  # Only to report a damaged file.
         except RunDirectoryError as error:
             plan = replace(plan, problems=(*plan.problems, *error.findings))
-    return Review(get_run_name(run_dir), plan, await _load_review_context(context, plan), read_plan_origin(run_dir))
+    ledger = await _load_review_context(context, plan, is_new=is_new)
+    return Review(get_run_name(run_dir), plan, ledger, read_plan_origin(run_dir))
 
 
 async def _review_stored_plan(context: Context, run: str, error: NotFoundError) -> Review:
@@ -91,20 +95,32 @@ async def _review_stored_plan(context: Context, run: str, error: NotFoundError) 
     return Review(run_id, plan, await _compare_with_ledger(context, binding, plan), PlanOrigin())
 
 
-async def _load_review_context(context: Context, plan: SavedPlan) -> ReviewContext:
-    settings, binding = context.settings, plan.manifest.destination_binding
+async def _load_review_context(context: Context, plan: SavedPlan, *, is_new: bool) -> ReviewContext:
+    settings = context.settings
     if settings.server is None and not ledger_exists(settings):
         folder = get_embedded_server(settings).status().folder
         if is_occupied(folder):
             context.reporter.warning(f"{folder} contains no ledger that this user can read. Staleness was not checked.")
         return ReviewContext()
-    if binding is None:  # An older plan does not record its destination.
-        return ReviewContext()
     try:
+        committed_to = None if is_new else await _find_committed_destination(context, plan)
+        binding = committed_to or plan.manifest.destination_binding
+        if binding is None:  # An older plan does not record its destination.
+            return ReviewContext()
         return await _compare_with_ledger(context, settings.resolve_alias(binding), plan)
     except LedgerUnavailableError as error:
         context.reporter.warning(f"{error.message} The plan was not checked for staleness.")
         return ReviewContext()
+
+
+async def _find_committed_destination(context: Context, plan: SavedPlan) -> DestinationBinding | None:
+    try:
+        run = await get_backend(context).get_run(plan.run_dir.name)
+    except NotFoundError:
+        return None
+    if run.plan_checksum != plan.manifest.plan_checksum:  # Somebody has used its ID for another plan.
+        return None
+    return DestinationBinding(url=run.url, branch=run.branch)
 
 
 async def _compare_with_ledger(context: Context, binding: DestinationBinding, plan: SavedPlan) -> ReviewContext:
@@ -112,7 +128,9 @@ async def _compare_with_ledger(context: Context, binding: DestinationBinding, pl
     has_new_events = review.position not in (None, _read_planning_position(plan.run_dir))
     if has_new_events and not review.committed:
         await _warn_about_new_conflicts(context, binding, plan)
-    return review
+    planned_for = plan.manifest.destination_binding
+    is_as_planned = planned_for is not None and context.settings.resolve_alias(planned_for).same_as(binding)
+    return review if is_as_planned else replace(review, other_destination=binding)
 
 
 async def _warn_about_new_conflicts(context: Context, binding: DestinationBinding, plan: SavedPlan) -> None:

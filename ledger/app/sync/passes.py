@@ -460,7 +460,7 @@ class Pass:
     async def _apply_safe_plan(self, plan: Plan, *, must_commit: bool = False) -> _Round:
         if plan.holds:  # No change is safe.
             return _Round(plan)
-        review = await review_plan(self.context, plan.run)
+        review = await review_plan(self.context, plan.run, is_new=True)
         if not must_commit and not await _needs_commit(self.context, self.source, plan, review.plan):
             return _Round(plan)
         if self.schedule is not None and await self._reaches_frozen_branch(review.plan):
@@ -552,7 +552,7 @@ class Pass:
             return current
         if held_plan is None:
             return await self._add_standing_request(current)
-        review = await review_plan(self.context, held_plan.run)
+        review = await review_plan(self.context, held_plan.run, is_new=True)
         if held_plan.duplicate_of is not None:
             run = await self._follow_request(held_plan.duplicate_of)
         elif await self._may_commit():
