@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tests.scaffold.conftest import Row, Trial, choice, dropdown, kind, row
 from tests.scaffold.test_extension import AMS, SW1, extend, get_fields, port
@@ -116,14 +117,18 @@ def test_relationship_is_recognised_by_the_name_of_its_far_end(trial: Trial) -> 
 
 def test_values_that_the_schema_holds_today_get_no_second_field(trial: Trial) -> None:
     role, ip = row("dcim.device-roles", 1, "Core"), row("ipam.ip-addresses", 1, "ip1")
-    switch = SW1 | {"role": role, "position": 4.0, "rack": None, "primary_ip": ip, "primary_ip4": ip, "serial": ""}
+    switch = SW1 | {"role": role, "position": 4.0, "rack": None, "primary_ip": ip, "primary_ip4": ip}
     peers = {"dcim.sites": [AMS], "dcim.device-roles": [role], "ipam.ip-addresses": [ip]}
     trial.serve_source(peers | {"dcim.devices": [switch]})
     values = dropdown("role", "core"), attribute("position", "Number", optional=True)
     links = relationship("location", "AcmeSite"), relationship("primary_address", "AcmeIPAddress")
     trial.serve_kinds(kind("Site"), kind("DeviceRole"), kind("IPAddress"), kind("Device", *values, *links))
 
-    assert "8 of 8 values" in init_without_additions(trial)
+    assert "8 of 8 values" in trial.run("init")
+    # An IPv6 address would take the schema's own field, so the IPv4 one has its own from the start.
+    (device,) = yaml.safe_load(trial.read("schema-extension.yml"))["extensions"]["nodes"]
+    assert "attributes" not in device
+    assert [link["name"] for link in device["relationships"]] == ["primary_ip4"]
 
 
 @pytest.mark.parametrize(("megabytes", "expected"), [(4096, {"memory_gb": 4}), (256, {"memory": 256})])
@@ -137,19 +142,19 @@ def test_converted_value_gets_a_second_field_if_rounding_loses_it(trial: Trial, 
 
 
 def test_update_adds_the_field_for_a_first_value_and_keeps_it_after_the_last(trial: Trial) -> None:
-    site = AMS | {"facility": ""}
+    site = AMS | {"cooling_method": ""}
     trial.serve_source({"dcim.sites": [site]})
     trial.serve_kinds(kind("Site"))
     init_without_additions(trial)
 
-    site["facility"] = "AM7"
+    site["cooling_method"] = "air"
     trial.run("init", "--update")
-    site["facility"] = ""
+    site["cooling_method"] = ""
     assert "Nothing is new." in trial.run("init", "--update")
 
     trial.load_extension()
-    site["facility"] = "AM8"
-    assert trial.list_creates("AcmeSite") == {"AMS": {"facility": "AM8"}}
+    site["cooling_method"] = "liquid"
+    assert trial.list_creates("AcmeSite") == {"AMS": {"cooling_method": "liquid"}}
 
 
 def test_plan_names_the_update_once_a_value_does_not_fit_its_field(trial: Trial, cli_database: Path) -> None:
@@ -206,7 +211,7 @@ def test_report_lists_the_fields_that_neither_end_fills(trial: Trial) -> None:
     texts = [attribute(name, optional=True) for name in ("description", "door_code")]
     trial.serve_kinds(kind("Site", *texts, relationship("devices", "AcmeDevice", "many")), kind("Device"))
 
-    assert "no value from this source:\n  AcmeSite: description, door_code\nCreated" in trial.run("init")
+    assert "no value from this source:\n  AcmeSite: description, door_code\nFree text" in trial.run("init")
 
 
 def test_objects_whose_guessed_values_give_one_computed_key_do_not_count(trial: Trial) -> None:
