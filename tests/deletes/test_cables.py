@@ -225,7 +225,8 @@ def test_document_removes_a_cable_and_a_revert_restores_it(site: Site) -> None:
     site.sync("document", WITHOUT_A)
     assert site.read_cables() == WITHOUT_A
     site.expect_no_drift()
-    site.cli.expect(0, "revert", site.find_run("applied"), "--yes")
+    revert = site.cli.read(0, "revert", site.find_run("applied"))
+    site.cli.summary(site.cli.apply(revert), 0)
     assert site.read_cables() == CABLES
 
 
