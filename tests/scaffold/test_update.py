@@ -227,13 +227,13 @@ def test_rest_of_a_sheet_syncs_until_the_extension_is_loaded(
     sheet = trial.folder / "devices.csv"
     sheet.write_text("Name,Serial\nsw1,A1\n")
     sandbox = trial.serve_kinds(kind("Device", attribute("serial", optional=True)))
-    trial.run("init", "devices.csv")
+    trial.run("init", "devices.csv", "--name", "cost-sheet")  # `status` finds a name on any destination of the ledger.
     sheet.write_text("Name,Serial,Cost centre\nsw1,A1,CC-1\nsw2,A2,\n")
     trial.run(*UPDATE, "--add", "Cost centre")
     trial.run("sync", "--config-file", "config.yml", "--continue-on-error", "--yes")
 
     assert read_values(sandbox, "AcmeDevice", "serial") == {"sw1": "A1", "sw2": "A2"}
-    status = " ".join(trial.run("status", "devices").split())
+    status = " ".join(trial.run("status", "cost-sheet").split())
     assert "Not synced yet: AcmeDevice.cost_centre." in status
     assert "infrahubctl schema load schema-extension.yml" in status
 
