@@ -138,7 +138,8 @@ async def test_transfer_is_refused_until_a_request_is_decided(
     run = await sources.request("old", "abcd", **WRONG)
     with pytest.raises(ConflictError) as refusal:
         await sources.transfer("old", "new")
-    assert f"apply-ledger {command} {run}" in refusal.value.next_action
+    assert f"{command} " in refusal.value.next_action
+    assert f"apply-ledger show {run}" in refusal.value.next_action
     await sources.decide(command, run)
     await sources.transfer("old", "new")
     await sources.sync("new", "abcd", **WRONG)
