@@ -188,8 +188,9 @@ def _build_not_found_error(root: Path, name: str) -> NotFoundError:
     suggestion = with_close_match(name, names if "/" in name else [path.name for path in run_dirs])
     recent = ", ".join(names[:MAX_SUGGESTIONS])
     advice = f"use a recent plan: {recent}" if names else "run `apply-ledger plan` first"
-    if private := sorted(path.name for path in root.glob("*") if _is_private(path)):
-        advice = f"run this as the user who owns {root / private[0]}, which you cannot read"
+    private_directories = sorted(filter(_is_private, root.glob("*")))
+    if private_directories:
+        advice = f"run this as the user who owns {private_directories[0]}, which you cannot read"
     return NotFoundError(
         f"There is no saved plan {suggestion} in {root}.",
         next_action=f"check INFRAHUB_SYNC_CACHE_DIR, or {advice}",

@@ -388,10 +388,15 @@ def _build_misfit_tests(entry: DraftEntry) -> dict[str, str]:
         fields = [field for field in entry.fields.values() if field.reads(column)]
         if not fields or not all(_may_lose_values(entry, column, field) for field in fields):
             continue
-        conditions = [str(field.rounding_test) for field in fields if field.rounding_test]
-        if held := ", ".join(str(field.value) for field in fields if not field.rounding_test):
+        conditions, held_values = [], []
+        for field in fields:
+            if field.rounding_test:
+                conditions.append(str(field.rounding_test))
+            else:
+                held_values.append(str(field.value))
+        if held_values:
             value = Expression.from_column(column)
-            conditions.append(f"{value} and {value} not in [{held}]")
+            conditions.append(f"{value} and {value} not in [{', '.join(held_values)}]")
         test = Expression(" and ".join(conditions))
         if not any(test.evaluate(entry.rows)):
             tests[_get_path(column)] = f"{{{{ {test.text} }}}}"
