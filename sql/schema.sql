@@ -2187,6 +2187,8 @@ create table ledger.operation (
     observed_position bigint,
     -- Whether the effect of an earlier attempt was seen, so that this one only asked Infrahub to confirm it.
     is_repeat boolean not null default false,
+    -- Why the outcome is failed or unknown, as in ledger/lifecycle/failure_causes.py. Otherwise null.
+    cause text,
     primary key (binding_id, position)
 );
 create index operation_by_run on ledger.operation (binding_id, run_id, ordinal);

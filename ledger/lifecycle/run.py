@@ -21,6 +21,7 @@ from ledger.events.commit import PlanCommit, Policy, format_utc
 from ledger.events.loaded import PlannedChanges
 from ledger.events.run_state import RUN_STATES, RunState
 from ledger.lifecycle.approvals import Approval
+from ledger.lifecycle.failure_causes import FailureCause, classify_cause
 from ledger.lifecycle.freezes import Freeze
 from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.request_labels import RequestLabels, label_request
@@ -123,9 +124,14 @@ class Failure(View):
     sent: bool | None = Field(default=None, description="Whether the request was sent.")
 
     @property
+    def cause(self) -> FailureCause:
+        """The cause in one word, as in ``ledger.operation``."""
+        return classify_cause(self.error, self.remedy, self.http_status, self.server_code)
+
+    @property
     def is_about_write(self) -> bool:
         """Whether the write itself cannot succeed, as opposed to an outage that would stop the other writes too."""
-        return self.remedy is Remedy.REPLAN or self.server_code == "PERMISSION_DENIED" or self.http_status == 403
+        return self.remedy is Remedy.REPLAN or self.cause is FailureCause.PERMISSION_DENIED
 
     @property
     def is_outage(self) -> bool:

@@ -110,7 +110,7 @@ def _count_success(run: Run, loaded: LoadedEvent) -> Changes:
 
 def _add_attempt(run: Run, event: StoredEvent, body: OutcomeBody) -> Changes:
     """Record an attempt, unless it succeeded at once. The size of a run then does not depend on that of its plan."""
-    failure = _build_failure(body) if isinstance(body, OperationFailed | OperationUnknown) else None
+    failure = build_failure(body) if isinstance(body, OperationFailed | OperationUnknown) else None
     if failure is None and event.attempt == 1:
         return {}
 
@@ -134,7 +134,8 @@ def _add_attempt(run: Run, event: StoredEvent, body: OutcomeBody) -> Changes:
     return {"attempts": [*operations.values(), operation], "failure": failure}
 
 
-def _build_failure(body: OperationFailed | OperationUnknown | DeliveryFailed) -> Failure:
+def build_failure(body: OperationFailed | OperationUnknown | DeliveryFailed) -> Failure:
+    """Return the error that an event records."""
     message = body.message and strip_doubt(body.message)
     return Failure.model_validate(body).model_copy(update={"message": message})
 
@@ -186,7 +187,7 @@ def _copy_from_event(run: Run, loaded: LoadedEvent) -> Changes:
         case DeliveryStarted() as delivery:
             return {"failure": None, "reverts": delivery.reverts, "freshness": delivery.freshness or run.freshness}
         case DeliveryFailed() as failure:
-            return {"failure": _build_failure(failure)}
+            return {"failure": build_failure(failure)}
     return {}
 
 

@@ -18,11 +18,10 @@ from ledger.events.catalog import (
     OperationUnknown,
     OutcomeBody,
     WriteObserved,
-    strip_doubt,
 )
 from ledger.events.loaded import LoadedEvent, PlanLines
 from ledger.lifecycle.run import OUTCOME_BY_EFFECT, Run
-from ledger.lifecycle.run_fold import apply_event
+from ledger.lifecycle.run_fold import apply_event, build_failure
 from ledger.plan.describe import format_name
 from ledger.projections.page import Page, Transaction
 
@@ -61,6 +60,7 @@ class _OperationRow(NamedTuple):
     refused: bool
     error: str | None
     message: str | None
+    cause: str | None
 
 
 async def fold_runs(tx: Transaction, page: Page) -> None:
@@ -136,7 +136,7 @@ def _build_operation_rows(binding_id: int, page: Page) -> list[_OperationRow]:
 
 def _build_operation_row(binding_id: int, loaded: LoadedEvent, lines: PlanLines) -> _OperationRow:
     event, body, operation = loaded.event, loaded.body, lines.operation
-    failure = body if isinstance(body, OperationFailed | OperationUnknown) else None
+    failure = build_failure(body) if isinstance(body, OperationFailed | OperationUnknown) else None
     return _OperationRow(
         binding_id=binding_id,
         position=event.position,
@@ -155,5 +155,6 @@ def _build_operation_row(binding_id: int, loaded: LoadedEvent, lines: PlanLines)
         outcome=event.kind.removeprefix("operation."),
         refused=isinstance(body, OperationUnknown) and body.rejected,
         error=failure.error if failure else None,
-        message=strip_doubt(failure.message) if failure else None,
+        message=failure.message if failure else None,
+        cause=failure.cause if failure else None,
     )

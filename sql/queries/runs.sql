@@ -12,7 +12,8 @@ select * from jsonb_populate_recordset(null::ledger.run, $3) where (select count
 -- name: save_observation
 -- Add the check at position $3 to the unknown outcome at position $2. Its message gains the sentence $7.
 update ledger.operation
-set observed_position = $3, effect = $4, outcome = $5, node_id = coalesce($6, node_id), message = message || ' ' || $7
+set observed_position = $3, effect = $4, outcome = $5, node_id = coalesce($6, node_id), message = message || ' ' || $7,
+    cause = case when $5 <> 'applied' then cause end
 where (binding_id, position) = ($1, $2);
 
 -- name: mark_repeats

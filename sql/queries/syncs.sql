@@ -222,14 +222,12 @@ with runs as not materialized (
       and r.ended_position > (select start_position from ledger.present_life where binding_id = $1)
 ), failures as (
     select o.operation_id, coalesce(r.delivered_position, o.position) as position, o.recorded_at, o.ordinal, o.error,
-           o.message, r.run_id, r.url, r.branch, d.is_denied
+           o.message, r.run_id, r.url, r.branch, o.cause = 'permission_denied' as is_denied
     from runs r,
     lateral (select * from ledger.operation where (binding_id, run_id) = (r.written_binding_id, r.run_id)
-             order by ordinal desc, position desc limit 1) o,
-    lateral (select (r.details #>> '{failure,server_code}' = 'PERMISSION_DENIED'
-                     or r.details #>> '{failure,http_status}' = '403') is true as is_denied) d
+             order by ordinal desc, position desc limit 1) o
     where r.state in ('failed', 'interrupted') and o.outcome in ('failed', 'unknown')
-      and (not o.refused or d.is_denied or r.details #>> '{failure,remedy}' = 'replan')
+      and (not o.refused or o.cause = 'permission_denied' or r.details #>> '{failure,remedy}' = 'replan')
 ), successes as (
     select operation_id, max(position) as position
     from (select operation_id, outcome, position from ledger.operation where binding_id = $1

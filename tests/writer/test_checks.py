@@ -76,11 +76,11 @@ async def get_run(lab: Lab, run_id: str) -> Run:
     return run
 
 
-async def list_repeats(run_id: str) -> list[bool]:
+async def read_operation_column(run_id: str, column: str) -> list[Any]:
     connection = await asyncpg.connect(get_shared_dsns()["writer"])
-    query = "select is_repeat from ledger.operation where run_id = $1 order by position"
+    query = "select * from ledger.operation where run_id = $1 order by position"
     try:
-        return [row["is_repeat"] for row in await connection.fetch(query, run_id)]
+        return [row[column] for row in await connection.fetch(query, run_id)]
     finally:
         await connection.close()
 
@@ -99,9 +99,11 @@ async def test_seen_write_counts_as_applied_once_and_keeps_the_summary(lab: Lab,
     run_id = await interrupt(lab, AFTER[action], LOST_RESPONSE)
     unchecked = await get_run(lab, run_id)
     assert unchecked.unknown == 1
+    assert await read_operation_column(run_id, "cause") == ["no_response"]
 
     assert await check(lab) == ["seen"]
 
+    assert await read_operation_column(run_id, "cause") == [None]
     run = await get_run(lab, run_id)
     assert (run.title, run.applied, run.not_attempted) == (f"cmdb: 1 {action}d", 1, 0)
     assert RunSummary.model_validate(run) == RunSummary.model_validate(unchecked)
@@ -113,7 +115,7 @@ async def test_seen_write_counts_as_applied_once_and_keeps_the_summary(lab: Lab,
     assert (await lab.pipeline.resume(run_id, POLICY)).ending == "run.applied"
     resumed = await get_run(lab, run_id)
     assert (resumed.title, resumed.applied) == (run.title, 1)
-    assert await list_repeats(run_id) == [False, True]
+    assert await read_operation_column(run_id, "is_repeat") == [False, True]
 
 
 @pytest.mark.parametrize("action", ["create", "update"])
@@ -138,6 +140,14 @@ async def test_denied_write_is_checked_at_once_and_counts_as_failed(lab: Lab, ac
 
     assert (run.failed, run.unknown, run.status, run.failed_operation_wrote) == (1, 0, "failed", None)
     assert "no effect seen" in str(run.message)
+
+
+async def test_table_tells_a_denied_permission_from_an_invalid_value(lab: Lab) -> None:
+    denied = await interrupt(lab, AFTER["update"], FaultRule(answer=FaultAnswer.PERMISSION_DENIED))
+    invalid = await interrupt(lab, AFTER["create"], FaultRule(answer=FaultAnswer.INVALID_VALUE))
+
+    assert await read_operation_column(denied, "cause") == ["permission_denied"]
+    assert await read_operation_column(invalid, "cause") == ["invalid_value"]
 
 
 @pytest.mark.parametrize(

@@ -189,7 +189,9 @@ def build_fault_response(
         case FaultAnswer.MERGE_RECOVERY_REQUIRED:
             return _fail_all(mutations, _MERGE_FAILED, code="MERGE_RECOVERY_REQUIRED", http_status=423)
         case FaultAnswer.INVALID_VALUE:
-            return _fail_all(mutations, "The value is not valid", http_status=422)
+            return _fail_all(
+                mutations, "The value is not valid", code="ATTRIBUTE_CONSTRAINT_VIOLATION", http_status=422
+            )
         case FaultAnswer.PERMISSION_DENIED:
             return _fail_all(mutations, "You do not have the permission", code="PERMISSION_DENIED", http_status=403)
         case _:
