@@ -1316,6 +1316,8 @@ create table ledger.plan_coverage (
     primary key (plan_checksum, ordinal)
 );
 create index plan_coverage_by_operation on ledger.plan_coverage (plan_checksum, operation_id);
+create index plan_coverage_with_edits on ledger.plan_coverage (plan_checksum)
+    where strpos(line, '"undone_edits":["') > 0;
 select ledger.protect_table('ledger.plan_coverage');
 
 -- The manifest of each admitted run. Two runs can share a plan and differ in their manifests.

@@ -320,7 +320,8 @@ class _Supervisor:
             started_at = read_clock()
             try:
                 await self._publish_policy(session)  # No run may start under the policy that this one replaces.
-                self._log_outcome(await execute_command(session, command, Signals(stop), may_hand_over=may_hand_over))
+                outcome = await execute_command(session, command, Signals(stop), may_hand_over=may_hand_over)
+                self._log_outcome(outcome, await _count_overwritten_edits(session, outcome))
                 self._note_recovery()
             except HandoverRequested as handover:
                 self._report(handover.error)
@@ -397,11 +398,15 @@ class _Supervisor:
             self.problem = error.message
             self._log.error("writer failed", error=str(error))
 
-    def _log_outcome(self, outcome: RunOutcome) -> None:
-        fields = {"run_id": outcome.run_id, "ending": outcome.ending}
+    def _log_outcome(self, outcome: RunOutcome, overwritten_edits: int) -> None:
+        fields: dict[str, object] = {"run_id": outcome.run_id, "ending": outcome.ending}
+        if outcome.run is not None:
+            fields |= {"source": outcome.run.source, **_describe_error(outcome.run)}
+        if overwritten_edits:
+            fields["overwritten_edits"] = overwritten_edits
         if outcome.findings:
             fields["findings"] = " ".join(finding.message for finding in outcome.findings[:_MAX_LOGGED_FINDINGS])
-        if outcome.run is not None and (notice := _describe_ending(outcome.run)):
+        if outcome.run is not None and (notice := _describe_ending(outcome.run, overwritten_edits)):
             log_notice(f"{outcome.run.source}: run {outcome.run_id} {notice}.")
         if outcome.state.is_complete or outcome.state in (RunState.OPEN, RunState.SUPERSEDED, RunState.WAITING):
             self._log.info("run ended", **fields)
@@ -409,10 +414,32 @@ class _Supervisor:
             self._log.warning("run ended", **fields)
 
 
-def _describe_ending(run: Run) -> str | None:
+async def _count_overwritten_edits(session: WriterSession, outcome: RunOutcome) -> int:
+    if outcome.run is None or not outcome.run.applied:
+        return 0
+    try:
+        counts = await session.ledger.count_overwritten_edits(session.binding_id, [outcome.run_id])
+    except StoreError:  # The end of the run must still be logged.
+        return 0
+    return counts[outcome.run_id]
+
+
+def _describe_error(run: Run) -> dict[str, str]:
+    """Return the codes of what has ended a run. The message of a failure is left out, because it can quote values."""
+    if run.findings:
+        return {"error": run.findings[0].code}
+    if run.failure is not None and run.state in (RunState.FAILED, RunState.INTERRUPTED):
+        return {"error": run.failure.error, "cause": run.failure.cause.value}
+    return {}
+
+
+def _describe_ending(run: Run, overwritten_edits: int) -> str | None:
     """Return the words for an ending that is logged at any level. The writer's fold has no counts for ``Run.title``."""
     if run.state is RunState.APPLIED and not run.is_empty:
-        return f"applied {format_count(run.applied, 'operation')}"
+        applied = f"applied {format_count(run.applied, 'operation')}"
+        if overwritten_edits:
+            return f"{applied}, and overwrote {format_count(overwritten_edits, 'manual edit')}"
+        return applied
     if run.state is RunState.PROPOSED:
         return "is proposed, and waits for a merge"
     if run.state is RunState.WAITING and run.approval is not None:

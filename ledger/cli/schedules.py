@@ -233,6 +233,9 @@ def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
     notes = []
     if status.state == "pending" and status.last_run:
         notes.append("Infrahub may lack some changes. The next `sync` applies them, or says what they wait for.")
+    if status.overwritten_edits:
+        edits = format_count(status.overwritten_edits, "manual edit")
+        notes.append(f"The last change overwrote {edits}. See `apply-ledger show {status.last_change_run}`.")
     if status.kept_edits:
         notes.append(f"Left alone: {format_count(status.kept_edits, 'manual edit')}. See `apply-ledger drift`.")
     if status.unconfirmed_values:

@@ -61,6 +61,15 @@ class Node(Maskable):
         return self.model_copy(update={"identity": mask_identity(self.identity)})
 
 
+class RecentNode(View):
+    """An object, and the last applied operation on it."""
+
+    node: Node
+    changed_at: datetime
+    source: str
+    run_id: str
+
+
 class NameMatch(View):
     """An object, and the present or former name under which it was found."""
 
@@ -354,11 +363,15 @@ class HistoryQueries(ServerQueries):
         """Return the known nodes with these ids, in some bindings or in all."""
         return [_parse_node(row) for row in await self._session.fetch_all("nodes_by_id", binding_ids, list(node_ids))]
 
-    async def list_recent_nodes(self, limit: int) -> list[Node]:
-        """Return up to ``limit`` nodes of the latest operations in all bindings, newest first."""
-        rows = await self._session.fetch_all("recent_nodes", limit * _OPERATIONS_PER_RECENT_NODE)
-        unique = {(row["binding_id"], row["node_id"]): row for row in rows}
-        return [_parse_node(row) for row in unique.values()][:limit]
+    async def list_recent_nodes(self, limit: int) -> list[RecentNode]:
+        """Return up to ``limit`` nodes of the latest applied operations in all bindings, newest first."""
+        latest: dict[tuple[int, str], Record] = {}
+        for row in await self._session.fetch_all("recent_nodes", limit * _OPERATIONS_PER_RECENT_NODE):
+            latest.setdefault((row["binding_id"], row["node_id"]), row)
+        return [
+            RecentNode(node=_parse_node(row), changed_at=row["recorded_at"], source=row["source"], run_id=row["run_id"])
+            for row in list(latest.values())[:limit]
+        ]
 
     async def list_written_node_ids(self, binding_id: int, after: int = 0, until: int = END_OF_LOG) -> list[str]:
         """Return the nodes that had an outcome after one position and up to another."""

@@ -287,14 +287,18 @@ class OwnershipQueries(Projector, BindingQueries):
         await self.catch_up()
         return {row["id"] for row in await self._session.fetch_all("bindings_with_ownership")}
 
-    async def count_claimed_values(self, binding_id: int, kind: str | None = None) -> list[ValueCount]:
+    async def count_claimed_values(
+        self, binding_id: int, kind: str | None = None, *, only_conflicts: bool = False
+    ) -> list[ValueCount]:
         """Count the claimed values and links of all kinds, or of one. Lists of peers have no owner, and are left out.
 
         A branch has only the objects whose claims it has changed, and the conflicts of :meth:`list_conflicts`.
+        With ``only_conflicts``, no object without a conflict is read.
         """
         base = await self._catch_up_with_base(binding_id)
-        rows = await self._session.fetch_all("count_claimed_values", binding_id, base and base.binding_id, kind)
-        return [ValueCount(*row) for row in rows]
+        base_id = base and base.binding_id
+        rows = await self._session.fetch_all("count_claimed_values", binding_id, base_id, kind, only_conflicts)
+        return [ValueCount(*row) for row in rows if row["differs"] or not only_conflicts]
 
     async def list_claimed_values(
         self, binding_id: int, counts: Sequence[ValueCount], *, start: int, limit: int

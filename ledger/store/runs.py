@@ -32,6 +32,7 @@ from ledger.lifecycle.run import (
     RunStatus,
 )
 from ledger.plan.canonical import canonical_json_text
+from ledger.plan.coverage import DELETION
 from ledger.plan.describe import format_name, mask_fields
 from ledger.plan.masking import Maskable, mask_operation_line
 from ledger.plan.model import RemovedObject
@@ -228,6 +229,18 @@ class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries, FreezeQue
         """Return the first and the last time at which :meth:`count_operations` counts anything, or None."""
         [(first, last)] = await self._session.fetch_all("activity_span")
         return None if first is None else (first, last)
+
+    async def list_sources_by_age(self) -> list[str]:
+        """Return the sources of all destinations in the order of their first commits, so a new one comes last."""
+        return [row["source"] for row in await self._session.fetch_all("sources_by_age")]
+
+    async def count_overwritten_edits(self, binding_id: int, run_ids: list[str]) -> Counter[str]:
+        """Count by run the manual edits that some runs have overwritten, as far as the tables include those runs.
+
+        An edit is a field of an object, or the deletion of an object.
+        """
+        rows = await self._session.fetch_all("count_overwritten_edits", binding_id, run_ids, DELETION)
+        return Counter({row["run_id"]: row["number"] for row in rows})
 
     async def list_operations(
         self, run: Run, filters: OperationFilter = OperationFilter(), *, after: int = -1, limit: int | None = 100

@@ -163,6 +163,7 @@ class SyncStatus(BaseModel):
     )
     rejected_since: datetime | None = Field(default=None, description="The time of the oldest of these rejections.")
     kept_edits: int = Field(default=0, description="The manual edits that `on_drift` or a person keeps.")
+    overwritten_edits: int = Field(default=0, description="The manual edits that `last_change_run` has overwritten.")
     unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")
     unconfirmed_values: int = Field(default=0, description="The values that it supplied, and no source states now.")
     grace: GraceSummary = Field(default=GraceSummary(), description="The objects that wait for `prune_after`.")
@@ -209,6 +210,7 @@ class _NotableRuns:
         proposal: The open proposal.
         has_unexplained_skips: Whether ``latest_whole`` skips objects or leaves some to a second plan, and no pass has
             said why, as after ``apply``.
+        overwritten_edits: The number of manual edits that ``change`` has overwritten.
     """
 
     latest: Run | None = None
@@ -220,6 +222,7 @@ class _NotableRuns:
     rejected: list[Run] = field(default_factory=list)
     proposal: Proposal | None = None
     has_unexplained_skips: bool = False
+    overwritten_edits: int = 0
 
 
 class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
@@ -302,6 +305,9 @@ class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
                 getattr(runs, row["role"]).append(decode_run(row["run"]))
             else:
                 setattr(runs, row["role"], decode_run(row["run"]))
+        last_changes = {runs.change.run_id: runs for runs in by_source.values() if runs.change is not None}
+        for run_id, number in (await self.count_overwritten_edits(binding_id, list(last_changes))).items():
+            last_changes[run_id].overwritten_edits = number
         for proposal in await self.list_latest_proposals(binding_id):
             if proposal.is_open and proposal.source in sources:
                 by_source[proposal.source].proposal = proposal
@@ -513,6 +519,7 @@ def _add_runs(status: SyncStatus, runs: _NotableRuns, summary: PassSummary, idle
     if runs.change is not None:
         changed_at = runs.change.proposal.ended_at if runs.change.proposal else runs.change.last_outcome_at
         facts.update(last_change=changed_at, last_change_run=runs.change.run_id)
+        facts["overwritten_edits"] = runs.overwritten_edits
     if runs.success is not None:
         facts["last_success"] = max(runs.success.committed_at, status.last_success or runs.success.committed_at)
     requests = sorted((run.approval for run in runs.waiting if run.approval), key=lambda request: request.seniority)

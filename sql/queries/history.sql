@@ -116,9 +116,10 @@ union
 select node_id from ledger.operation where binding_id = $1 and position > $2 and position <= $3 and node_id is not null;
 
 -- name: recent_nodes
--- The nodes of the last $1 operations, newest first. A node can appear more than once.
-select n.binding_id, b.url, b.branch, n.node_id, n.kind, n.name, n.identity, n.created_position, n.deleted_position
-from (select binding_id, node_id, recorded_at from ledger.operation order by recorded_at desc limit $1) o
+-- The nodes of the last $1 applied operations, newest first. A node can appear more than once.
+select n.binding_id, b.url, b.branch, n.node_id, n.kind, n.name, n.identity, n.created_position, n.deleted_position,
+       o.recorded_at, o.source, o.run_id
+from (select * from ledger.operation where outcome = 'applied' and not is_repeat order by recorded_at desc limit $1) o
 join ledger.node n using (binding_id, node_id)
 join ledger.binding b on b.id = n.binding_id
 order by o.recorded_at desc, n.binding_id, n.node_id;

@@ -242,10 +242,16 @@ where exists (select from ledger.ownership where binding_id = b.id and to_positi
 
 -- name: count_claimed_values
 -- The number of values that each source claims in binding $1, by kind, field and owner, and by whether they differ from
--- the owner's. $3 selects one kind. Claims are canonical JSON, so equal values have equal texts.
--- As in list_claimed_values, a conflict is left out if the default branch $2 has the same one.
-with present as not materialized (
+-- the owner's. $3 selects one kind, and $4 the objects with a conflict. Claims are canonical JSON, so equal values have
+-- equal texts. As in list_claimed_values, a conflict is left out if the default branch $2 has the same one.
+with of_kind as not materialized (
     select * from ledger.ownership where binding_id = $1 and to_position is null and ($3::text is null or kind = $3)
+),
+-- With an `or`, a generic plan could not use the index of conflicts.
+present as not materialized (
+    select * from of_kind where $4 and has_conflict
+    union all
+    select * from of_kind where not $4
 ),
 -- Most objects have one source, and their claims need not be taken apart.
 shared as materialized (
@@ -283,12 +289,16 @@ group by 1, 2, 3, 4, 5, choice;
 -- name: list_claimed_values
 -- One page of the values that count_claimed_values has counted. $3 to $6 and $10 are the columns of the wanted rows of
 -- its result, and $7 says whether those differ from the owner's.
+with present as not materialized (
+    select * from ledger.ownership where binding_id = $1 and to_position is null and $7 and has_conflict
+    union all
+    select * from ledger.ownership where binding_id = $1 and to_position is null and not $7
+)
 select o.node_id, wanted.field, wanted.source
 from unnest($3::text[], $4::text[], $5::text[], $6::text[], $10::text[]) as wanted (kind, field, owner, source, choice)
-join ledger.ownership o on o.kind = wanted.kind and o.owners ->> wanted.field = wanted.owner
+join present o on o.kind = wanted.kind and o.owners ->> wanted.field = wanted.owner
 left join ledger.node n on (n.binding_id, n.node_id) = (o.binding_id, o.node_id)
-where o.binding_id = $1 and o.to_position is null and (o.has_conflict or not $7::boolean)
-  and o.resolved -> wanted.field ->> wanted.source is not distinct from wanted.choice
+where o.resolved -> wanted.field ->> wanted.source is not distinct from wanted.choice
   and (wanted.source = wanted.owner or exists (
       select from (values ('values'), ('links')) part (name)
       cross join lateral (

@@ -133,6 +133,47 @@ select array(select distinct run_id from ledger.run where unknown > 0);
 -- name: activity_span
 select min(last_outcome_at), max(last_outcome_at) from ledger.run;
 
+-- name: sources_by_age
+-- Every source that has committed a plan, in the order of their first commits. It skips from one source to the next.
+with recursive first_run as (
+    (select source, committed_at from ledger.run order by source, committed_at limit 1)
+    union all
+    select next.* from first_run previous, lateral (
+        select source, committed_at from ledger.run where source > previous.source order by source, committed_at limit 1
+    ) next
+)
+select source from first_run where source <> '' order by committed_at, source;
+
+-- name: count_overwritten_edits
+-- For the runs $2 of binding $1, the manual edits that their plans undo and that they have written over. $3 is the
+-- edit that stands for a deleted object. A delivered run has its operations in the binding of its branch.
+with edits as materialized (
+    select r.run_id, coalesce(own.id, r.binding_id) as binding_id, c.operation_id, edit.field
+    from ledger.run r
+    left join ledger.binding own on (own.url, own.branch) = (r.url, r.details #>> '{proposal,branch}')
+    join ledger.artifact a on (a.binding_id, a.run_id) = (r.binding_id, r.run_id)
+    -- The condition is that of the index plan_coverage_with_edits.
+    join ledger.plan_coverage c on c.plan_checksum = a.plan_checksum and strpos(c.line, '"undone_edits":["') > 0
+    cross join json_array_elements_text(c.line::json -> 'undone_edits') edit (field)
+    where r.binding_id = $1 and r.run_id = any ($2::text[])
+)
+select edits.run_id, count(*) as number
+from edits
+-- The subqueries with a limit force key lookups.
+cross join lateral (
+    select o.node_id from ledger.event e join ledger.operation o using (binding_id, position)
+    where (e.binding_id, e.run_id, e.operation_id) = (edits.binding_id, edits.run_id, edits.operation_id)
+      and e.kind in ('operation.applied', 'operation.unknown') and o.outcome = 'applied'
+    limit 1
+) applied
+-- A later step may have to write the field, and a person may have taken the edit back before the run.
+where edits.field = $3 or (
+    select true from ledger.field_write w
+    where (w.binding_id, w.node_id, w.field, w.run_id) = (edits.binding_id, applied.node_id, edits.field, edits.run_id)
+      and w.confirmed and w.old is distinct from w.new
+    limit 1)
+group by edits.run_id;
+
 -- name: run_operations
 -- Up to $5 operations of plan $3 after ordinal $4, with their attempts in run $2. Optionally only those with the
 -- ordinals $6, of kind $7, with an attempt whose outcome is $8, or without any attempt ($9).

@@ -90,7 +90,7 @@ async def test_search_lists_a_former_name_after_the_present_one(ledger: Ledger) 
 
 
 async def test_recent_objects_are_listed_once_and_newest_first(ledger: Ledger) -> None:
-    assert [node.name for node in await ledger.list_recent_nodes(2)] == ["red", "crimson"]
+    assert [item.node.name for item in await ledger.list_recent_nodes(2)] == ["red", "crimson"]
 
 
 @pytest.mark.rules("H16")

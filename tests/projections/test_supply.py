@@ -59,6 +59,16 @@ async def test_blame_shows_what_each_source_says(tags: Tags) -> None:
     assert [item.owner_reason for item in blame.fields] == ["first", "first", None]
 
 
+async def test_conflicts_can_be_counted_alone(tags: Tags) -> None:
+    await tags.run("netbox", claims=[claim("red", color="1", size=1), claim("blue", color="1")])
+    await tags.run("sheet", claims=[enrich("red", color="2", size=1), enrich("blue", color="1")])
+
+    conflicts = await tags.ledger.count_claimed_values(tags.binding_id, only_conflicts=True)
+
+    assert conflicts == (await count(tags)).select("open")
+    assert [(item.field, item.source, item.number) for item in conflicts] == [("color", "sheet", 1)]
+
+
 async def test_blame_says_why_the_owner_has_won(tags: Tags) -> None:
     await tags.run("a", claims=[claim("red", color="1", size=1, shape="round")])
     await tags.run("b", claims=[claim("red", color="2", size=2, shape="flat", forced=["size"])])

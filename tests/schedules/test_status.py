@@ -58,6 +58,19 @@ async def test_kept_edits_are_in_sync_and_counted(site: Installation) -> None:
     assert (await site.sync()).kept_edits == 0
 
 
+async def test_edits_that_the_last_change_has_overwritten_are_counted(site: Installation) -> None:
+    await site.sync()
+    site.edit("a", "edited")
+    site.cli.sandbox.store.delete(site.find("b"), branch=site.cli.branch)
+    site.write("abcd")
+    for _ in range(2):
+        assert (await site.sync()).overwritten_edits == 2
+    assert "The last change overwrote 2 manual edits" in site.cli.expect(0, "status")
+
+    site.write("abcd", "new")
+    assert (await site.sync()).overwritten_edits == 0
+
+
 async def test_failure_of_an_approved_run_is_not_hidden_by_a_newer_run(site: Installation) -> None:
     await site.app.sync("config.yml")
     for description in ("old", "new"):

@@ -81,19 +81,25 @@ def _find_link(markup: str, text: str) -> str:
     return html.unescape(next(url for url, label in links if _strip(label) == text))
 
 
-async def test_what_sources_share_comes_first_and_the_rest_is_folded(shared: Served) -> None:
+async def test_conflicts_are_listed_without_a_count_of_all_values(shared: Served) -> None:
     page = await _get(shared, "/conflicts")
+    assert 'To prefer sheet fields."BuiltinTag.color" = ["sheet"]' in _strip(page)
+    assert "owned" not in _strip(page)
+    assert "1 to 2 of 2" in _strip(await _get(shared, _find_link(page, "2 conflicts")))
+
+
+async def test_what_sources_share_comes_first_and_the_rest_is_folded(shared: Served) -> None:
+    page = await _get(shared, _find_link(await _get(shared, "/conflicts"), "Who supplies what"))
     table, _, rest = _strip(page).partition("1 kind with one source")
     assert "color 60 owned 1 conflict" in table
     assert table.index("color") < table.index("cost – 1 owned") < table.index("1 more field supplied only by netbox")
     assert "AnySite" not in table
     assert "AnySite netbox 1 owned" in rest
-    assert 'To prefer sheet fields."BuiltinTag.color" = ["sheet"]' in table
     assert "size 60 owned" in _strip(await _get(shared, _find_link(page, "1 more field")))
 
 
 async def test_number_leads_to_its_objects_page_by_page(shared: Served) -> None:
-    first = await _get(shared, _find_link(await _get(shared, "/conflicts"), "60 owned"))
+    first = await _get(shared, _find_link(await _get(shared, "/bindings/1/fields"), "60 owned"))
     second = await _get(shared, _find_link(first, "More"))
     assert re.findall(r"\b(?:red|tag-\d+)\b", _strip(first + second)) == NAMES
     assert "51 to 60 of 60" in _strip(second)

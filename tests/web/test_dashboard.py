@@ -16,7 +16,9 @@ from ledger.core.text import format_duration
 from ledger.events.catalog import OperationFailed, PlanRefused
 from ledger.web.dashboard.home import MAX_BARS, Period, load_activity
 from ledger.web.dashboard.rendering import format_datetime_input
-from tests.support.ledgers.audit_scenario import changed_tag, commit, make_covered_plan
+from tests.projections.tags import Tags
+from tests.support.ledgers.audit_scenario import changed_tag, commit, make_covered_plan, tag
+from tests.support.ledgers.recorded_runs import recorder
 from tests.support.ledgers.store import connection_to
 from tests.support.servers.postgres import PostgresServer
 from tests.support.web.api import BASE, Served, served
@@ -144,6 +146,30 @@ async def test_empty_ledger_has_every_page(private_dsns: dict[str, str]) -> None
     async with served(private_dsns) as site:
         pages = [await _read(site, PAGES[name]) for name in EMPTY_PAGES]
     assert "No syncs yet" in pages[0]
+
+
+@pytest.mark.slow
+async def test_objects_name_their_last_change_and_sources_keep_their_colours(private_dsns: dict[str, str]) -> None:
+    async def read_keys(path: str) -> dict[str, str]:
+        await recording.ledger.update_projections(recording.binding_id)
+        async with visitor(site, Role.AUDITOR) as user:
+            page = (await user.get(path)).text
+        keys = re.findall(r'class="key (series-\d)".*?(netbox|cmdb|assets)', page)
+        return {source: colour for colour, source in keys}
+
+    async with recorder(private_dsns) as recording, served(private_dsns) as site:
+        tags = Tags(recording)
+        await tags.run("netbox", tag("red"), tag("blue"))
+        assert await read_keys("/") == {"netbox": "series-0"}
+
+        changed = await tags.run("cmdb", changed_tag("red", note="new"), observed={"red": {"note": "old"}})
+        await tags.run("assets", changed_tag("blue", note="new"), observed={"blue": {"note": "old"}}, last="failed")
+
+        assert await read_keys("/") == {"netbox": "series-0", "cmdb": "series-1", "assets": "series-2"}
+        assert await read_keys("/objects") == {"netbox": "series-0", "cmdb": "series-1"}
+        red, blue = await site.service.ledger.list_recent_nodes(10)
+    assert (red.node.name, red.source, red.run_id) == ("red", "cmdb", changed.run_id)
+    assert (blue.node.name, blue.source) == ("blue", "netbox")
 
 
 async def test_only_applicable_commands_are_offered(writable: WritableSite) -> None:

@@ -157,15 +157,17 @@ def list_sources(kinds: Iterable[KindSupply]) -> list[str]:
     return sorted(owned, key=lambda source: (-owned[source], source))
 
 
-async def read_supply(ledger: Ledger, row: BindingRow, kind: str | None = None) -> Supply:
-    """Count the values of a binding, or those of one kind."""
-    counts = await ledger.count_claimed_values(row.id, kind)
+async def read_supply(
+    ledger: Ledger, row: BindingRow, kind: str | None = None, *, only_conflicts: bool = False
+) -> Supply:
+    """Count the values of a binding, or those of one kind. That reads all its objects, unless ``only_conflicts``."""
+    counts = await ledger.count_claimed_values(row.id, kind, only_conflicts=only_conflicts)
     is_branch = await ledger.read_base(row.id, row.head_position) is not None
     return Supply(row, is_branch, await ledger.read_precedence(row.id), counts)
 
 
-async def list_supplies(ledger: Ledger) -> list[Supply]:
-    """Count the values of every binding in use, starting with those that have open conflicts.
+async def count_conflicts(ledger: Ledger) -> list[Supply]:
+    """Count the conflicts of every binding in use, starting with those that have open ones.
 
     The branch of a proposal lives only until its review, so it is left out unless it has conflicts of its own.
     """
@@ -174,8 +176,8 @@ async def list_supplies(ledger: Ledger) -> list[Supply]:
     for row in await ledger.list_active_bindings():
         if row.id not in in_use:
             continue
-        supply = await read_supply(ledger, row)
-        if not supply.is_proposal or any(count.differs for count in supply.counts):
+        supply = await read_supply(ledger, row, only_conflicts=True)
+        if not supply.is_proposal or supply.counts:
             supplies.append(supply)
     return sorted(supplies, key=lambda supply: not supply.select("open"))
 

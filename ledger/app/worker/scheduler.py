@@ -112,7 +112,7 @@ class Scheduler:
         ledger = await self._context.get_ledger()
         for status in await ledger.list_syncs(entry.name):
             if status.error:
-                _log.warning("sync is failing", sync=entry.name, error=status.error)
+                _log.warning("sync is failing", sync=entry.name, source=status.source, error=status.error)
 
     async def _supervise_pass(
         self, entry: SyncSettings, holder: str, claimed_at: float, stop: asyncio.Event

@@ -12,7 +12,7 @@ from pydantic import BaseModel, Field, ValidationError
 from starlette.responses import Response
 
 from ledger.app.admin.resolve import SelectedValue, preview_choices, resolve_conflicts
-from ledger.app.reports.supply import ValueStatus, list_supplies, list_values, read_supply
+from ledger.app.reports.supply import ValueStatus, count_conflicts, list_values, read_supply
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import format_count
 from ledger.web.auth import CAN_DECIDE, CAN_READ, CSRF_CHECK, PageRoute, get_caller
@@ -78,10 +78,10 @@ class ResolveForm(BaseModel):
 
 @router.get("/conflicts")
 async def show_conflicts(request: Request, service: Service) -> Response:
-    """Show for each destination who supplies what, and its first open and resolved conflicts."""
+    """Show the first open and resolved conflicts of each destination."""
     ledger = service.ledger
     destinations = []
-    for supply in await list_supplies(ledger):
+    for supply in await count_conflicts(ledger):
         open_page = await list_values(ledger, supply, supply.select("open"), limit=FIRST_CONFLICTS)
         resolved_page = await list_values(ledger, supply, supply.select("resolved"), limit=FIRST_CONFLICTS)
         destinations.append((supply, open_page, resolved_page))
@@ -92,10 +92,10 @@ async def show_conflicts(request: Request, service: Service) -> Response:
 async def show_fields(
     request: Request, service: Service, binding_id: BindingId, query: Annotated[KindQuery, Query()]
 ) -> Response:
-    """Show who supplies each field of one kind, or of all kinds."""
+    """Show who supplies each field of one kind, or a summary of all kinds."""
     supply = await read_supply(service.ledger, await service.get_binding_row(binding_id), query.kind)
-    title = f"Fields of {query.kind}" if query.kind else "All fields"
-    return render(request, "fields.html", title=title, current="/conflicts", supply=supply)
+    title = f"Fields of {query.kind}" if query.kind else "Who supplies what"
+    return render(request, "fields.html", title=title, current="/conflicts", supply=supply, query=query)
 
 
 @router.get("/bindings/{binding_id}/values")
@@ -103,7 +103,8 @@ async def show_values(
     request: Request, service: Service, binding_id: BindingId, query: Annotated[ValuesQuery, Query()]
 ) -> Response:
     """Show one page of the objects behind a number."""
-    supply = await read_supply(service.ledger, await service.get_binding_row(binding_id), query.kind)
+    row = await service.get_binding_row(binding_id)
+    supply = await read_supply(service.ledger, row, query.kind, only_conflicts=query.status in ("open", "resolved"))
     counts = supply.select(query.status, field=query.field, source=query.source)
     return render(
         request,

@@ -22,7 +22,7 @@ from ledger.store.ledger import Ledger
 from ledger.store.runs import RunFilter
 from ledger.store.syncs import SyncFailure, SyncStatus
 from ledger.web.auth import CAN_AUDIT, CAN_OPERATE, CAN_READ, CSRF_CHECK, CurrentCaller, PageRoute, get_caller
-from ledger.web.dashboard.rendering import PageQuery, href, is_refresh, render, sanitize_local_url
+from ledger.web.dashboard.rendering import PageQuery, href, is_refresh, load_source_colours, render, sanitize_local_url
 from ledger.web.parameters import MAX_BIGINT, SyncName
 from ledger.web.service import Service, WebService
 
@@ -270,11 +270,12 @@ class Bar:
 
 @dataclass(frozen=True, slots=True)
 class Activity:
-    """The consecutive bars of a period, each of which is ``bucket`` long."""
+    """The consecutive bars of a period, each of which is ``bucket`` long, and the colour of each source."""
 
     period: Period
     bucket: timedelta
     bars: list[Bar]
+    colours: dict[str, str]
 
     def sum_by_source(self) -> dict[str, Counts]:
         """Return the totals of the period, ordered by the name of the source."""
@@ -292,7 +293,7 @@ class Activity:
         """Return the JSON document that ``static/chart.js`` draws."""
         label_format = _get_label_format(self.bucket)
         bars = [{"label": f"{bar.start:{label_format}}", "url": bar.url, "sources": bar.sources} for bar in self.bars]
-        return {"sources": list(self.sum_by_source()), "bars": bars}
+        return {"sources": list(self.sum_by_source()), "colours": self.colours, "bars": bars}
 
 
 async def load_activity(ledger: Ledger, period: Period | None, now: datetime) -> Activity | None:
@@ -313,7 +314,7 @@ async def load_activity(ledger: Ledger, period: Period | None, now: datetime) ->
     for row in await ledger.count_operations(start, bucket, until=starts[-1] + bucket):
         counts = Counter(applied=row.applied, failed=row.failed, unknown=row.unknown)
         bars[row.start].sources[row.source] = counts
-    return Activity(period, bucket, list(bars.values()))
+    return Activity(period, bucket, list(bars.values()), await load_source_colours(ledger))
 
 
 def _choose_period(first: datetime, last: datetime, now: datetime) -> Period:

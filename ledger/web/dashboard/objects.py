@@ -13,7 +13,7 @@ from ledger.audit.components import find_components
 from ledger.audit.history import get_blame, get_history
 from ledger.audit.lookup import get_node, search_nodes, search_values
 from ledger.web.auth import CAN_AUDIT, CAN_READ
-from ledger.web.dashboard.rendering import PageQuery, SearchText, render
+from ledger.web.dashboard.rendering import PageQuery, SearchText, load_source_colours, render
 from ledger.web.parameters import MAX_BIGINT, BindingId, ObjectKey
 from ledger.web.service import Service
 
@@ -58,8 +58,9 @@ async def search(request: Request, service: Service, query: Annotated[SearchQuer
 @router.get("/objects")
 async def list_objects(request: Request, service: Service) -> Response:
     """Show the objects that changed last."""
-    nodes = await service.ledger.list_recent_nodes(MAX_RESULTS)
-    return render(request, "objects.html", title="Objects", current="/objects", nodes=nodes)
+    recent = await service.ledger.list_recent_nodes(MAX_RESULTS)
+    colours = await load_source_colours(service.ledger)
+    return render(request, "objects.html", title="Objects", current="/objects", recent=recent, colours=colours)
 
 
 @router.get("/bindings/{binding_id}/objects/{object_key}", dependencies=[CAN_AUDIT])

@@ -34,11 +34,15 @@ from ledger.plan.holds import label_cause
 from ledger.plan.masking import mask_result
 from ledger.plan.model import get_node_id
 from ledger.review.changes import format_diff
+from ledger.store.ledger import Ledger
 from ledger.web.problems import ProblemDetails
 from ledger.web.service import get_service
 
 MAX_URL_LENGTH = 2048
 """Maximum length of the URL to return to after logging in."""
+
+_SOURCE_COLOURS = 6
+"""The number of ``series-*`` classes in the style sheet."""
 
 _ERROR_TITLES = {
     403: "Permission denied",
@@ -280,6 +284,12 @@ def get_state(name: str) -> State:
 
 
 PLACEHOLDER = "–"
+
+
+async def load_source_colours(ledger: Ledger) -> dict[str, str]:
+    """Return the CSS class of each source. They are handed out in the order of arrival, so a source keeps its own."""
+    sources = await ledger.list_sources_by_age()
+    return {source: f"series-{index % _SOURCE_COLOURS}" for index, source in enumerate(sources)}
 
 
 def _create_environment() -> Environment:

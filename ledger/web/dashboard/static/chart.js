@@ -5,8 +5,7 @@
 (() => {
   const container = document.querySelector("[data-chart]");
   if (container === null) return;
-  const { sources, bars } = JSON.parse(container.dataset.chart);
-  const SERIES_COLOURS = 6;
+  const { sources, colours, bars } = JSON.parse(container.dataset.chart);
   const AXIS_WIDTH = 56;
 
   // A canvas cannot resolve the style sheet's light-dark() colours, but an element can.
@@ -72,8 +71,7 @@
   };
 
   const draw = () => {
-    const applied = sources.map((source, index) =>
-      buildDataset(source, source, `series-${index % SERIES_COLOURS}`, (counts) => counts.applied));
+    const applied = sources.map((source) => buildDataset(source, source, colours[source], (counts) => counts.applied));
     const failed = sources.flatMap((source) => [
       buildDataset(`${source}, failed`, source, "failure", (counts) => counts.failed),
       buildDataset(`${source}, in doubt`, source, "doubt", (counts) => counts.unknown),
