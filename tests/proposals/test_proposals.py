@@ -599,6 +599,17 @@ async def test_destination_that_requires_proposals_lets_other_branches_be_writte
     assert site.cli.sync("--branch", "week1")["run"]["state"] == "applied"
 
 
+async def test_edit_counts_as_overwritten_once_its_proposal_is_merged(site: Installation) -> None:
+    write(site, "a")
+    await site.sync()
+    site.edit("a", "edited")
+    assert (await site.sync(deliver="proposed_change")).overwritten_edits == 0
+
+    merge(site)
+
+    assert (await site.sync(deliver="proposed_change")).overwritten_edits == 1
+
+
 async def test_schedule_reports_its_proposal_once(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
     write(site, "a")
     ledger = await site.context.get_ledger()
