@@ -1316,6 +1316,8 @@ create table ledger.plan_coverage (
     primary key (plan_checksum, ordinal)
 );
 create index plan_coverage_by_operation on ledger.plan_coverage (plan_checksum, operation_id);
+create index plan_coverage_with_edits on ledger.plan_coverage (plan_checksum)
+    where strpos(line, '"undone_edits":["') > 0;
 select ledger.protect_table('ledger.plan_coverage');
 
 -- The manifest of each admitted run. Two runs can share a plan and differ in their manifests.
@@ -2187,6 +2189,8 @@ create table ledger.operation (
     observed_position bigint,
     -- Whether the effect of an earlier attempt was seen, so that this one only asked Infrahub to confirm it.
     is_repeat boolean not null default false,
+    -- Why the outcome is failed or unknown, as in ledger/lifecycle/failure_causes.py. Otherwise null.
+    cause text,
     primary key (binding_id, position)
 );
 create index operation_by_run on ledger.operation (binding_id, run_id, ordinal);
