@@ -74,6 +74,31 @@ def build_conflict_key(kind: str, field: str, owner: str) -> str:
     return f"PlanningError:{kind}:{field} owned by {owner}"
 
 
+LossCause = Literal["filled", "outgrown", "first_row"]
+
+
+class UnmappedColumn(BaseModel):
+    """A column of the source, or a whole table, with values that the mapping does not deliver. It quotes no value."""
+
+    model_config = ConfigDict(frozen=True)
+
+    table: SafeText = Field(description="The endpoint or file.")
+    name: SafeText = Field(default="", description="Empty for a whole table.")
+    cause: LossCause = Field(
+        description="`filled`: the column has no field. `outgrown`: a value does not fit its field."
+        " `first_row`: the table has no entry."
+    )
+
+
+class UnmappedValues(BaseModel):
+    """What the source has gained since `init` wrote its mapping, and `init --update` would map."""
+
+    model_config = ConfigDict(frozen=True)
+
+    config_file: SafeText = Field(description="The file to update, on the host that has made the plan.")
+    columns: tuple[UnmappedColumn, ...] = ()
+
+
 class Omissions(BaseModel):
     """The differences from the source that a pass neither applies nor holds, apart from its problems."""
 
@@ -89,6 +114,7 @@ class Omissions(BaseModel):
     unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")
     has_unselected: bool = Field(default=False, description="Whether `--only` leaves out changes or problems.")
     grace: GraceSummary = Field(default=GraceSummary(), description="The objects that wait for `prune_after`.")
+    unmapped: UnmappedValues | None = Field(default=None, description="Null if no mapping was compared with its source.")
 
 
 def list_occurrences(findings: Iterable[Finding]) -> list[Finding]:

@@ -26,7 +26,7 @@ from ledger.lifecycle.retries import MIN_REPEATS, Attempts, FailedWrite, Unstabl
 from ledger.lifecycle.run import Run
 from ledger.plan.errors import OwnershipConflictError
 from ledger.plan.grace import GraceSummary
-from ledger.plan.report import Omissions, Problem, build_conflict_key
+from ledger.plan.report import Omissions, Problem, UnmappedValues, build_conflict_key
 from ledger.projections.branches import read_base
 from ledger.projections.plan_lines import parse_operation
 from ledger.projections.run_tables import decode_run, encode_runs
@@ -166,6 +166,9 @@ class SyncStatus(BaseModel):
     unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")
     unconfirmed_values: int = Field(default=0, description="The values that it supplied, and no source states now.")
     grace: GraceSummary = Field(default=GraceSummary(), description="The objects that wait for `prune_after`.")
+    unmapped: UnmappedValues | None = Field(
+        default=None, description="Null for the reader role, and until a pass has compared a mapping with its source."
+    )
     last_plan: SafeText | None = Field(default=None, description="The plan of the last pass, committed or not.")
     error: SafeText | None = None
     problems: tuple[OpenProblem, ...] = Field(
@@ -178,6 +181,11 @@ class SyncStatus(BaseModel):
     )
 
     @property
+    def target(self) -> SyncTarget:
+        """Its source and destination, which stay the same if its ``[[sync]]`` entry is renamed."""
+        return SyncTarget(self.source, self.url, self.branch)
+
+    @property
     def is_unattended(self) -> bool:
         """Whether it should run on a schedule, but no worker looks after that."""
         return bool(self.schedule) and not (self.paused or self.served or self.running)
@@ -188,6 +196,7 @@ class SyncStatus(BaseModel):
             "error": self.error and "The last pass failed.",
             "problems": tuple(problem.redact() for problem in self.problems),
             "grace": self.grace.redact(),
+            "unmapped": None,
             "warnings": ("The last pass had warnings.",) if self.warnings else (),
         }
         return self.model_copy(update=texts)
@@ -258,6 +267,7 @@ class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
                 "unmatched_rows": summary.unmatched_rows,
                 "unconfirmed_values": unconfirmed.get((row["binding_id"], row["source"]), 0),
                 "grace": summary.grace,
+                "unmapped": summary.unmapped,
                 "last_plan": summary.plan,
                 "last_duration": summary.duration,
                 "last_pass_runs": summary.runs,

@@ -177,6 +177,8 @@ async def _plan(
             log_time=log_time,
             is_mapping_changed=is_mapping_changed,
         )
+    unmapped = await run.reporter.run_in_thread(watch.summarise, schema)
+    decided = replace(decided, omissions=decided.omissions.model_copy(update={"unmapped": unmapped}))
     # The status of a sync keeps only the first warnings.
     run.warnings += await run.reporter.run_in_thread(watch.list_warnings, schema)
     run.warnings += extracted.collect_warnings(mapping)

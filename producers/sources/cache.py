@@ -16,12 +16,13 @@ import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import datetime
-from typing import Any, Literal
+from typing import Any
 
 from pydantic import BaseModel, Field
 
 from ledger.core.text import escape_text
 from ledger.plan.files import translate_write_errors
+from ledger.plan.report import LossCause
 from producers.cache import CacheFile, CachePolicy, FullReadRequiredError, ReadMode
 from producers.sources import side_effects
 from producers.sources.change_log import Changes, LogCursor
@@ -48,7 +49,7 @@ class LostColumn(BaseModel):
     endpoint: str
     entry: int | None = None
     path: str = ""
-    cause: Literal["filled", "outgrown", "first_row"]
+    cause: LossCause
     example: str = ""
 
 

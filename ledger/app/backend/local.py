@@ -262,7 +262,7 @@ class LocalBackend:
         ledger = await self.context.get_ledger()
         if record.only_if_in_sync:
             statuses = [status for status in await ledger.list_syncs() if status.state == "in_sync"]
-            if target not in [SyncTarget(status.source, status.url, status.branch) for status in statuses]:
+            if target not in [status.target for status in statuses]:
                 return
         if record.is_waiting:
             await ledger.mark_outdated(target, is_document=record.is_document)

@@ -43,6 +43,7 @@ from ledger.infrahub.revisions import Revision, Watch
 from ledger.lifecycle.retries import RetryPolicy
 from ledger.plan.files import write_durably
 from producers.cache import CachePolicy
+from producers.config.generated import get_lock_path
 from producers.config.model import LoadedConfiguration
 from producers.config.settings import expand_variables
 from producers.config.transforms import is_deterministic
@@ -68,7 +69,8 @@ class _Revisions(BaseModel):
     """What a plan depends on, apart from the destination's objects.
 
     Attributes:
-        configuration: A hash of the sync's file, its variables, the settings, the options and the product's version.
+        configuration: A hash of the sync's file, lock and variables, the settings, the options and the product's
+            version.
         source: A hash of the source's revision, and of the settings with which it was read.
         heads: The position and hash of the last event of the destination and of its default branch, by branch.
         approve_deletes: Whether a schedule makes the source's deletes wait. No event records that.
@@ -251,6 +253,7 @@ class Shortcut:
             settings = source.content.config.destination.settings
             lineage = expand_variables({role: settings.get(role) for role in ("source", "owner")}, os.environ)
             parts += [source.content.path, source.content.config_version, lineage]
+            parts.append(_hash_lock(source.content.path))  # It decides which unmapped columns are reported.
             parts.append(source.has_pruning_schedule(self.context.settings))
         return _hash(parts, salt=source.name)
 
@@ -455,6 +458,13 @@ def _read_document(path: Path) -> list[Any] | None:
         return None
     files = read_files(path)
     return [[file.name for file in files], compute_digest(files)]
+
+
+def _hash_lock(config_file: Path) -> str | None:
+    try:
+        return hashlib.sha256(get_lock_path(config_file).read_bytes()).hexdigest()
+    except OSError:
+        return None
 
 
 def _hash(parts: list[Any], *, salt: str) -> str:

@@ -121,6 +121,9 @@ METRICS = {
     "open_conflicts": MetricType("gauge", _BINDING, "Values on which a source disagrees with the field's owner."),
     "sync_state": MetricType("gauge", (*_BINDING, "sync", "state"), "1 for the current state of a sync."),
     "sync_unconfirmed_values": MetricType("gauge", (*_BINDING, "sync"), "Values of a sync that no source states now."),
+    "sync_unmapped_columns": MetricType(
+        "gauge", (*_BINDING, "sync"), "Columns and tables whose values wait for `init --update`."
+    ),
     "sync_problems": MetricType("gauge", (*_BINDING, "sync"), "Open problems of a sync, by root cause."),
     "sync_kept_edits": MetricType("gauge", (*_BINDING, "sync"), "Fields in which a sync keeps a manual edit."),
     "sync_last_success_timestamp_seconds": MetricType(
@@ -266,6 +269,7 @@ async def _add_syncs(scrape: _Scrape, ledger: Ledger) -> None:
         scrape.add("sync_problems", len(sync.problems), *labels)
         scrape.add("sync_kept_edits", sync.kept_edits, *labels)
         scrape.add("sync_unconfirmed_values", sync.unconfirmed_values, *labels)
+        scrape.add("sync_unmapped_columns", len(sync.unmapped.columns) if sync.unmapped else 0, *labels)
         for state in get_args(SyncState):
             scrape.add("sync_state", state == sync.state, *labels, state)
 

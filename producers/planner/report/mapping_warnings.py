@@ -14,6 +14,7 @@ them to a :class:`ColumnWatch`, which warns that ``init --update`` would now map
    *outgrown*, which are mapped and now have a value that does not fit their field. An incremental read shows
    only the changed rows, so it also recalls what the earlier reads have noted.
 3. Warn about both, with an example of each, except where the user has decided about the column by editing the mapping.
+   The same columns go into the status of the sync without their examples, for its notification and its metric.
 
 The lock also lists the endpoints that had no rows. The watch counts those, and also warns about a *first row*.
 """
@@ -27,6 +28,7 @@ from collections.abc import Collection, Iterable, Mapping, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
+from operator import attrgetter
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -40,7 +42,7 @@ from ledger.core.text import escape_text, shorten_text
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.server import SandboxFiles
 from ledger.plan.errors import SchemaMismatchError
-from ledger.plan.report import Problem
+from ledger.plan.report import LossCause, Problem, UnmappedColumn, UnmappedValues
 from ledger.plan.values import is_blank
 from producers.config.extension import SchemaExtension
 from producers.config.filters import CompiledFilter, compile_filter
@@ -370,35 +372,45 @@ class ColumnWatch:
         except ApplyLedgerError:  # The plan reports this row.
             return False
 
-    # Step 3: the warnings
+    # Step 3: the report
+
+    def summarise(self, schema: DestinationSchema) -> UnmappedValues:
+        """Return the endpoints and columns that now have data, and that ``init --update`` would map."""
+        return UnmappedValues(config_file=_shorten(self._loaded.path), columns=tuple(self._find_unmapped(schema)))
 
     def list_warnings(self, schema: DestinationSchema) -> list[str]:
-        """Return a warning if ``init --update`` would map some of the endpoints or columns that now have data."""
-        filled: dict[tuple[str, str], str] = {}  # An example, by endpoint and column.
-        outgrown: dict[tuple[str, str], str] = {}
+        """Return the same as :meth:`summarise` in words, with the name of a row for each column."""
+        by_cause: dict[LossCause, dict[UnmappedColumn, str]] = defaultdict(dict)
+        for column, example in self._find_unmapped(schema).items():
+            by_cause[column.cause][column] = example
+
+        command = _format_update_command(self._loaded.path)
+        warnings = []
+        if first_rows := by_cause["first_row"]:
+            tables = ", ".join(column.table for column in first_rows)
+            warnings.append(f"Tables that now have rows are not mapped: {tables}. Add them with `{command}`.")
+        if filled := by_cause["filled"]:
+            columns = _format_columns(filled)
+            warnings.append(f"Columns that now have values are not mapped: {columns}. Add them with `{command}`.")
+        if outgrown := by_cause["outgrown"]:
+            columns = _format_columns(outgrown)
+            warnings.append(f"Some values do not fit their fields: {columns}. Add fields for them with `{command}`.")
+        return warnings
+
+    def _find_unmapped(self, schema: DestinationSchema) -> dict[UnmappedColumn, str]:
+        """Return the columns to report, sorted, each with the name of a row that has such a value."""
+        examples = {UnmappedColumn(table=endpoint, cause="first_row"): "" for endpoint in self._with_first_rows}
         for endpoint, entries in self._entries.items():
             for watched in entries:
                 kind = schema.kinds.get(watched.entry.name) or Kind(watched.entry.name)  # It may not be loaded yet.
                 for path, example in watched.filled.items():
                     is_mappable = path in watched.empty or self._can_map(kind, path)
                     if is_mappable and not self._is_decided(watched.entry, path):
-                        filled.setdefault((endpoint, path), example)
+                        examples.setdefault(UnmappedColumn(table=endpoint, name=path, cause="filled"), example)
                 for path, example in watched.outgrown.items():
                     if not self._is_decided(watched.entry, path):
-                        outgrown.setdefault((endpoint, path), example)
-
-        command = _format_update_command(self._loaded.path)
-        warnings = []
-        if self._with_first_rows:
-            tables = escape_text(", ".join(sorted(self._with_first_rows)))
-            warnings.append(f"Tables that now have rows are not mapped: {tables}. Add them with `{command}`.")
-        if filled:
-            columns = _format_columns(filled)
-            warnings.append(f"Columns that now have values are not mapped: {columns}. Add them with `{command}`.")
-        if outgrown:
-            columns = _format_columns(outgrown)
-            warnings.append(f"Some values do not fit their fields: {columns}. Add fields for them with `{command}`.")
-        return warnings
+                        examples.setdefault(UnmappedColumn(table=endpoint, name=path, cause="outgrown"), example)
+        return {column: examples[column] for column in sorted(examples, key=attrgetter("table", "name", "cause"))}
 
     def _can_map(self, kind: Kind, path: str) -> bool:
         name = path.removeprefix(CUSTOM_PREFIX)
@@ -469,10 +481,10 @@ def _is_misfit(test: CompiledTransform, row: Mapping[str, Any]) -> bool:
         return False
 
 
-def _format_columns(examples: Mapping[tuple[str, str], str]) -> str:
+def _format_columns(examples: Mapping[UnmappedColumn, str]) -> str:
     paths_by_row: dict[tuple[str, str], list[str]] = defaultdict(list)
-    for (endpoint, path), example in sorted(examples.items()):
-        paths_by_row[endpoint, example].append(path)
+    for column, example in examples.items():
+        paths_by_row[column.table, example].append(column.name)
     parts = []
     for (endpoint, example), paths in paths_by_row.items():
         part = f"{', '.join(paths)} of {endpoint}"
