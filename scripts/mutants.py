@@ -835,7 +835,7 @@ MUTANTS = (
     ),
     Mutant(
         "an undelivered notification is kept",
-        "ledger/app/worker/notifications.py",
+        "ledger/app/worker/notifications/notifier.py",
         "if sent:",
         "if True:",
         "tests/monitoring/test_notifications.py::test_message_is_kept_until_delivered",

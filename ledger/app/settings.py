@@ -64,6 +64,7 @@ Subject = Literal[
     "new_conflict",
     "new_problem",
     "sync_failing",
+    "values_not_mapped",
 ]
 _CRON_ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
 

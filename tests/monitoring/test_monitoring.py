@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from ledger.app.planning.inputs import DocumentSource
-from ledger.app.worker.notifications import Outbox
+from ledger.app.worker.notifications.collector import collect_news
+from ledger.app.worker.notifications.outbox import Outbox
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.run_state import RunState
@@ -56,7 +57,8 @@ async def test_refused_value_is_failed_in_every_view(site: Installation, private
     ledger = await site.context.get_ledger()
     assert [found.run_id for found in await ledger.list_runs(RunFilter(status=RunState.FAILED))] == [run.run_id]
     outbox = Outbox(since=run.committed_at)
-    [message] = [message async for message in outbox.collect(ledger, ["run_failed"])]
+    await collect_news(ledger, outbox, ["run_failed"])
+    [message] = outbox.pending
     assert f" failed at operation {run.failed_operation}." in message.text
     for text in (*row, sync.error, run.model_dump_json()):
         assert "may have" not in str(text)

@@ -15,7 +15,7 @@ from ledger import Application, PlanOptions
 from ledger.app.context import Context
 from ledger.app.settings import DestinationSettings, NotificationSettings, load_settings
 from ledger.app.tokens import Role
-from ledger.app.worker.notifications import Notifier
+from ledger.app.worker.notifications.notifier import Notifier
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import CONFIGURATION, SYNC
@@ -276,7 +276,7 @@ async def test_hanging_receiver_blocks_nothing(app: Application, context: Contex
 async def test_message_of_killed_worker_is_sent_when_its_lock_expires(
     app: Application, context: Context, webhook: Webhook, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ledger.app.worker.notifications.LOCK_SECONDS", 0)
+    monkeypatch.setattr("ledger.app.worker.notifications.notifier.LOCK_SECONDS", 0)
     await poll(context)
     await fail_pass(app)
     webhook.responding.clear()

@@ -16,7 +16,7 @@ from ledger.app.runs.execution import WaitOptions
 from ledger.app.settings import NotificationSettings
 from ledger.app.sync.passes import SyncResult
 from ledger.app.sync.status import get_sync, list_syncs
-from ledger.app.worker.notifications import Notifier
+from ledger.app.worker.notifications.notifier import Notifier
 from ledger.core.errors import ConfigurationError, ConflictError, RefusalError
 from ledger.core.exit_codes import ExitCode
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule

@@ -27,7 +27,7 @@ from ledger.app.planning.plans import read_ledger_state
 from ledger.app.policy import read_recorded_policy
 from ledger.app.settings import DestinationSettings, NotificationSettings, SyncSettings
 from ledger.app.tokens import list_expiring_tokens
-from ledger.app.worker.notifications import create_client
+from ledger.app.worker.notifications.notifier import create_client
 from ledger.audit.keys import KeyFolder
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, SafeText, format_sentence
 from ledger.core.schema import DestinationSchema

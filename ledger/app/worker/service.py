@@ -19,7 +19,7 @@ from ledger.app.runs.local_writer import create_writer
 from ledger.app.runs.uploads import remove_expired_uploads
 from ledger.app.servers import check_new_address
 from ledger.app.worker.monitoring import Component, Monitor, Task, run_components
-from ledger.app.worker.notifications import Notifier
+from ledger.app.worker.notifications.notifier import Notifier
 from ledger.app.worker.scheduler import Scheduler
 from ledger.audit.checkpoint import CheckpointScheduler
 from ledger.audit.keys import KeyFolder

@@ -1,0 +1,259 @@
+"""Comparing the ledger with what a receiver has been told, and adding the news to its outbox.
+
+Failed runs, requests for approval and conflicts follow from a destination's new events. Everything else follows from
+the present status of each sync.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Literal, assert_never
+
+from ledger.app.settings import Subject
+from ledger.app.worker.notifications import messages
+from ledger.app.worker.notifications.outbox import (
+    NEVER,
+    Notification,
+    Outage,
+    Outbox,
+    RunFailure,
+    RunKey,
+    SyncRecord,
+    hash_conflict,
+)
+from ledger.core.errors import ApplyLedgerError
+from ledger.database.log import BindingRow
+from ledger.events.catalog import EVENT_KINDS, EventKind, StoredEvent
+from ledger.events.run_state import RunState
+from ledger.lifecycle.run import Run
+from ledger.plan.errors import OwnershipConflictError
+from ledger.projections.claims import OWNERSHIP_KINDS
+from ledger.store.ledger import Ledger
+from ledger.store.syncs import SyncStatus, SyncTarget
+
+_SETTLED_STATES = ("in_sync", "problems", "rejected")
+"""The states of a sync whose last pass has succeeded, and has left nothing to be written later."""
+
+_WORKING_STATES = (*_SETTLED_STATES, "waiting", "proposed")
+
+
+def _classify_state(state: RunState | None) -> Literal["failure", "success"] | None:
+    """Return whether a run that reaches a state is reported, or can end the failures of its source, or neither."""
+    match state:
+        case RunState.FAILED | RunState.INTERRUPTED | RunState.REFUSED:
+            return "failure"
+        case RunState.APPLIED | RunState.PROPOSED | RunState.WAITING:
+            return "success"
+        case RunState.OPEN | RunState.STOPPED | RunState.REJECTED | RunState.SUPERSEDED | None:
+            return None
+        case _:
+            assert_never(state)
+
+
+_RUN_KINDS = {kind for kind, definition in EVENT_KINDS.items() if _classify_state(definition.state)}
+_KINDS = _RUN_KINDS | OWNERSHIP_KINDS | {EventKind.POLICY_CHANGED}
+"""The events that can bring or end a failure, a request for approval or a conflict."""
+
+
+async def collect_news(ledger: Ledger, outbox: Outbox, subjects: Collection[Subject]) -> None:
+    """Add to an outbox what is new about these subjects, and each recovery. The caller saves the outbox."""
+    await _drop_obsolete_requests(ledger, outbox)
+    rows = await ledger.list_bindings_without_proposals()
+    syncs = await _read_syncs(ledger)  # This comes second, so that it reflects the events up to each row's head.
+    collector = _Collector(ledger, outbox, subjects, syncs)
+    for row in rows:
+        await collector.check_destination(row)
+    for sync in syncs.values():
+        collector.check_sync(sync)
+
+
+async def _drop_obsolete_requests(ledger: Ledger, outbox: Outbox) -> None:
+    if not any(message.request for message in outbox.pending):
+        return
+    waiting = set()
+    for row in await ledger.list_active_bindings():
+        for approval in await ledger.list_pending_approvals(row.id):
+            if approval.state == "waiting":
+                waiting.add(RunKey(row.id, approval.run_id))
+    outbox.pending = [message for message in outbox.pending if message.request is None or message.request in waiting]
+
+
+async def _read_syncs(ledger: Ledger) -> dict[SyncTarget, SyncStatus]:
+    syncs: dict[SyncTarget, SyncStatus] = {}
+    for sync in await ledger.list_syncs():
+        # A renamed [[sync]] entry is also listed under its former name, which no worker serves.
+        if sync.served or sync.target not in syncs:
+            syncs[sync.target] = sync
+    return syncs
+
+
+@dataclass(frozen=True, slots=True)
+class _Collector:
+    """One look at the ledger. Each check updates a record of the outbox, and reports what that record has lacked."""
+
+    ledger: Ledger
+    outbox: Outbox
+    subjects: Collection[Subject]
+    syncs: dict[SyncTarget, SyncStatus]
+
+    def _report(self, message: Notification) -> None:
+        if message.subject in self.subjects or message.is_recovery:
+            self.outbox.pending.append(message)
+
+    # The events of a destination
+
+    async def check_destination(self, row: BindingRow) -> None:
+        record = self.outbox.get_destination(row.id)
+        start = record.position
+        while events := await self.ledger.list_events_of_kinds(row.id, record.position, row.head_position, _KINDS):
+            if "run_failed" in self.subjects:
+                for event in events:
+                    await self._check_run(row, event)
+            record.position = events[-1].position
+        if record.position == start:
+            return
+        for approval in await self.ledger.list_pending_approvals(row.id):
+            if approval.state == "waiting" and start < approval.requested_position <= record.position:
+                run = await self.ledger.get_run(row.id, approval.run_id)
+                self._report(messages.describe_request(row, approval, run))
+        await self._check_conflicts(row)
+
+    async def _check_run(self, row: BindingRow, event: StoredEvent) -> None:
+        """Report a failed run, unless its source has already failed in the same way since its last success."""
+        state = EVENT_KINDS[EventKind(event.kind)].state
+        if state is None or event.run_id is None or event.recorded_at < self.outbox.since:
+            return
+        commit = await self.ledger.get_run_commit(row.id, event.run_id)
+        if commit is None:
+            return
+        target = SyncTarget(commit.source, row.url, row.branch)
+        record = self.outbox.get_sync(target)
+        result = _classify_state(state)
+        if result == "success" and self._has_succeeded(target, record):
+            record.run_failures.clear()
+        if result != "failure":
+            return
+
+        run = await self.ledger.get_run(row.id, event.run_id)
+        if run is None or (run.approval and run.approval.is_deferred):  # It only waits for an earlier proposal to end.
+            return
+        failure = _identify_failure(event, run)
+        if failure in record.run_failures:
+            return
+        record.run_failures.add(failure)
+        # The time of a success is that of its commit, and this very run can succeed when it is resumed.
+        record.recovers_after = run.committed_at - timedelta.resolution
+        self._report(messages.describe_failed_run(row, commit.source, run, state, failure))
+
+    def _has_succeeded(self, target: SyncTarget, record: SyncRecord) -> bool:
+        """Return whether a sync has succeeded since its reported failure. A run that skips a failed write does not."""
+        sync = self.syncs.get(target)
+        if sync is None or record.recovers_after is None:
+            return True
+        return (sync.last_success or NEVER) > record.recovers_after
+
+    async def _check_conflicts(self, row: BindingRow) -> None:
+        await self.ledger.wait_for_ownership(row.id)
+        conflicts = {}
+        for item in await self.ledger.list_conflicts(row.id):
+            if item.status == "open":
+                conflicts[hash_conflict(item)] = item
+        record = self.outbox.get_destination(row.id)
+        new = [item for key, item in conflicts.items() if key not in record.conflicts]
+        record.conflicts = set(conflicts)
+        if new:
+            self._report(messages.describe_conflicts(row, new, open_count=len(conflicts)))
+
+    # The status of a sync
+
+    def check_sync(self, sync: SyncStatus) -> None:
+        record = self.outbox.get_sync(sync.target)
+        # A new receiver is not told about a sync that nobody runs any more.
+        is_active = sync.served or (sync.last_check is not None and sync.last_check >= self.outbox.since)
+        if is_active:
+            self._check_outage(sync, record)
+            self._check_problems(sync, record)
+            self._check_unmapped(sync, record)
+            self._check_rejections(sync, record)
+        self._check_proposal(sync, record)
+        self._check_recovery(sync, record)
+
+    def _check_outage(self, sync: SyncStatus, record: SyncRecord) -> None:
+        """Report each cause of an outage once, even if the causes take turns."""
+        if sync.state != "failing":
+            return
+        # The base class names no cause. It is also the code of every error that was stored before codes were.
+        cause = None if sync.error_code == ApplyLedgerError.code else sync.error_code
+        known_causes: set[str] = set()
+        is_news = True
+        if record.outage is not None and record.outage.includes(sync):
+            known_causes = record.outage.error_codes
+            is_news = cause is not None and bool(known_causes) and cause not in known_causes
+
+        causes = known_causes if cause is None else known_causes | {cause}
+        record.outage = Outage(failing_since=sync.failing_since, last_success=sync.last_success, error_codes=causes)
+        if not is_news:
+            return
+        if "sync_failing" in self.subjects and record.recovers_after is None:
+            record.recovers_after = sync.last_success or NEVER
+        self._report(messages.describe_outage(sync, cause))
+
+    def _check_problems(self, sync: SyncStatus, record: SyncRecord) -> None:
+        # Conflicts have a subject of their own.
+        problems = [problem for problem in sync.problems if problem.code != OwnershipConflictError.code]
+        new = [problem for problem in problems if problem.key not in record.problems]
+        record.problems = {problem.key for problem in problems}
+        if new:
+            self._report(messages.describe_problems(sync, new))
+
+    def _check_unmapped(self, sync: SyncStatus, record: SyncRecord) -> None:
+        if sync.unmapped is None:
+            return
+        columns = sync.unmapped.columns
+        known = set(columns) if record.unmapped is None else record.unmapped
+        new = [column for column in columns if column not in known]
+        record.unmapped = set(columns)
+        if new:
+            self._report(messages.describe_unmapped(sync, new, sync.unmapped.config_file))
+
+    def _check_rejections(self, sync: SyncStatus, record: SyncRecord) -> None:
+        new = set(sync.rejected_runs) - record.rejected_runs
+        record.rejected_runs = set(sync.rejected_runs)
+        for run_id in sorted(new):
+            self._report(messages.describe_rejection(sync, run_id))
+
+    def _check_proposal(self, sync: SyncStatus, record: SyncRecord) -> None:
+        if sync.proposal is not None and sync.proposal.run_id != record.proposed_run:
+            record.proposed_run = sync.proposal.run_id
+            self._report(messages.describe_proposal(sync, sync.proposal))
+
+    def _check_recovery(self, sync: SyncStatus, record: SyncRecord) -> None:
+        """Report the first success of a sync after the receiver was told that it, or one of its runs, has failed."""
+        has_failed_write = any(problem.is_failed_write for problem in sync.problems)
+        if sync.state not in _WORKING_STATES or has_failed_write:
+            return
+        if sync.state in _SETTLED_STATES:  # A source can recover without a run.
+            record.run_failures.clear()
+
+        # While its configuration could not be read, the sync had only a name.
+        unconfigured = self.outbox.syncs.get(SyncTarget(sync.name), record)
+        has_recovered = False
+        for failed in (record, unconfigured):
+            if failed.recovers_after is not None and (sync.last_success or NEVER) > failed.recovers_after:
+                failed.recovers_after = None
+                failed.run_failures.clear()
+                has_recovered = True
+        if has_recovered:
+            self._report(messages.describe_recovery(sync))
+
+
+def _identify_failure(event: StoredEvent, run: Run) -> RunFailure:
+    body = json.loads(event.body)
+    codes = {finding["code"] for finding in body.get("findings", ())}
+    if codes:
+        return RunFailure(codes=tuple(sorted(codes)))
+    # A failed delivery does not name its operation.
+    return RunFailure(operation_id=body.get("failed_operation") or run.failed_operation)

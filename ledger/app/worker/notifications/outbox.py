@@ -1,0 +1,161 @@
+"""What the ledger stores for each receiver: its unsent messages, and the keys of what it has been told."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from datetime import UTC, datetime
+from typing import Any, Literal, NamedTuple
+
+from pydantic import BaseModel, field_serializer, field_validator
+
+from ledger.app.settings import Subject
+from ledger.plan.report import UnmappedColumn
+from ledger.store.ownership import ObjectConflict
+from ledger.store.syncs import SyncStatus, SyncTarget
+
+NEVER = datetime.fromtimestamp(0, UTC)
+"""Stands for the last success of a sync that has had none."""
+
+
+class RunKey(NamedTuple):
+    """A run. Its id alone is not unique among destinations."""
+
+    binding_id: int
+    run_id: str
+
+
+class Notification(BaseModel):
+    """One message.
+
+    Attributes:
+        about: The name of a sync, source or destination.
+        path: Its page in the dashboard.
+        is_recovery: Whether it ends a failure. Its subject is then ``sync_failing``.
+        request: The run that it asks to approve. The message is obsolete once that run no longer waits.
+    """
+
+    subject: Subject
+    about: str
+    text: str
+    path: str
+    is_recovery: bool = False
+    request: RunKey | None = None
+
+    @property
+    def title(self) -> str:
+        """The headline, such as "Run failed: netbox"."""
+        topic = "Sync recovered" if self.is_recovery else self.subject.replace("_", " ").capitalize()
+        return f"{topic}: {self.about}"
+
+    @property
+    def severity(self) -> Literal["success", "failure", "warning"]:
+        """The type of the notification in Apprise."""
+        if self.is_recovery:
+            return "success"
+        return "failure" if self.subject in ("run_failed", "sync_failing") else "warning"
+
+
+class RunFailure(BaseModel, frozen=True):
+    """The key of a failed run: the sorted error codes of a refusal, or else the operation at which it has ended.
+
+    An operation has the same id in every plan. Its outcome is no part of the key, because a later check can change it.
+    """
+
+    codes: tuple[str, ...] = ()
+    operation_id: str | None = None
+
+
+class Outage(BaseModel):
+    """The key of a sync's failures between two successes.
+
+    Attributes:
+        failing_since, last_success: As in the status of the sync, when it was last seen failing.
+        error_codes: The causes that were reported. Empty if the reported cause is not known.
+    """
+
+    failing_since: datetime | None
+    last_success: datetime | None
+    error_codes: set[str] = set()
+
+    def includes(self, sync: SyncStatus) -> bool:
+        """Return whether the present failure of a sync is a part of this outage."""
+        if sync.failing_since == self.failing_since:
+            return True
+        # A sync that sets a refused write aside stops failing until it retries that write, but it does not succeed.
+        return sync.last_success == self.last_success
+
+
+class SyncRecord(BaseModel):
+    """What a receiver has been told about one source at one destination.
+
+    Attributes:
+        outage: The latest one. It stays after the sync has recovered.
+        run_failures: Those since the last success.
+        recovers_after: A success after this time is reported as a recovery. None if no reported failure lasts.
+        problems: The keys of the open problems.
+        rejected_runs: The rejected runs whose changes the source still asks for.
+        proposed_run: The run of the latest proposal.
+        unmapped: The columns whose values do not arrive. None if those that the next pass finds are already known.
+    """
+
+    outage: Outage | None = None
+    run_failures: set[RunFailure] = set()
+    recovers_after: datetime | None = None
+    problems: set[str] = set()
+    rejected_runs: set[str] = set()
+    proposed_run: str | None = None
+    unmapped: set[UnmappedColumn] | None = set()
+
+
+class DestinationRecord(BaseModel):
+    """What a receiver has been told about one destination.
+
+    Attributes:
+        position: That of the last event that was considered.
+        conflicts: The keys of the open conflicts, from :func:`hash_conflict`.
+    """
+
+    position: int = 0
+    conflicts: set[str] = set()
+
+
+class Outbox(BaseModel):
+    """The whole state of one receiver, which is saved as one JSON document.
+
+    Attributes:
+        since: When the receiver was added. Runs that failed earlier are not reported.
+        pending: The unsent messages, oldest first.
+        destinations: By the id of the binding.
+    """
+
+    format: Literal[2] = 2
+    since: datetime
+    pending: list[Notification] = []
+    destinations: dict[int, DestinationRecord] = {}
+    syncs: dict[SyncTarget, SyncRecord] = {}
+
+    def get_destination(self, binding_id: int) -> DestinationRecord:
+        """Return the record of a destination. Add an empty one if there is none."""
+        return self.destinations.setdefault(binding_id, DestinationRecord())
+
+    def get_sync(self, target: SyncTarget) -> SyncRecord:
+        """Return the record of a sync. Add an empty one if there is none."""
+        return self.syncs.setdefault(target, SyncRecord())
+
+    # The keys of a JSON object are texts, so the syncs are stored as a list of pairs.
+
+    @field_serializer("syncs")
+    def _encode_syncs(self, syncs: dict[SyncTarget, SyncRecord]) -> list[tuple[SyncTarget, SyncRecord]]:
+        return list(syncs.items())
+
+    @field_validator("syncs", mode="before")
+    @classmethod
+    def _decode_syncs(cls, pairs: Any) -> dict[SyncTarget, Any]:
+        return {SyncTarget(*target): record for target, record in pairs}
+
+
+def hash_conflict(item: ObjectConflict) -> str:
+    """Return the key of a conflict. It is a short hash, because every object can have several conflicts."""
+    parts = [item.node_id, item.conflict.field, item.conflict.source, item.conflict.owner]
+    return hashlib.sha256(json.dumps(parts).encode()).hexdigest()[:16]
