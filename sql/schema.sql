@@ -2144,6 +2144,8 @@ create index run_pending on ledger.run (binding_id)
       and details #>> '{approval,admission}' is distinct from 'passed';
 -- The status of a sync, and the writes that keep failing or repeating.
 create index run_of_sync on ledger.run (binding_id, source, committed_at, run_id);
+create index run_completed on ledger.run (binding_id, source, committed_at)
+    where state in ('applied', 'proposed') or details -> 'approval' <> 'null';
 create index run_needing_attention on ledger.run (binding_id, source, state, committed_at, run_id)
     where state in ('waiting', 'rejected', 'failed', 'interrupted');
 create index run_with_failure on ledger.run (binding_id, source, position)
@@ -2499,6 +2501,9 @@ create table ledger.last_pass (
     -- The latest error and its time, which later passes leave in place.
     last_error text,
     last_error_at timestamptz,
+    last_error_code text,
+    -- When the failures began to which that error belongs. Null once a pass has ended well.
+    error_since timestamptz,
     primary key (source, url, branch)
 ) with (fillfactor = 10);
 
@@ -2523,6 +2528,179 @@ create table ledger.receiver (
     outbox text not null,
     locked_until timestamptz not null
 );
+
+-- Every source that has a schedule, a pass or a commit, unless it was forgotten since or its branch is finished.
+create view ledger.known_sync as
+with recursive commits as not materialized (
+    select binding_id, source, received_at, 'apply-ledger-' || run_id collate "default" as own_branch
+    from ledger.inbox where kind = 'commit'
+), latest as (  -- Each step reads one entry of an index: the last commit of the next source.
+    select b.id, b.url, b.branch, first.* from ledger.binding b cross join lateral (
+        select source, received_at from commits where binding_id = b.id and own_branch <> b.branch
+        order by source desc, received_at desc limit 1
+    ) first
+    where not b.is_dormant
+    union all
+    select b.id, b.url, b.branch, next.* from latest b cross join lateral (
+        select source, received_at from commits where binding_id = b.id and own_branch <> b.branch and source < b.source
+        order by source desc, received_at desc limit 1
+    ) next
+), committed as (
+    select source, url, branch, received_at as committed_at from latest
+)
+select coalesce(s.name, source) as name, source, url, branch, b.id as binding_id, s.name as schedule_name,
+       s.paused_by is not null as paused, case when not p.forgotten then p.checked_at end as last_check
+from ledger.schedule s
+full join ledger.last_pass p using (source, url, branch)
+full join committed c using (source, url, branch)
+left join lateral (
+    select id from ledger.binding
+    where url = coalesce(s.url, p.url, c.url) and branch = coalesce(s.branch, p.branch, c.branch) limit 1
+) b on true
+where (s.name is not null or url <> '' and (p.forgotten is not true or c.committed_at > p.checked_at))
+  and (s.name is not null or not exists (select from ledger.finished_branch f where f.binding_id = b.id offset 0));
+
+-- The runs of a source, as assess_sync sees them. The rows in p_recent replace stored ones. PostgreSQL inlines this
+-- function, so each caller reads only the index entries that it needs.
+create function ledger.list_runs_of_sync(p_binding_id bigint, p_source text, p_recent jsonb)
+returns table (
+    run_id text, state text, running boolean, committed_at timestamptz, ended_at timestamptz, error text, message text,
+    details jsonb, is_partial boolean, is_completed boolean, is_failure boolean, was_stopped boolean, phrase text,
+    first_failed_at timestamptz)
+language sql stable as $$
+    select r.run_id, r.state, r.running, r.committed_at, r.ended_at, r.error, r.message, r.details,
+           (select a.is_partial from ledger.artifact a where (a.binding_id, a.run_id) = (p_binding_id, r.run_id))
+               is true,
+           -- A request for approval counts. This is the condition of the index run_completed.
+           r.state in ('applied', 'proposed') or r.details -> 'approval' <> 'null',
+           -- A run that was resumed has failed until it gets past what ended it.
+           r.state in ('failed', 'interrupted', 'refused', 'stopped') and r.status not in ('deferred', 'merged')
+               and not (r.running and (r.state in ('refused', 'stopped')
+                                       or r.error is null and r.last_outcome_at > r.ended_at)),
+           r.state = 'stopped' or r.error is not distinct from 'StoppedBeforeStartError',
+           case when r.state = 'failed' or r.state = 'interrupted' and r.failed > 0 then 'failed'
+                else 'was ' || r.state end,
+           -- An earlier refusal of an approved run may only have deferred it.
+           (select least(min((step ->> 'at')::timestamptz), r.ended_at)
+            from jsonb_array_elements(r.details -> 'timeline') step
+            where step ->> 'kind' in ('run.failed', 'run.interrupted', 'delivery.failed')
+               or step ->> 'kind' = 'plan.refused' and r.details -> 'approval' = 'null')
+    from (select *, true as is_stored from ledger.run
+          union all
+          select *, false from jsonb_populate_recordset(null::ledger.run, p_recent)) r
+    where (r.binding_id, r.source) = (p_binding_id, p_source)
+      and (not r.is_stored or r.run_id not in (
+          select recent.run_id from jsonb_to_recordset(p_recent) recent (binding_id bigint, run_id text)
+          where recent.binding_id = p_binding_id))
+$$;
+
+-- Say when a sync last succeeded, and whether it is failing. The view ledger.sync, `status`, the API and the metrics
+-- all call this. p_recent has the rows of ledger.run that the projector has yet to write.
+--
+--   10:00  a pass has nothing to do          last_success 10:00
+--   10:05  NetBox is down                    failing_since 10:05, with the error of the pass
+--   10:10  a pass commits a plan             the same, while its run is in progress
+--   10:11  that run fails                    failing_since 10:05, with the error of the run
+--   10:15  the next pass commits a plan      last_success 10:15 and not failing, once its run is applied
+--
+-- A run that was made with --only says nothing about the whole sync.
+create function ledger.assess_sync(
+    p_source text, p_url text, p_branch text, p_recent jsonb,
+    out last_success timestamptz, out failing_since timestamptz, out error_code text, out error text)
+language plpgsql stable security definer set search_path = pg_catalog, pg_temp set jit = off as $$
+declare
+    v_binding_id bigint := (select id from ledger.binding where (url, branch) = (p_url, p_branch));
+    v_pass ledger.last_pass;
+    v_idle_at timestamptz;
+    v_completed_at timestamptz;
+    v_recovered_at timestamptz;
+    v_is_paused boolean;
+    v_run record;
+    v_next_action text;
+begin
+    select * into v_pass from ledger.last_pass where (source, url, branch) = (p_source, p_url, p_branch);
+    v_idle_at := coalesce(v_pass.idle_at, '-infinity');
+    v_completed_at := coalesce((
+        select committed_at from ledger.list_runs_of_sync(v_binding_id, p_source, p_recent)
+        where is_completed and not is_partial
+        order by committed_at desc limit 1), '-infinity');
+    last_success := greatest(v_pass.succeeded_at, (
+        select committed_at from ledger.list_runs_of_sync(v_binding_id, p_source, p_recent)
+        where is_completed and not is_partial and committed_at < coalesce(v_pass.failed_since, 'infinity')
+        order by committed_at desc limit 1));
+
+    -- The error of a pass stands while later passes try again. A pass that leaves out a denied write records an error
+    -- too, which the run with its other writes must not end.
+    v_recovered_at := case when v_pass.error = '' then v_completed_at else coalesce(last_success, '-infinity') end;
+    if v_pass.error_since is not null and v_pass.last_error_at > v_recovered_at then
+        failing_since := v_pass.error_since;
+        error_code := v_pass.last_error_code;
+        error := v_pass.last_error;
+    end if;
+
+    -- The latest run that has a result decides, and so does the one with the held changes, which can be older.
+    select * into v_run
+    from ((select * from ledger.list_runs_of_sync(v_binding_id, p_source, p_recent)
+           where state not in ('open', 'superseded') and not is_partial and committed_at >= v_completed_at
+           order by committed_at desc limit 1)
+          union all
+          select * from ledger.list_runs_of_sync(v_binding_id, p_source, p_recent)
+          where run_id = v_pass.summary ->> 'held_run') r
+    where is_failure and ended_at >= v_idle_at
+    order by committed_at desc limit 1;
+    if not found then
+        return;
+    end if;
+
+    v_is_paused := exists (
+        select from ledger.schedule where (source, url, branch) = (p_source, p_url, p_branch) and paused_by is not null);
+    if v_run.was_stopped and v_is_paused then
+        return;
+    end if;
+    -- A later run is no retry if it follows a stop, or if its pass has set the bad write aside as a problem.
+    if (v_run.was_stopped
+        or v_run.details #>> '{failure,remedy}' = 'replan' and v_pass.summary ->> 'has_failed_write' = 'true')
+       and exists (select from ledger.list_runs_of_sync(v_binding_id, p_source, p_recent)
+                   where state = 'open' and committed_at > v_run.committed_at) then
+        return;
+    end if;
+
+    failing_since := least(failing_since, greatest(v_run.first_failed_at, v_idle_at), (
+        select first_failed_at from ledger.list_runs_of_sync(v_binding_id, p_source, p_recent)
+        where is_failure and not was_stopped and not is_partial and committed_at > greatest(v_completed_at, v_idle_at)
+        order by committed_at limit 1));
+    if error is not null and v_pass.error <> '' then  -- The last pass has failed itself.
+        return;
+    end if;
+
+    if v_run.state in ('failed', 'interrupted') then
+        -- The writes of a proposal are in the log of its branch.
+        error_code := (
+            select o.cause from ledger.operation o
+            where o.run_id = v_run.run_id and o.binding_id = (
+                select id from ledger.binding
+                where (url, branch) = (p_url, coalesce(v_run.details #>> '{proposal,branch}', p_branch)))
+            order by o.ordinal desc, o.position desc limit 1);
+    else
+        error_code := null;
+    end if;
+    error_code := coalesce(error_code, v_run.error, v_run.state);
+    v_next_action := v_run.details #>> '{ending,body,findings,0,next_action}';
+    error := concat_ws(
+        ' ', format('Run %s %s.', v_run.run_id, v_run.phrase), v_run.message,
+        upper(left(v_next_action, 1)) || regexp_replace(substr(v_next_action, 2), '([^.?])$', '\1.'),
+        format('See `apply-ledger runs show %s`.', v_run.run_id));
+end
+$$;
+
+-- The public view of the syncs, which docs/reference/sql.md describes.
+create view ledger.sync as
+select k.binding_id, k.name, k.source, k.url, k.branch, k.paused, k.last_check,
+       health.last_success, health.failing_since, health.error_code, health.error,
+       case when json_typeof(p.problems) = 'array' then json_array_length(p.problems) else 0 end as problems
+from ledger.known_sync k
+left join ledger.last_pass p using (source, url, branch)
+cross join ledger.assess_sync(k.source, k.url, k.branch, '[]') health;
 
 -- Create or update a schedule. An empty p_url means that the worker could not read the sync's configuration.
 create function ledger.declare_schedule(
@@ -2594,7 +2772,7 @@ $$;
 -- Store the result of a pass. An empty p_problems or p_summary keeps that of the previous one.
 create function ledger.record_pass(
     p_source text, p_url text, p_branch text, p_idle boolean, p_error text, p_problems text, p_warnings text[],
-    p_summary text default '')
+    p_summary text default '', p_error_code text default '')
 returns void
 language plpgsql strict security definer set search_path = pg_catalog, pg_temp as $$
 declare
@@ -2605,14 +2783,20 @@ declare
 begin
     insert into ledger.last_pass (source, url, branch) values (p_source, p_url, p_branch)
     on conflict (source, url, branch) do nothing;
+    -- A call that only marks the summary as outdated repeats the stored error without a code, and is no new failure.
+    if p_error_code <> '' then
+        update ledger.last_pass
+        set last_error = left(p_error, 2000), last_error_code = left(p_error_code, 100),
+            last_error_at = clock_timestamp(),
+            error_since = coalesce((ledger.assess_sync(p_source, p_url, p_branch, '[]')).failing_since,
+                                   clock_timestamp())
+        where (source, url, branch) = (p_source, p_url, p_branch);
+    end if;
     update ledger.last_pass
     set checked_at = clock_timestamp(), error = left(p_error, 2000), forgotten = false, warnings = v_warnings,
         problems = coalesce(nullif(p_problems, '')::json, problems),
         summary = coalesce(v_summary, summary),
-        last_error = case when p_error <> '' then left(p_error, 2000) else last_error end,
-        -- A pass that only marks the summary as outdated repeats the stored error, but has not failed itself.
-        last_error_at = case when p_error = '' or (p_error = error and v_summary ->> 'is_outdated' = 'true')
-                             then last_error_at else clock_timestamp() end,
+        error_since = case when p_error = '' and (p_idle or not v_has_failed_write) then null else error_since end,
         idle_at = case when p_idle then clock_timestamp() else idle_at end,
         succeeded_at = case when p_idle and v_has_failed_write is not true then clock_timestamp() else succeeded_at end,
         -- checked_at is still the time of the previous call, which precedes the first run that skips the write.
@@ -2650,7 +2834,8 @@ begin
     insert into ledger.last_pass (source, url, branch, forgotten)
     select source, url, branch, true from hidden
     on conflict (source, url, branch) do update
-    set checked_at = clock_timestamp(), error = '', problems = '[]', forgotten = true;
+    set checked_at = clock_timestamp(), error = '', error_since = null, failed_since = null, problems = '[]',
+        forgotten = true;
     delete from ledger.schedule where name = p_name;
 end
 $$;
@@ -2794,6 +2979,9 @@ begin
     -- These need a token's secret and give no more than it does, so a server with any login may call them.
     grant execute on function ledger.begin_session, ledger.end_session
         to ledger_committer, ledger_projector, ledger_reader;
+
+    -- The view ledger.sync calls this as whoever reads it. It writes nothing, and reads only what they can read.
+    grant execute on function ledger.assess_sync to ledger_committer, ledger_projector, ledger_reader, ledger_sign_in;
 
     -- With sign_in(), the login that commits plans could make itself an approver.
     revoke execute on function ledger.sign_in from ledger_writer;

@@ -35,6 +35,18 @@ groups:
           summary: Component {{ $labels.component }} of {{ $labels.instance }} is not running.
           description: /readyz of that process names the cause. It restarts automatically once that is fixed.
 
+      # A sync stays in this state while it tries again. last_over_time bridges a failed scrape or a restart of the
+      # worker, either of which would start the 15 minutes again. No pass can end a failure during a freeze.
+      - alert: ApplyLedgerSyncFailing
+        expr: >-
+          max by (url, branch, sync) (last_over_time(apply_ledger_sync_state{state="failing"}[5m])) == 1
+          unless on (url, branch) apply_ledger_frozen == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The sync {{ $labels.sync }} has been failing for 15 minutes.
+          description: "`apply-ledger status {{ $labels.sync }}` shows the error, and what to do."
+
       # A sync that has never succeeded has the timestamp 0, so `for` is the time allowed for its first pass.
       # Give daily syncs a rule of their own, and exclude configurations that you run by hand with {sync!~"..."}.
       # A document without a schedule has no such timestamp.

@@ -88,3 +88,9 @@ class IncompleteExtractionError(ApplyLedgerError):
     """The source or the destination could not be read completely. A plan is never made from partial data."""
 
     exit_code = ExitCode.REFUSED
+
+
+class WriteDeniedError(ApplyLedgerError):
+    """A sync leaves out a write for which Infrahub has said that the token lacks a permission."""
+
+    exit_code = ExitCode.STOPPED_MAYBE_WRITTEN

@@ -12,8 +12,7 @@ from uuid import UUID
 
 from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 
-from ledger.core.errors import SafeText, format_sentence
-from ledger.core.exit_codes import ExitCode
+from ledger.core.errors import SafeText
 from ledger.core.principal import SCHEDULER, Principal, read_principal
 from ledger.core.text import format_count
 from ledger.database.connections import Record
@@ -167,6 +166,12 @@ class SyncStatus(BaseModel):
     unconfirmed_values: int = Field(default=0, description="The values that it supplied, and no source states now.")
     grace: GraceSummary = Field(default=GraceSummary(), description="The objects that wait for `prune_after`.")
     last_plan: SafeText | None = Field(default=None, description="The plan of the last pass, committed or not.")
+    failing_since: datetime | None = Field(
+        default=None, description="The first of its consecutive failures. It stays set while the sync tries again."
+    )
+    error_code: SafeText | None = Field(
+        default=None, description="The code of `error`, or the cause of a failed write, such as `permission_denied`."
+    )
     error: SafeText | None = None
     problems: tuple[OpenProblem, ...] = Field(
         default=(),
@@ -201,8 +206,6 @@ class _NotableRuns:
         latest: A run that was not superseded.
         latest_whole: Such a run that was also not narrowed with ``--only``.
         change: A run that has applied an operation, or whose proposal was merged.
-        success: A run without ``--only`` that was applied or proposed, or that passed admission and asked for approval.
-            It does not count if its pass has left a write failed.
         held: The run with the held changes of the last pass.
         waiting: The runs that wait for approval.
         rejected: The latest rejected runs, newest first.
@@ -214,7 +217,6 @@ class _NotableRuns:
     latest: Run | None = None
     latest_whole: Run | None = None
     change: Run | None = None
-    success: Run | None = None
     held: Run | None = None
     waiting: list[Run] = field(default_factory=list)
     rejected: list[Run] = field(default_factory=list)
@@ -228,7 +230,8 @@ class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
     async def list_syncs(self, name: str | None = None) -> list[SyncStatus]:
         """Return the status of every source, or of those called ``name``, the scheduled one first.
 
-        The number of queries grows with the destinations, and with the syncs that have conflicts.
+        ``ledger.assess_sync`` in ``sql/schema.sql`` decides what is a success or a failure, as for the view
+        ``ledger.sync``. The number of queries grows with the destinations, and with the syncs that have conflicts.
         """
         rows = await self._session.fetch_all("sync_states", name)
         sources: dict[int, set[str]] = defaultdict(set)
@@ -236,16 +239,22 @@ class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
             if row["binding_id"] is not None:
                 sources[row["binding_id"]].add(row["source"])
 
-        runs = {binding_id: await self._find_notable_runs(binding_id, names) for binding_id, names in sources.items()}
-        unconfirmed = {}
+        recent: list[Run] = []
         for binding_id in sources:
+            recent += await self._fold_recent_events(binding_id)
+        targets = [[row[column] for row in rows] for column in SyncTarget._fields]
+        assessments = await self._session.fetch_all("assess_syncs", encode_runs(recent), *targets)
+
+        runs, unconfirmed = {}, {}
+        for binding_id, names in sources.items():
+            runs[binding_id] = await self._find_notable_runs(binding_id, names, recent)
             base = await read_base(self._session, binding_id)
             base_id = base.binding_id if base else None
             for source, number in await self._session.fetch_all("count_unconfirmed_values", binding_id, base_id):
                 unconfirmed[binding_id, source] = number
         freezes = {freeze.binding_id: freeze for freeze in await self.list_freezes()}
         statuses = []
-        for row in rows:
+        for row, assessment in zip(rows, assessments, strict=True):
             summary = _parse_summary(row["summary"])
             recorded_problems = _parse_problems(row["problems"])
             problems = await self._drop_resolved_conflicts(row, recorded_problems, summary)
@@ -253,6 +262,7 @@ class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
                 summary = summary.model_copy(update={"needs_next_pass": True})
             values = {
                 **row,
+                **assessment,
                 "problems": problems,
                 "kept_edits": summary.kept_edits,
                 "unmatched_rows": summary.unmatched_rows,
@@ -292,8 +302,10 @@ class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
                 remaining.append(_subtract_conflicts(problem, resolved[problem.key]))
         return tuple(remaining)
 
-    async def _find_notable_runs(self, binding_id: int, sources: set[str]) -> dict[str, _NotableRuns]:
-        recent = encode_runs(await self._fold_recent_events(binding_id))
+    async def _find_notable_runs(
+        self, binding_id: int, sources: set[str], recent_runs: Sequence[Run]
+    ) -> dict[str, _NotableRuns]:
+        recent = encode_runs(run for run in recent_runs if run.binding_id == binding_id)
         by_source = {source: _NotableRuns() for source in sources}
         for row in await self._session.fetch_all("notable_runs", recent, binding_id, list(sources), _MAX_LISTED_RUNS):
             runs = by_source[row["source"]]
@@ -376,13 +388,15 @@ class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
         *,
         is_idle: bool = False,
         error: str = "",
+        error_code: str = "",
         problems: Sequence[OpenProblem] | None = None,
         warnings: Sequence[str] = (),
         summary: PassSummary | None = None,
     ) -> None:
         """Store the result of a pass. With neither ``is_idle`` nor ``error``, the source's last run decides.
 
-        Without ``problems`` or ``summary``, those of the previous pass stay.
+        Without ``problems`` or ``summary``, those of the previous pass stay. An ``error`` without an
+        ``error_code`` only repeats the stored one, and is no new failure.
         """
         if len(warnings) > _MAX_WARNINGS:
             shown = warnings[: _MAX_WARNINGS - 1]
@@ -393,7 +407,7 @@ class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
         document = "" if problems is None else _OPEN_PROBLEMS.dump_json(tuple(problems[:_MAX_PROBLEMS])).decode()
         encoded_summary = "" if summary is None else summary.model_dump_json()
         await self._session.fetch_value(
-            "record_pass", *target, is_idle, error, document, list(warnings), encoded_summary
+            "record_pass", *target, is_idle, error, document, list(warnings), encoded_summary, error_code
         )
 
     async def mark_outdated(self, target: SyncTarget, *, is_document: bool | None = None) -> None:
@@ -513,8 +527,6 @@ def _add_runs(status: SyncStatus, runs: _NotableRuns, summary: PassSummary, idle
     if runs.change is not None:
         changed_at = runs.change.proposal.ended_at if runs.change.proposal else runs.change.last_outcome_at
         facts.update(last_change=changed_at, last_change_run=runs.change.run_id)
-    if runs.success is not None:
-        facts["last_success"] = max(runs.success.committed_at, status.last_success or runs.success.committed_at)
     requests = sorted((run.approval for run in runs.waiting if run.approval), key=lambda request: request.seniority)
     if requests:
         facts.update(waiting_run=requests[0].run_id, waiting_runs=[request.run_id for request in requests])
@@ -525,9 +537,6 @@ def _add_runs(status: SyncStatus, runs: _NotableRuns, summary: PassSummary, idle
     facts["rejected_since"] = min((run.ended_at for run in rejected if run.ended_at), default=None)
 
     decisive = [run for run in (runs.latest_whole, runs.held) if run is not None and _is_decisive(run, idle_at)]
-    failed = [run for run in decisive if _has_failed(run, status)]
-    if failed and not status.error and not status.applying:
-        facts["error"] = _describe_failure(failed[0])
     status = SyncStatus(**(dict(status) | facts))
     return _add_state(status, has_arrived=_has_everything_arrived(status, runs, summary, decisive))
 
@@ -576,24 +585,6 @@ def _is_decisive(run: Run, idle_at: datetime | None) -> bool:
     last_event_at = run.timeline[-1].at if run.timeline else run.committed_at
     is_outdated = idle_at is not None and last_event_at < idle_at
     return not is_outdated and not run.running
-
-
-def _has_failed(run: Run, status: SyncStatus) -> bool:
-    # A run that is stopped during admission ends as refused, with the same exit code.
-    was_stopped = run.state is RunState.STOPPED or run.exit_code is ExitCode.INTERRUPTED
-    is_stopped_on_purpose = status.paused and was_stopped
-    has_ended_early = run.is_resumable and run.status not in ("deferred", "merged")
-    return has_ended_early and not is_stopped_on_purpose
-
-
-def _describe_failure(run: Run) -> str:
-    description = f"Run {run.run_id} {run.phrase}."
-    if run.findings:
-        finding = run.findings[0]
-        description += f" {finding.message} {format_sentence(finding.next_action)}"
-    elif run.failure is not None:
-        description += f" {run.failure.message}"
-    return f"{description} See `apply-ledger runs show {run.run_id}`."
 
 
 def _add_state(status: SyncStatus, *, has_arrived: bool) -> SyncStatus:

@@ -43,57 +43,39 @@ select ledger.pause_source($1, $2, $3, $4);
 -- name: record_pass
 -- action: record the pass
 -- Store the result of a source's latest pass.
-select ledger.record_pass($1, $2, $3, $4, $5, $6, $7, $8);
+select ledger.record_pass($1, $2, $3, $4, $5, $6, $7, $8, $9);
 
 -- name: sync_states
--- Every source that has a schedule, a pass or a commit, unless it was forgotten since or its branch is finished.
--- $1 selects a name.
-with recursive commits as not materialized (
-    select binding_id, source, received_at, 'apply-ledger-' || run_id collate "default" as own_branch
-    from ledger.inbox where kind = 'commit'
-), latest as (  -- Each step reads one entry of an index: the last commit of the next source.
-    select b.id, b.url, b.branch, first.* from ledger.binding b cross join lateral (
-        select source, received_at from commits where binding_id = b.id and own_branch <> b.branch
-        order by source desc, received_at desc limit 1
-    ) first
-    where not b.is_dormant
-    union all
-    select b.id, b.url, b.branch, next.* from latest b cross join lateral (
-        select source, received_at from commits where binding_id = b.id and own_branch <> b.branch and source < b.source
-        order by source desc, received_at desc limit 1
-    ) next
-), committed as (
-    select source, url, branch, received_at as committed_at from latest
-), unfinished as (  -- The sources of which a run is queued or in progress.
-    select distinct binding_id, c.source as run_source
+-- The schedule and the last pass of each sync. $1 selects a name.
+with unfinished as (  -- The sources of which a run is queued or in progress.
+    select distinct binding_id, c.source
     from ledger.inbox queued join ledger.inbox c using (binding_id, run_id)
     where queued.state = 'open' and queued.kind <> 'stop' and c.kind = 'commit'
 )
-select coalesce(s.name, source) as name, source, url, branch, b.id as binding_id,
+select k.name, k.source, k.url, k.branch, k.binding_id, k.paused, k.last_check,
        s.cron as schedule,
-       case when s.paused_by is null then s.next_pass end as next_pass,
+       case when not k.paused then s.next_pass end as next_pass,
        s.triggered is true as triggered,
-       s.paused_by is not null as paused, s.paused_by as pauser, s.pause_reason,
+       s.paused_by as pauser, s.pause_reason,
        (s.lease_expires_at > clock_timestamp()) is true as running,
        u.binding_id is not null as applying,
        (s.polled_at > clock_timestamp() - interval '1 minute') is true as served,
-       case when not p.forgotten then p.checked_at end as last_check,
        case when not p.forgotten then p.warnings else '{}' end as warnings,
-       nullif(p.error, '') as error, coalesce(p.problems, '[]')::text as problems,
-       p.succeeded_at as last_success, p.idle_at,
+       coalesce(p.problems, '[]')::text as problems, p.idle_at,
        case when not p.forgotten then p.summary::text else '{}' end as summary
-from ledger.schedule s
-full join ledger.last_pass p using (source, url, branch)
-full join committed c using (source, url, branch)
-left join lateral (
-    select id from ledger.binding
-    where url = coalesce(s.url, p.url, c.url) and branch = coalesce(s.branch, p.branch, c.branch) limit 1
-) b on true
-left join unfinished u on (u.binding_id, u.run_source) = (b.id, source)
-where (s.name is not null or url <> '' and (p.forgotten is not true or c.committed_at > p.checked_at))
-  and (s.name is not null or not exists (select from ledger.finished_branch f where f.binding_id = b.id offset 0))
-  and ($1::text is null or $1 = coalesce(s.name, source))
-order by 1, s.name nulls last, url, branch;
+from ledger.known_sync k
+left join ledger.schedule s on s.name = k.schedule_name
+left join ledger.last_pass p on (p.source, p.url, p.branch) = (k.source, k.url, k.branch)
+left join unfinished u on (u.binding_id, u.source) = (k.binding_id, k.source)
+where $1::text is null or $1 = k.name
+order by k.name, s.name nulls last, k.url, k.branch;
+
+-- name: assess_syncs
+-- The health of the sources $2 at the URLs $3 and branches $4, in that order. $1 has the runs that replace stored ones.
+select health.*
+from unnest($2::text[], $3::text[], $4::text[]) with ordinality as s (source, url, branch, ordinal)
+cross join ledger.assess_sync(s.source, s.url, s.branch, $1) health
+order by s.ordinal;
 
 -- name: only_destination
 -- The destination of all runs and syncs, or no row unless there is exactly one. The branch of a proposal is none.
@@ -144,11 +126,6 @@ cross join lateral (
      order by committed_at desc, run_id desc limit 1)
     union all
     (select 'change', * from runs where source = s.source and (applied > 0 or details #>> '{proposal,state}' = 'merged')
-     order by committed_at desc, run_id desc limit 1)
-    union all
-    (select 'success', * from whole_runs
-     where source = s.source and (state in ('applied', 'proposed') or details -> 'approval' <> 'null')
-       and committed_at < coalesce(p.failed_since, 'infinity')
      order by committed_at desc, run_id desc limit 1)
     union all
     (select 'held', * from runs where source = s.source and run_id = p.summary ->> 'held_run' limit 1)

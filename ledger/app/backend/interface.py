@@ -58,6 +58,7 @@ class PassRecord(BaseModel, frozen=True):
 
     is_idle: bool = False
     error: str = ""
+    error_code: str = Field(default="", pattern=r"^\w*$")
     problems: tuple[Problem, ...] | None = None
     warnings: tuple[str, ...] = ()
     summary: PassSummary | None = None

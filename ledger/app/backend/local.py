@@ -279,6 +279,7 @@ class LocalBackend:
             target,
             is_idle=record.is_idle,
             error=record.error,
+            error_code=record.error_code,
             problems=problems,
             warnings=record.warnings,
             summary=summary and summary.model_copy(update={"problems_at": problems_at}),

@@ -43,7 +43,6 @@ from ledger.app.runs.submit import Receipt, require_writer_login, validate_reaso
 from ledger.app.sync.queued_runs import wait_for_queued_runs
 from ledger.app.sync.retention import mark_disposable, remove_old_branches, remove_old_runs
 from ledger.app.sync.schedules import (
-    describe_error,
     record_commit,
     record_declined,
     record_failure,
@@ -650,8 +649,7 @@ class Pass:
         except ApplyLedgerError as error:
             is_misdirected = isinstance(error, UnknownBranchError | UnknownAddressError) and self.schedule is None
             if self._has_ledger and not self.options.only and not is_misdirected:
-                target, message = self.source.sync_target, describe_error(error)
-                await record_failure(self.context, target, message, is_document=self.source.is_document)
+                await record_failure(self.context, self.source.sync_target, error, is_document=self.source.is_document)
             raise
 
     async def _report_other_requests(self, held_run: Run | None) -> None:

@@ -20,6 +20,8 @@ from ledger.app.sync.retention import remove_old_runs
 from ledger.app.sync.status import describe_unserved, get_sync
 from ledger.core.errors import ApplyLedgerError, ConflictError, ForbiddenError, format_sentence
 from ledger.database.errors import StoreError
+from ledger.infrahub.errors import WriteDeniedError
+from ledger.lifecycle.failure_causes import FailureCause
 from ledger.store.syncs import PassSummary, SyncAction, SyncStatus, SyncTarget
 from producers.planner.result import Plan
 
@@ -98,7 +100,7 @@ async def declare_sync(context: Context, entry: SyncSettings) -> ResolvedSource 
             approve_deletes=entry.approve_deletes,
             prune=entry.prune,
         )
-        await record_sync_error(context, entry.name, describe_error(error))
+        await record_sync_error(context, entry.name, error)
         return None
     is_new = entry.name not in await ledger.list_schedule_names(source.sync_target)
     paused = await _find_paused_predecessor(context, source) if is_new else None
@@ -141,7 +143,7 @@ async def record_commit(context: Context, source: ResolvedSource, plan: Plan, pa
         needs_next_pass=bool(plan.findings or plan.held_part or plan.needs_second_pass),
         has_failed_write=True if plan.skips_failed_write else None,
     )
-    await _record(context, source, PassRecord(warnings=plan.warnings, summary=summary))
+    await _record(context, source, _add_denial(PassRecord(warnings=plan.warnings, summary=summary), plan))
 
 
 async def record_declined(context: Context, source: ResolvedSource, plan: Plan) -> None:
@@ -155,15 +157,25 @@ async def record_pass(
 ) -> None:
     """Record a pass with the problems of its last plan. Unless it ends idle, its run decides whether it succeeded."""
     record = PassRecord(is_idle=is_idle, problems=plan.findings, warnings=plan.warnings, summary=summary)
-    await _record(context, source, record)
+    await _record(context, source, _add_denial(record, plan))
+
+
+def _add_denial(record: PassRecord, plan: Plan) -> PassRecord:
+    """Make a pass a failure if it leaves out a denied write. Unlike a bad value, that stops all writes of its kind."""
+    for problem in plan.findings:
+        if problem.code == WriteDeniedError.code:
+            error = f"{problem.message} Give the token that permission, and sync again."
+            return record.model_copy(update={"error": error, "error_code": FailureCause.PERMISSION_DENIED.value})
+    return record
 
 
 async def record_failure(
-    context: Context, target: SyncTarget, message: str, *, is_document: bool | None = None
+    context: Context, target: SyncTarget, error: ApplyLedgerError, *, is_document: bool | None = None
 ) -> None:
     """Record that a pass failed, and remove the directories that earlier failures have left."""
+    record = PassRecord(error=_describe_error(error), error_code=error.code, is_document=is_document)
     with suppress(ApplyLedgerError):  # Do not hide the error of the pass, which may well be the same.
-        await get_backend(context).record_pass(target, PassRecord(error=message, is_document=is_document))
+        await get_backend(context).record_pass(target, record)
         await remove_old_runs(context, target.source)
 
 
@@ -173,13 +185,13 @@ async def _record(context: Context, source: ResolvedSource, record: PassRecord) 
         await get_backend(context).record_pass(source.sync_target, record)
 
 
-async def record_sync_error(context: Context, name: str, message: str) -> None:
+async def record_sync_error(context: Context, name: str, error: ApplyLedgerError) -> None:
     """Record a failure of a scheduled sync of which only the name is known."""
     status = await get_sync(context, name)
-    await record_failure(context, SyncTarget(status.source, status.url, status.branch), message)
+    await record_failure(context, SyncTarget(status.source, status.url, status.branch), error)
 
 
-def describe_error(error: ApplyLedgerError) -> str:
+def _describe_error(error: ApplyLedgerError) -> str:
     """Return an error with its first finding and the next step, on one line."""
     first = error.findings[0]
     sentences = dict.fromkeys([error.message, first.message, format_sentence(first.next_action)])

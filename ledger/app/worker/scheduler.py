@@ -22,11 +22,11 @@ from ledger.app.runs.execution import WaitOptions
 from ledger.app.settings import Settings, SyncSettings
 from ledger.app.sync.passes import Pass
 from ledger.app.sync.retention import remove_expired_runs
-from ledger.app.sync.schedules import declare_sync, describe_error, record_failure, record_sync_error
+from ledger.app.sync.schedules import declare_sync, record_failure, record_sync_error
 from ledger.app.sync.status import describe_missing_name, get_sync
 from ledger.app.worker.pass_process import FORK_SERVER_ENDED, PassProcess
 from ledger.core.cancellation import wait_unless_stopped
-from ledger.core.errors import ApplyLedgerError, ConflictError
+from ledger.core.errors import ApplyLedgerError, ConflictError, UnavailableError
 from ledger.core.telemetry import configure_logging, export_spans
 from ledger.database.errors import DestinationFrozenError
 from ledger.events.commit import Policy
@@ -125,15 +125,23 @@ class Scheduler:
             status = await get_sync(self._context, entry.name)
             if status.applying:  # A long run is no failure. The pass is repeated when it has ended.
                 return PassEnd.REPEAT
-            error = f"The pass did not end within {entry.timeout:g} s. Check the source, or raise the sync's timeout."
+            error = UnavailableError(
+                f"The pass did not end within {entry.timeout:g} s.",
+                next_action="check the source, or raise the sync's timeout",
+            )
         except OSError as exc:
-            error = f"The pass could not start: {exc.strerror}. Check the worker's resource limits."
+            error = UnavailableError(
+                f"The pass could not start: {exc.strerror}.", next_action="check the worker's resource limits"
+            )
         else:
             if code in (PassEnd.FINISHED, PassEnd.FAILED):
                 return PassEnd(code)
             if code in (PassEnd.REPEAT, -signal.SIGALRM, -signal.SIGTERM):  # SIGALRM ends a pass that lost its lease.
                 return PassEnd.REPEAT
-            error = f"The pass ended unexpectedly with status {code}. Check the worker's log and memory limit."
+            error = UnavailableError(
+                f"The pass ended unexpectedly with status {code}.",
+                next_action="check the worker's log and memory limit",
+            )
         await record_sync_error(self._context, entry.name, error)
         return PassEnd.FAILED
 
@@ -210,7 +218,7 @@ async def run_pass(context: Context, entry: SyncSettings, wait: WaitOptions = Wa
     except DefaultBranchFrozenError:
         return PassEnd.FINISHED  # Its own branch is not frozen, so a repeat would start at once.
     except ApplyLedgerError as error:
-        await record_failure(context, source.sync_target, describe_error(error))
+        await record_failure(context, source.sync_target, error)
         return PassEnd.FAILED
     is_declined = result.outcome == "declined"  # Nobody is asked, so the sync is paused or has a run in the queue.
     return PassEnd.REPEAT if is_declined else PassEnd.FINISHED

@@ -13,6 +13,7 @@ from itertools import chain
 from typing import Any
 
 from ledger.core.errors import Finding
+from ledger.infrahub.errors import WriteDeniedError
 from ledger.lifecycle.retries import Attempts, FailedWrite, UnstableWrite, build_repeat_key
 from ledger.plan.canonical import same_bytes
 from ledger.plan.changes import Change, PlanContent
@@ -138,7 +139,8 @@ def _describe_failure(operation: PlannedOperation, write: FailedWrite) -> Occurr
     fields = ",".join(sorted(write.operation.field_values))
     key = f"{FAILED_WRITE_PREFIX}{operation.action}:{operation.kind}:{fields}:{write.error}"
     advice = f"correct the cause in the source or in Infrahub. {_RETRY_ADVICE}"
-    finding = Finding(code=write.error, message=write.message, next_action=advice)
+    code = WriteDeniedError.code if write.is_denied else write.error
+    finding = Finding(code=code, message=write.message, next_action=advice)
     return Occurrence(key, format_object(operation.kind, operation.identity), finding)
 
 
