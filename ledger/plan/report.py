@@ -114,7 +114,9 @@ class Omissions(BaseModel):
     unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")
     has_unselected: bool = Field(default=False, description="Whether `--only` leaves out changes or problems.")
     grace: GraceSummary = Field(default=GraceSummary(), description="The objects that wait for `prune_after`.")
-    unmapped: UnmappedValues | None = Field(default=None, description="Null if no mapping was compared with its source.")
+    unmapped: UnmappedValues | None = Field(
+        default=None, description="Null if no mapping was compared with its source."
+    )
 
 
 def list_occurrences(findings: Iterable[Finding]) -> list[Finding]:

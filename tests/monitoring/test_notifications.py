@@ -8,18 +8,25 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
+import yaml
 
-from ledger import Application, PlanOptions
+from ledger import Application, PlanOptions, Prompts
 from ledger.app.context import Context
 from ledger.app.settings import DestinationSettings, NotificationSettings, load_settings
 from ledger.app.tokens import Role
 from ledger.app.worker.notifications.notifier import Notifier
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.events.run_state import RunState
+from ledger.plan.report import UnmappedColumn, UnmappedValues
+from ledger.store.runs import RunFilter
+from ledger.store.syncs import PassSummary, SyncTarget
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import CONFIGURATION, SYNC
 from tests.support.harness.installation import Installation
+from tests.support.harness.metrics import read_metric
 from tests.support.servers.webhook import SECRET, Webhook
 from tests.support.web.api import served
 from tests.support.web.visitors import visitor
@@ -202,6 +209,86 @@ async def test_failing_sync_is_reported_once_per_outage(app: Application, contex
             await app.sync(write_source(red="1"))
             await poll(context)
         assert [(sent["title"], sent["type"]) for sent in webhook.drain()] == [("Sync recovered: tags", "success")]
+
+
+async def test_outage_is_reported_once_per_cause_whatever_its_wording(context: Context, webhook: Webhook) -> None:
+    await poll(context)
+    ledger, target = await context.get_ledger(), SyncTarget("netbox", "https://infrahub.example", "main")
+    for port, code in enumerate(["UnavailableError", "UnavailableError", "ConfigurationError", "UnavailableError"]):
+        await ledger.record_pass(target, error=f"Port {port} does not answer.", error_code=code)
+        await poll(context)
+    first, second = webhook.drain()
+    assert "is failing with UnavailableError." in first["message"]
+    assert "is failing with ConfigurationError." in second["message"]
+
+
+@pytest.mark.slow
+async def test_retries_of_refused_writes_are_not_reported_again(site: Installation, webhook: Webhook) -> None:
+    await poll(site.context)
+    site.cli.source({"name": "a", "description": "bad"}, {"name": "b", "description": "bad"}, {"name": "c"})
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains='"bad"', count=None))
+    counts = []
+    for _pass in range(2):
+        await site.app.sync("config.yml", PlanOptions(continue_on_error=True), prompts=Prompts(confirm=lambda _: True))
+        await poll(site.context, subjects=["run_failed"])
+        counts.append(len(webhook.drain()))
+    assert len(await (await site.context.get_ledger()).list_runs(RunFilter(status=RunState.FAILED))) == 4
+    assert counts == [2, 0]
+
+
+@pytest.mark.slow
+async def test_unmapped_column_is_reported_once_and_counted_until_it_is_dismissed(
+    site: Installation, webhook: Webhook
+) -> None:
+    async def sync() -> tuple[list[dict[str, str]], float]:
+        await site.sync()
+        await poll(site.context)
+        return webhook.drain(), (await read_metric(site, "sync_unmapped_columns", by="sync"))["hourly"]
+
+    sheet, config = Path("tags.csv"), Path("config.yml")
+    sheet.write_text("name,left out\na,known\n")
+    config.unlink()
+    site.cli.expect(0, "init", "tags.csv", "--name", "tags", "--pair", "tags=BuiltinTag", "--create")
+    await poll(site.context)
+    assert await sync() == ([], 0)
+
+    # The pass is killed after its commit.
+    sheet.write_text("name,left out,description\na,known,private\nconfidential,,\n")
+    with mock.patch("ledger.app.sync.passes.wait_for_run", side_effect=SystemError), pytest.raises(SystemError):
+        await site.sync()
+    await poll(site.context)
+    [sent] = webhook.drain()
+    assert sent["title"] == "Values not mapped: hourly"
+    _, column, advice, link = sent["message"].splitlines()
+    assert (column, link) == ("The column description of tags is not mapped.", f"{DASHBOARD}/syncs/hourly")
+    assert await sync() == ([], 1)
+    assert await sync() == ([], 1)
+
+    # To dismiss a column is to update, and to remove the new field. That leaves only the lock changed.
+    before = yaml.safe_load(config.read_text())
+    site.cli.expect(0, *advice.partition(" apply-ledger ")[2].split())
+    config.write_text(yaml.safe_dump(before))
+    assert await sync() == ([], 0)
+
+
+async def test_new_unmapped_columns_make_one_message_without_markup(context: Context, webhook: Webhook) -> None:
+    await poll(context)
+    ledger, target = await context.get_ledger(), SyncTarget("netbox", "https://infrahub.example", "main")
+    known = UnmappedColumn(table="sites", name="known", cause="filled")
+    new = (
+        UnmappedColumn(table="evil.io", cause="first_row"),
+        UnmappedColumn(table="racks", name="@channel\n", cause="outgrown"),
+        *(UnmappedColumn(table="sites", name=f"c{number}", cause="filled") for number in range(10)),
+    )
+    for config_file, columns in (("netbox.yml", (known,)), ("<!here>.yml", (known, *new))):
+        summary = PassSummary(unmapped=UnmappedValues(config_file=config_file, columns=columns))
+        await ledger.record_pass(target, is_idle=True, summary=summary)
+        await poll(context)
+    first, second = (sent["message"] for sent in webhook.drain())
+    assert "apply-ledger init --update --config-file netbox.yml\n" in first
+    assert [text for text in ("known", "evil.io", "@channel", "<!here") if text in second] == []
+    lines = second.replace("\u200b", "").splitlines()
+    assert ("evil.io" in lines[1], "@channel" in lines[2], lines[11]) == (True, True, "and 2 more")
 
 
 @pytest.mark.slow

@@ -84,6 +84,17 @@ def test_passes_create_rename_and_then_have_nothing_to_do(producer: CommandLine)
     assert producer.mutations() == 4
 
 
+def test_server_learns_of_unmapped_columns(remote: CommandLine) -> None:
+    sheet = remote.folder / "tags.csv"
+    sheet.write_text("name\na\n")
+    (remote.folder / "config.yml").unlink()
+    remote.expect(0, "init", "tags.csv", "--name", "sheet", "--pair", "tags=BuiltinTag", "--create")
+    sheet.write_text("name,description\na,new\n")
+    remote.sync()
+    columns = [{"table": "tags", "name": "description", "cause": "filled"}]
+    assert remote.read(0, "syncs", "sheet")["unmapped"] == {"config_file": "config.yml", "columns": columns}
+
+
 def test_repeated_apply_resumes_its_run_through_the_server(remote: CommandLine) -> None:
     tag = remote.sandbox.store.create("BuiltinTag", {"name": "a"}, branch=remote.branch)
     command = ("apply", *reviewed(remote.plan()), "--freshness", "none")

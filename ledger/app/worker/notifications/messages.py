@@ -137,7 +137,9 @@ def describe_rejection(sync: SyncStatus, run_id: str) -> Notification:
 
 def describe_proposal(sync: SyncStatus, proposal: Proposal) -> Notification:
     """Return the message for an open Proposed Change."""
-    return _describe_sync("proposal_opened", sync, f"has changes that wait for a merge: {proposal.url}", proposal.run_id)
+    return _describe_sync(
+        "proposal_opened", sync, f"has changes that wait for a merge: {proposal.url}", proposal.run_id
+    )
 
 
 def _describe_sync(subject: Subject, sync: SyncStatus, predicate: str, run_id: str | None = None) -> Notification:
