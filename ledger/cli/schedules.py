@@ -214,7 +214,8 @@ def _list_tasks(settings: Settings, status: SyncStatus) -> list[str]:
     if status.paused:
         tasks.append(f"Paused by {status.pauser}. {status.pause_reason}")
     if status.error:
-        tasks.append(status.error)
+        since = f"Failing since {_format_value(status.failing_since)}. " if status.failing_since else ""
+        tasks.append(since + status.error)
     if status.binding_id:
         for run_id in status.waiting_runs:
             subject = "Changes" if run_id == status.waiting_run else "Later changes"

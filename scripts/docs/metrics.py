@@ -17,7 +17,7 @@ With `--metrics-port`, `work` and `up` serve `/metrics`, `/healthz` and `/readyz
 
 ## Alert rules and Grafana dashboard
 
-Start with the example [alert rules](../../examples/deploy/alerts.yml), which cover stale syncs, failed runs and a
+Start with the example [alert rules](../../examples/deploy/alerts.yml), which cover failing syncs, failed runs and a
 missing worker, and with the [Grafana dashboard](../../examples/deploy/grafana-dashboard.json).
 
 ## Last successful sync

@@ -164,7 +164,7 @@ class Handover:
 
 @dataclass(frozen=True)
 class Outcome:
-    """The end of a pass. ``had_fault`` says that Infrahub has failed a write of this very pass.
+    """The end of a pass. ``had_fault`` says that Infrahub has failed a write of this very pass, or denied one before.
 
     The requests are those that wait for a decision before and after it, oldest first.
     """

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 
 from ledger.events.run_state import RunState
+from ledger.infrahub.errors import WriteDeniedError
 from ledger.lifecycle.held_changes import HeldChange
 from producers.planner.match.duplicates import OUTGOING_KEY
 from producers.planner.problems import get_blocked_delete_cause
@@ -302,7 +303,7 @@ class Month:
             nodes,
             status.state,
             status.error,
-            had_fault=had_fault,
+            had_fault=had_fault or any(problem.code == WriteDeniedError.code for problem in status.problems),
             has_problems=bool(status.problems),
             unmatched_rows=status.unmatched_rows,
             held_for_edits=find_held_for_edits(held),

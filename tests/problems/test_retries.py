@@ -135,7 +135,7 @@ async def test_pass_plans_again_only_so_often(site: Installation, monkeypatch: p
 async def test_missing_permission_leaves_out_all_such_writes(site: Installation) -> None:
     reject(site, "old", FaultAnswer.PERMISSION_DENIED)
     status = await site.sync()
-    assert (status.state, status.problems[0].count, len(await site.app.list_runs())) == ("problems", 3, 1)
+    assert (status.state, status.problems[0].count, len(await site.app.list_runs())) == ("failing", 3, 1)
 
 
 @pytest.mark.slow

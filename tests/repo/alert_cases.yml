@@ -66,3 +66,23 @@ tests:
       - expr: count by (alertname, sync) (ALERTS{url="u", alertstate="firing"})
         eval_time: 200m
         exp_samples: [{labels: '{alertname="ApplyLedgerSyncStale", sync="netbox"}', value: 1}]
+
+  - name: A failing sync is named after 15 minutes, once for all workers, and only until it recovers
+    interval: 1m
+    input_series:
+      # Both workers restart in the sixth minute.
+      - {series: 'apply_ledger_sync_state{url="u", branch="main", sync="netbox", state="failing", instance="a"}', values: 1x5 stale _ 1x12 0x5}
+      - {series: 'apply_ledger_sync_state{url="u", branch="main", sync="netbox", state="failing", instance="b"}', values: 1x5 stale _ 1x12 0x5}
+      - {series: 'apply_ledger_sync_state{url="u", branch="main", sync="brief", state="failing"}', values: 1x13 0x12}
+      - {series: 'apply_ledger_sync_state{url="frozen", branch="main", sync="assets", state="failing"}', values: 1x26}
+      - {series: 'apply_ledger_frozen{url="frozen", branch="main"}', values: 1x26}
+    alert_rule_test:
+      - {alertname: ApplyLedgerSyncFailing, eval_time: 14m, exp_alerts: []}
+      - alertname: ApplyLedgerSyncFailing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, url: u, branch: main, sync: netbox}
+            exp_annotations:
+              summary: The sync netbox has been failing for 15 minutes.
+              description: "`apply-ledger status netbox` shows the error, and what to do."
+      - {alertname: ApplyLedgerSyncFailing, eval_time: 21m, exp_alerts: []}

@@ -193,7 +193,7 @@ async def test_invalid_row_is_an_open_problem_until_it_is_corrected(site: Instal
     site.cli.source({"name": "a"}, {"name": "b"}, {"description": "has no name"})
     first = await site.sync()
     assert (first.state, len(first.problems), sorted(site.read())) == ("problems", 1, ["a", "b"])
-    await record_sync_error(site.context, NAME, "The source is down.")
+    await record_sync_error(site.context, NAME, ApplyLedgerError("The source is down.", next_action="start it"))
     assert (await site.get_status()).problems == first.problems
     assert (await site.sync()).problems == first.problems
     assert (await site.sync(continue_on_error=False)).state == "failing"
@@ -519,5 +519,5 @@ async def test_webhook_token_can_only_trigger(site: Installation, private_dsns: 
         assert (await operator.post(f"{path}/pause", json={"reason": "freeze"})).json()["pause_reason"] == "freeze"
         assert (await webhook.post(f"{path}/trigger")).status_code == 409
         assert (await operator.post(f"{path}/unpause")).json()["triggered"]
-        await record_sync_error(site.context, NAME, "internal detail")
+        await record_sync_error(site.context, NAME, ApplyLedgerError("internal detail", next_action="wait"))
         assert (await reader.get(f"{BASE}/syncs")).json()[0]["error"] == "The last pass failed."

@@ -36,7 +36,7 @@ async def test_pass_that_leaves_a_write_failed_is_no_success(site: Installation)
         result = await site.app.sync("config.yml", CONTINUING)
         status = await get_status(site)
         assert result.exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
-        assert (status.state, status.last_success) == ("problems", last_success)
+        assert (status.state, status.last_success) == ("failing", last_success)
     assert (result.shortcut, len(site.read())) == (True, 6)
 
     site.cli.sandbox.faults.clear()

@@ -23,6 +23,10 @@ SERIES = {
     "Failed operations by source": {"netbox": 1, "cmdb (in doubt)": 1},  # No writer has checked it.
 }
 TABLES: dict[str, list[dict[str, Any]]] = {
+    "Syncs": [
+        {"name": "cmdb", "error_code": "token_refused", "last_check": None},
+        {"name": "netbox", "error_code": "not_found", "last_check": None},
+    ],
     "Recent failed runs": [
         {"reason": "CHG-1006", "status": "failed", "error": "StaleDestinationIdError"},
         {"reason": "CHG-1005", "status": "interrupted", "error": "OutcomeUnknownError"},

@@ -15,13 +15,15 @@ from scripts.paths import ROOT
 PAGE = (ROOT / "docs/reference/sql.md").read_text(encoding="utf-8")
 QUERIES = dict(re.findall(r"^### ([^\n]+\?)\n.*?```sql\n(.*?)```", PAGE, re.MULTILINE | re.DOTALL))
 DAILY = "What was applied and what failed on each of the last 30 days?"
-TOTALS = "Success rate: how many operations has each source applied, and how many failed?"
 
 ANSWERS: dict[str, list[tuple[Any, ...]]] = {
-    "Failed syncs: which are in SQL, and which only in the metrics?": [
-        ("netbox", "failed", ANY, ANY, ANY, ANY),
-        ("cmdb", "interrupted", ANY, ANY, ANY, ANY),
+    "Which syncs are failing, and since when?": [
+        ("cmdb", ANY, "token_refused", ANY),
+        ("netbox", ANY, "not_found", ANY),
     ],
+    "How stale is each source?": [("cmdb", ANY, 0), ("netbox", ANY, 0)],
+    "Why do writes fail most often?": [("not_found", "netbox", 1), ("token_refused", "cmdb", 1)],
+    "How long do changes wait for approval?": [("netbox", ANY, None)],
     "Which writes may or may not have taken effect?": [("cmdb", "create", "LabHost", "sw4", True, ANY, ANY)],
     "What did change CHG-1002 change?": [("LabHost", "sw1", "mtu", "1500", "9000")],
     "Who changed the MTU of sw1, why, and who approved it?": [
@@ -38,13 +40,8 @@ ANSWERS: dict[str, list[tuple[Any, ...]]] = {
 
 
 def test_all_questions_are_checked() -> None:
-    assert QUERIES.keys() == {TOTALS, DAILY, *ANSWERS}
-    assert len(QUERIES) == 11
-
-
-async def test_totals_leave_out_an_unclear_write(reader: asyncpg.Connection) -> None:
-    assert QUERIES[TOTALS] == "select source, sum(applied), sum(failed) from ledger.run group by 1\n"
-    assert sorted(map(tuple, await reader.fetch(QUERIES[TOTALS]))) == [("cmdb", 0, 0), ("netbox", 5, 1)]
+    assert QUERIES.keys() == {DAILY, *ANSWERS}
+    assert len(QUERIES) == 13
 
 
 async def test_daily_counts_do_not_take_a_write_in_doubt_for_failed(reader: asyncpg.Connection) -> None:
@@ -74,7 +71,7 @@ async def test_documented_columns_are_the_real_ones(reader: asyncpg.Connection) 
         select c.relname, a.attname, replace(format_type(a.atttypid, null), 'timestamp with time zone', 'timestamptz')
         from pg_class c join pg_attribute a on a.attrelid = c.oid and a.attnum > 0 and not a.attisdropped
         where c.relnamespace = 'ledger'::regnamespace
-          and (c.relname in ('claim', 'field_owner', 'merge')
+          and (c.relname in ('claim', 'field_owner', 'merge', 'sync')
                or c.relkind = 'r' and has_table_privilege('ledger_projector', c.oid, 'insert'))
     """)
 

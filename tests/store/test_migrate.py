@@ -179,6 +179,20 @@ async def test_upgrade_keeps_only_the_uploads_whose_files_are_in_the_database(em
     assert await fetch_value(empty_dsn, "select array_agg(run_id) from ledger.upload") == ["in-database"]
 
 
+@pytest.mark.slow
+async def test_sync_that_was_failing_before_the_upgrade_still_is(empty_dsn: str, folder: Path) -> None:
+    await migrate_until(empty_dsn, folder, "0034")
+    record = "select ledger.record_pass($1, 'http://infrahub', 'main', $2, $3, '', '{}')"
+    async with connection_to(empty_dsn) as admin:
+        await admin.executemany(record, [("down", False, "Gone."), ("back", False, "Gone."), ("back", True, "")])
+
+    await migrate(empty_dsn)
+
+    async with connection_to(empty_dsn) as admin:
+        rows = await admin.fetch("select name, failing_since is not null, error from ledger.sync order by name")
+    assert list(map(tuple, rows)) == [("back", False, None), ("down", True, "Gone.")]
+
+
 async def test_failed_migration_changes_nothing(private_dsns: dict[str, str], folder: Path) -> None:
     (folder / "9001_labels.sql").write_text(ADD_TABLE)
     (folder / "9002_broken.sql").write_text("select 1 / 0")

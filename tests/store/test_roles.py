@@ -22,7 +22,7 @@ from tests.support.servers.postgres import ROLES, PostgresServer
 
 pytestmark = pytest.mark.rules("G8")
 
-SESSION_FUNCTIONS = {"begin_session", "end_session"}
+READER_FUNCTIONS = {"begin_session", "end_session", "assess_sync"}
 PROJECTION_TABLES = {"projection_cursor", "run", "operation", "node", "node_name", "field_write", "ownership"}
 UNPROTECTED_TABLES = {"schema_migration", "event_kind", "schedule", "last_pass", "receiver", "worker"}
 UNPROTECTED_TABLES |= {"installation", "missed_nodes", "upload", "upload_commit"}
@@ -133,9 +133,9 @@ async def test_role_can_call_only_its_functions_and_nulls_change_nothing(
     public = {function["name"] for function in functions if function["is_public"]}
     allowed = {
         "writer": public - {"sign_in"},
-        "projector": SESSION_FUNCTIONS | {"refresh_statistics"},
-        "sign_in": {"sign_in"},
-    }.get(role, SESSION_FUNCTIONS)
+        "projector": READER_FUNCTIONS | {"refresh_statistics"},
+        "sign_in": {"sign_in", "assess_sync"},
+    }.get(role, READER_FUNCTIONS)
     privilege = "select proname from pg_proc where pronamespace = 'ledger'::regnamespace"
     privilege += " and has_function_privilege(oid, 'execute')"
 

@@ -164,7 +164,7 @@ def _add_denial(record: PassRecord, plan: Plan) -> PassRecord:
     """Make a pass a failure if it leaves out a denied write. Unlike a bad value, that stops all writes of its kind."""
     for problem in plan.findings:
         if problem.code == WriteDeniedError.code:
-            error = f"{problem.message} Give the token that permission, and sync again."
+            error = f"{problem.message} Give the token that permission."
             return record.model_copy(update={"error": error, "error_code": FailureCause.PERMISSION_DENIED.value})
     return record
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from ledger.app.context import Context
 from ledger.app.settings import SyncSettings
-from ledger.core.errors import NotFoundError
+from ledger.core.errors import ConfigurationError, NotFoundError
 from ledger.store.syncs import SyncStatus
 
 
@@ -18,8 +18,8 @@ async def list_syncs(context: Context) -> Sequence[SyncStatus]:
     known_names = {status.name for status in statuses}
     for entry in context.settings.sync:
         if not entry.name:
-            error = describe_missing_name(entry)
-            statuses.append(SyncStatus(name=entry.label, source=entry.label, state="failing", error=error))
+            label, code, error = entry.label, ConfigurationError.code, describe_missing_name(entry)
+            statuses.append(SyncStatus(name=label, source=label, state="failing", error_code=code, error=error))
         elif entry.name not in known_names:
             statuses.append(SyncStatus(name=entry.name, source=entry.name, schedule=entry.schedule))
     return sorted(statuses, key=lambda status: status.name)
