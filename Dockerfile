@@ -13,12 +13,16 @@ COPY consumers consumers
 COPY sql sql
 RUN --mount=type=bind,from=packages,source=/packages,target=/packages \
     pip install --quiet --no-cache-dir --no-index --find-links /packages ".[notifications]" && rm -rf /src
-# A new volume takes the owner and mode of the folder on which it is mounted.
-RUN useradd --system --create-home --home-dir /home/apply-ledger apply-ledger \
+# Existing volumes belong to the id 999. A new volume takes the owner and mode of the folder on which it is mounted.
+# Any user can write to the home folder, so that a producer's job also runs under an id that its cluster assigns.
+RUN groupadd --system --gid 999 apply-ledger \
+    && useradd --system --uid 999 --gid 999 --home-dir /home/apply-ledger apply-ledger \
+    && install --directory --owner apply-ledger --mode 1777 /home/apply-ledger \
     && install --directory --owner apply-ledger /runs /checkpoints \
     && install --directory --owner apply-ledger --mode 700 /keys
-USER apply-ledger
+# Kubernetes can check runAsNonRoot only against a number.
+USER 999:999
 WORKDIR /home/apply-ledger
-ENV PYTHONUNBUFFERED=1
+ENV HOME=/home/apply-ledger PYTHONUNBUFFERED=1
 ENTRYPOINT ["apply-ledger"]
 CMD ["--help"]

@@ -138,10 +138,12 @@ services:
     volumes:
       - kafka:/var/lib/kafka/data
     healthcheck:
-      test: ["CMD-SHELL", "/opt/kafka/bin/kafka-broker-api-versions.sh --bootstrap-server kafka:9092 >/dev/null"]
+      # Kafka's own tools start a JVM, which takes seconds of CPU time for each check.
+      test: [CMD, bash, -c, "</dev/tcp/kafka/9092"]
       interval: 5s
-      timeout: 10s
+      timeout: 3s
       retries: 20
+      start_period: 60s
     restart: unless-stopped
 
   topics:
@@ -167,6 +169,9 @@ services:
       - *syncs
       - keys:/keys # the API does not get the signing key
       - checkpoints:/checkpoints
+    ports:
+      # Each worker takes one free port, so this range allows four. See examples/deploy/prometheus.yml.
+      - "127.0.0.1:${METRICS_PORTS:-9400-9403}:9400"
     env_file:
       - {path: worker.env, required: false}
     init: true # reaps the processes of scheduled passes
