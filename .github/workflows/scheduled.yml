@@ -89,7 +89,8 @@ jobs:
       - name: Start again from another shell, and use the ledger
         run: |
           docker compose down
-          docker compose up --detach --wait
+          docker compose up --detach --wait --scale worker=2
+          curl --fail "http://$(docker compose port --index 2 worker 9400)/metrics"
           docker compose run --rm -T migrate token create ada --role approver > /dev/null
           token=$(docker compose run --rm -T worker token create bob --role reader --output json | jq -r .token)
           curl --fail-with-body --header "Authorization: Bearer $token" http://127.0.0.1:8400/api/v1/runs

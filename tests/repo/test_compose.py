@@ -1,4 +1,4 @@
-"""The compose file and the Dockerfile match the application. ``test_compose_services`` runs the services."""
+"""The compose file, the Dockerfile and their guides match the application. ``test_compose_services`` runs it."""
 
 from __future__ import annotations
 
@@ -14,6 +14,20 @@ from ledger.app.settings import load_settings
 from scripts.paths import ROOT
 
 SERVICES: dict[str, Any] = yaml.safe_load((ROOT / "docker-compose.yml").read_text(encoding="utf-8"))["services"]
+DOCKERFILE = (ROOT / "Dockerfile").read_text(encoding="utf-8").splitlines()
+BACKUP_GUIDE = (ROOT / "docs/how-to/backup.md").read_text(encoding="utf-8")
+
+
+def find_install_command(folder: str) -> str:
+    """Return the line of the Dockerfile that creates ``folder``."""
+    (command,) = (line for line in DOCKERFILE if "install --directory" in line and folder in line.split())
+    return command
+
+
+def find_script(command: str) -> str:
+    """Return the only block of the backup guide that contains ``command``."""
+    (script,) = (block for block in BACKUP_GUIDE.split("\n\n") if block.startswith("    ") and command in block)
+    return script
 
 
 def test_service_dependencies_can_be_satisfied() -> None:
@@ -43,19 +57,27 @@ def test_only_the_worker_has_the_writable_volumes_for_checkpoints(variable: str)
     folder = SERVICES["worker"]["environment"][variable]
     volume = f"{Path(folder).name}:{folder}"
     assert [name for name, service in SERVICES.items() if volume in service.get("volumes", ())] == ["worker"]
-    lines = (ROOT / "Dockerfile").read_text(encoding="utf-8").splitlines()
-    assert any(folder in line.split() for line in lines if "--owner apply-ledger" in line), "root would own the volume"
+    assert "--owner apply-ledger" in find_install_command(folder), "root would own the volume"
 
 
-def test_image_copies_existing_files_and_runs_unprivileged() -> None:
-    lines = (ROOT / "Dockerfile").read_text(encoding="utf-8").splitlines()
+def test_image_copies_existing_files() -> None:
     allowed = set((ROOT / ".dockerignore").read_text(encoding="utf-8").splitlines())
-    for line in (line for line in lines if line.startswith("COPY ")):
+    for line in (line for line in DOCKERFILE if line.startswith("COPY ")):
         for source in line.split()[1:-1]:
             assert (ROOT / source).exists(), source
             assert f"!{source}" in allowed, f"{source} is kept out by .dockerignore"
-    assert [line for line in lines if line.startswith("USER ")] == ["USER apply-ledger"]
-    assert lines.index("USER apply-ledger") < lines.index('ENTRYPOINT ["apply-ledger"]')
+
+
+def test_image_runs_under_the_id_that_owns_existing_volumes() -> None:
+    assert [line for line in DOCKERFILE if line.startswith("USER ")] == ["USER 999:999"]
+    assert any("useradd --system --uid 999 --gid 999" in line for line in DOCKERFILE)
+
+
+def test_another_user_can_write_to_the_home_folder_but_cannot_read_the_keys() -> None:
+    *_, home = (line.removeprefix("WORKDIR ") for line in DOCKERFILE if line.startswith("WORKDIR "))
+    assert any(f"HOME={home}" in line.split() for line in DOCKERFILE), "an unknown user's home would be /"
+    assert "--mode 1777" in find_install_command(home)
+    assert "--mode 700" in find_install_command("/keys")
 
 
 def test_image_is_built_once_and_never_pulled() -> None:
@@ -66,6 +88,51 @@ def test_image_is_built_once_and_never_pulled() -> None:
 
 def test_database_is_checked_over_tcp() -> None:
     assert "--host 127.0.0.1" in SERVICES["postgres"]["healthcheck"]["test"][-1]
+
+
+def test_broker_is_checked_without_a_jvm() -> None:
+    address = SERVICES["worker"]["environment"]["APPLY_LEDGER_KAFKA__BROKERS"]
+    host, port = address.split(":")
+    assert SERVICES["kafka"]["healthcheck"]["test"] == ["CMD", "bash", "-c", f"</dev/tcp/{host}/{port}"]
+
+
+def test_ports_are_published_only_on_loopback() -> None:
+    for name, service in SERVICES.items():
+        for port in service.get("ports", ()):
+            assert port.startswith("127.0.0.1:"), name
+
+
+@pytest.mark.parametrize("path", ["examples/deploy/prometheus.yml", "docs/how-to/deployment.md"])
+def test_prometheus_scrapes_every_port_that_a_worker_can_take(path: str) -> None:
+    (published,) = SERVICES["worker"]["ports"]
+    ports = re.fullmatch(r"127\.0\.0\.1:\$\{METRICS_PORTS:-(\d+)-(\d+)\}:(\d+)", published)
+    assert ports, "a second worker could not take a fixed port"
+    first, last, inside = ports.groups()
+    assert f"--metrics-port {inside} --metrics-host 0.0.0.0" in " ".join(SERVICES["worker"]["command"])
+
+    (targets,) = re.findall(r"- targets: (.*)", (ROOT / path).read_text(encoding="utf-8"))
+    assert yaml.safe_load(targets) == [f"127.0.0.1:{port}" for port in range(int(first), int(last) + 1)]
+
+
+@pytest.mark.parametrize("command", ["> backup/keys.tar", "tar -cf backup/settings.tar"])
+def test_backup_is_private_and_never_overwritten(command: str, tmp_path: Path) -> None:
+    stubs = "docker() { echo data; }; tar() { :; }; pg_dump() { :; }"
+    script = f"{stubs}; umask 022\n{find_script(command)}"
+
+    first = subprocess.run(["bash", "-c", script], cwd=tmp_path, check=False)
+    second = subprocess.run(["bash", "-c", script], cwd=tmp_path, check=False)
+
+    assert (first.returncode, second.returncode) == (0, 1)
+    assert [path for path in tmp_path.rglob("*") if path.stat().st_mode & 0o077] == []
+    assert "/backup/" in (ROOT / ".gitignore").read_text().splitlines()
+
+
+def test_restore_reads_every_file_of_the_backup_and_recreates_the_login() -> None:
+    backup, restore = BACKUP_GUIDE.split("\n## Restore\n")
+    file = re.compile(r"backup/\w+\.\w+")
+    assert sorted(file.findall(restore)) == sorted(file.findall(backup))
+    assert "create role apply_ledger login in role ledger_writer" in find_script("NEW_SERVER=")
+    assert "role" in SERVICES["worker"]["depends_on"], "Compose recreates the login when it runs a worker"
 
 
 def test_header_saves_private_passwords_once(tmp_path: Path) -> None:

@@ -34,6 +34,8 @@ _GROUPED = re.compile(r"\b(?:by|on) \(([^)]*)\)")
 _TEMPLATE = re.compile(r"\$labels\.(\w+)")
 _TARGET_LABELS = {"instance", "job"}
 """Added by Prometheus itself."""
+_WORKER_SERIES = {monitoring.PREFIX + name for name in ("component_up", "database_up", "scrape_complete")}
+"""These describe one worker. Every worker reports the same value for each of the others."""
 
 
 def _load_rules() -> Iterator[dict[str, Any]]:
@@ -60,12 +62,13 @@ def test_alerts_fire_when_they_should(promtool: str) -> None:
 
 
 @pytest.mark.promtool
-def test_promtool_accepts_the_alerts_and_the_queries_of_the_panels(promtool: str, tmp_path: Path) -> None:
+def test_promtool_accepts_the_configuration_the_alerts_and_the_panels(promtool: str, tmp_path: Path) -> None:
     rules = [{"record": f"panel_{panel['id']}", "expr": panel["targets"][0]["expr"]} for panel in PANELS]
     panel_rules = tmp_path / "panels.yml"
     panel_rules.write_text(yaml.safe_dump({"groups": [{"name": "panels", "rules": rules}]}), encoding="utf-8")
 
     subprocess.run([promtool, "check", "rules", "--lint-fatal", FOLDER / "alerts.yml", panel_rules], check=True)
+    subprocess.run([promtool, "check", "config", FOLDER / "prometheus.yml"], check=True)
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule["alert"])
@@ -84,6 +87,9 @@ def check_expression(expression: str, template_labels: set[str]) -> None:
     selected = _SELECTOR.findall(expression)
     assert selected, expression
     assert set(re.findall(r"apply_ledger_\w+", expression)) <= set(SERIES), expression
+    first_series, _ = selected[0]
+    if first_series not in _WORKER_SERIES:
+        assert "max" in expression.partition(first_series)[0], "a second worker would double the result"
     labels: set[str] = set(_TARGET_LABELS)
     for name, matchers in selected:
         labels |= set(SERIES[name].labels)
