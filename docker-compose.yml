@@ -79,7 +79,8 @@ services:
       - postgres:/var/lib/postgresql
     healthcheck:
       # While the image initialises a database, a temporary server answers on the socket, but not over TCP.
-      test: ["CMD-SHELL", "pg_isready --host 127.0.0.1 --username postgres --dbname apply_ledger"]
+      # No shell: a check that times out would leave an orphan, whose exit makes PostgreSQL end every session.
+      test: [CMD, pg_isready, --host, 127.0.0.1, --username, postgres, --dbname, apply_ledger]
       interval: 5s
       timeout: 3s
       retries: 20

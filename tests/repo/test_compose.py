@@ -86,8 +86,8 @@ def test_image_is_built_once_and_never_pulled() -> None:
     assert {service["pull_policy"] for service in ours} == {"never"}
 
 
-def test_database_is_checked_over_tcp() -> None:
-    assert "--host 127.0.0.1" in SERVICES["postgres"]["healthcheck"]["test"][-1]
+def test_database_is_checked_over_tcp_without_a_shell() -> None:
+    assert SERVICES["postgres"]["healthcheck"]["test"][:4] == ["CMD", "pg_isready", "--host", "127.0.0.1"]
 
 
 def test_broker_is_checked_without_a_jvm() -> None:
