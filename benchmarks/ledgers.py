@@ -18,12 +18,22 @@ from benchmarks.server import open_connection
 from ledger.core.binding import DestinationBinding
 from ledger.database.embedded import Dsns
 from ledger.database.log import AppendResult, Lease
-from ledger.events.catalog import EventKind, OperationApplied, RunEnded, RunStarted, StoredEvent, new_event, new_outcome
+from ledger.events.catalog import (
+    ApprovalRequested,
+    EventKind,
+    OperationApplied,
+    RunEnded,
+    RunStarted,
+    StoredEvent,
+    new_event,
+    new_outcome,
+)
 from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.plan.canonical import canonical_json_bytes, object_key
 from ledger.plan.claims import Claim, ClaimChange, summarise_claims
 from ledger.plan.coverage import CoverageLine, MappingEntry, Providers, summarise_coverage
+from ledger.plan.holds import Hold
 from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
 from ledger.store.ledger import Ledger
@@ -85,6 +95,29 @@ async def record_inventory(dsns: Dsns, binding: DestinationBinding, *, makers: i
         await writer.release(lease)
         await admin.execute("vacuum analyze")
         await admin.execute("checkpoint")
+
+
+async def record_request(dsns: Dsns, binding: DestinationBinding, *, maker: int, size: int) -> None:
+    """Add a run that waits for approval to create the ``size`` objects of another manufacturer."""
+    plan = _build_plan(binding, maker, size)
+    request = ApprovalRequested(
+        plan_checksum=plan.commit.plan_checksum,
+        source=_SOURCE,
+        holds=[Hold(cause="approval_rule", reason="it is large")],
+        needs_approver=True,
+        fingerprint=plan.commit.plan_checksum,
+        policy=Policy(),
+        created_at=_TIME,
+    )
+    async with await Ledger.open(dsns.writer) as ledger, await WriterStore.open(dsns.writer) as writer:
+        binding_id = await ledger.register_binding(binding)
+        lease = await writer.claim(binding_id, owner="bench", ttl=3600, settle=0, host="host")
+        command = await ledger.submit_commit(binding_id, plan.commit)
+        await _store_plan(ledger, binding_id, plan)
+        event = new_event(request, url=lease.url, branch=lease.branch, run_id=plan.commit.run_id, key=0)
+        await writer.append(lease, [event], close_commands=[(command.inbox_id, "done")])
+        await writer.release(lease)
+        await ledger.update_projections(binding_id)
 
 
 async def _copy_runs(admin: Any, copies: int) -> None:
@@ -206,9 +239,8 @@ def _encode_claims(operations: Sequence[PlannedOperation]) -> list[bytes]:
     return lines
 
 
-async def _record_run(ledger: Ledger, writer: WriterStore, admin: Any, lease: Lease, plan: _Plan) -> None:
+async def _store_plan(ledger: Ledger, binding_id: int, plan: _Plan) -> None:
     commit = plan.commit
-    command = await ledger.submit_commit(lease.binding_id, commit)
     await ledger.store_plan_content(
         checksum=commit.plan_checksum,
         body=plan.body,
@@ -218,13 +250,19 @@ async def _record_run(ledger: Ledger, writer: WriterStore, admin: Any, lease: Le
         claims=plan.claims,
     )
     await ledger.store_artifact(
-        binding_id=lease.binding_id,
+        binding_id=binding_id,
         run_id=commit.run_id,
         checksum=commit.plan_checksum,
         source=commit.source,
         manifest=plan.manifest,
         digest=commit.artifact_digest,
     )
+
+
+async def _record_run(ledger: Ledger, writer: WriterStore, admin: Any, lease: Lease, plan: _Plan) -> None:
+    commit = plan.commit
+    command = await ledger.submit_commit(lease.binding_id, commit)
+    await _store_plan(ledger, lease.binding_id, plan)
     run_event = partial(new_event, url=lease.url, branch=lease.branch, run_id=commit.run_id, key=0)
     count = commit.operations_count
     started = RunStarted(plan_checksum=commit.plan_checksum, operations_count=count, policy=Policy(), source=_SOURCE)

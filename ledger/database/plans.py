@@ -35,6 +35,23 @@ class StoredArtifact:
         return CoverageRecord.model_validate(record) if record else None
 
 
+@dataclass(frozen=True, slots=True)
+class PlanExcerpt:
+    """The totals of a stored plan, and the lines of some of the objects that it writes.
+
+    Attributes:
+        writes: The number of objects that the plan writes, without cascades.
+        counts: The objects by kind and action, cascades included. A delete that is only recorded counts as ``kept``.
+        operations: The lines of the selected objects by ordinal, in plan order and with their steps.
+        coverage: The coverage lines of those objects.
+    """
+
+    writes: int
+    counts: dict[str, dict[str, int]]
+    operations: dict[int, bytes]
+    coverage: list[bytes]
+
+
 class PlanQueries:
     """The plan methods of ``Ledger``. Checksums are in hex. The iterators raise ``StoreError`` for an unknown one."""
 
@@ -130,6 +147,21 @@ class PlanQueries:
             if len(rows) < PAGE_SIZE:
                 return
             ordinal = rows[-1]["ordinal"] + 1
+
+    async def read_plan_excerpt(self, checksum: str, objects: int) -> PlanExcerpt:
+        """Return a plan's totals, and the lines of up to ``objects`` objects: deletes, then updates, then creates."""
+        plan = bytes.fromhex(checksum)
+        totals = await self._session.fetch_one("plan_excerpt", plan, objects)
+        counts: dict[str, dict[str, int]] = {}
+        for kind, action, count in map(json.loads, totals["counts"]):
+            counts.setdefault(kind, {})[action] = count
+        rows = await self._session.fetch_all("excerpt_lines", plan, totals["ordinals"])
+        return PlanExcerpt(
+            writes=totals["writes"],
+            counts=counts,
+            operations={row["ordinal"]: row["line"].encode() for row in rows},
+            coverage=[row["coverage"].encode() for row in rows if row["coverage"]],
+        )
 
     async def find_coverage(self, checksum: str, operation: Mapping[str, Any]) -> dict[str, Any] | None:
         """Return the coverage record of a decoded operation, with the values that the plan observed, or None.

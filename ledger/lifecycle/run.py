@@ -308,7 +308,7 @@ class Run(View):
     @computed_field  # type: ignore[prop-decorator]
     @property
     def title(self) -> str:
-        """What the run did, such as "netbox: 73 created, 27 updated", or asks for, such as "netbox: Delete sw1"."""
+        """What the run did, such as "netbox: 73 created, 27 updated", or asked for, such as "netbox: Delete sw1"."""
         counts = {
             "created": self.created,
             "updated": self.updated,
@@ -317,8 +317,11 @@ class Run(View):
             "in doubt": self.unknown,
         }
         parts = [f"{count:,} {name}" for name, count in counts.items() if count]
-        if not parts and self.planned_changes is not None and not self.state.is_complete:
-            parts = [self.request_labels.title]
+        if self.planned_changes is not None:
+            is_untouched = not parts and not self.state.is_complete
+            goes_as_planned = (self.running or self.state.is_complete) and not self.failed and not self.unknown
+            if is_untouched or (goes_as_planned and self.planned_changes.names):  # Names say more than counts.
+                parts = [self.request_labels.title]
         if not parts and self.not_attempted:
             parts = [f"{format_count(self.planned, 'operation')} planned"]
         subject = f"{self.source} (revert)" if self.reverts else self.source

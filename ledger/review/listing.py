@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import cached_property
 from typing import Any, Literal, get_args
 
@@ -92,20 +92,26 @@ class ObjectChange(BaseModel):
 
 
 class ChangeList:
-    """The resources of a verified plan that have anything to review, in review order."""
+    """The resources of a verified plan that have anything to review, in review order.
+
+    For a part of a plan, ``ordinals`` has the place of each operation in the whole plan.
+    """
 
     def __init__(
         self,
         operations: Sequence[PlannedOperation],
         coverage: Sequence[CoverageLine],
         claims: Sequence[ClaimChange] = (),
+        *,
+        ordinals: Iterable[int] | None = None,
     ) -> None:
         resources = list_resources(operations, coverage)
         changed = [resource for resource in resources if resource.action != "none" or resource.conflicts]
         changed = add_held_losses(add_forced_claims(changed, claims), claims)
         others = [resource for resource in changed if not resource.cascade]
         self._resources = [*sort_deletes(changed), *sorted(others, key=_get_review_order)]
-        self._ordinals = {operation.operation_id: ordinal for ordinal, operation in enumerate(operations)}
+        numbered = enumerate(operations) if ordinals is None else zip(ordinals, operations, strict=True)
+        self._ordinals = {operation.operation_id: ordinal for ordinal, operation in numbered}
         self.branch_agnostic_count = sum(resource.is_branch_agnostic for resource in changed)
         self.unstored_count = sum(line.unstored for line in coverage)
         self._is_held = any(resource.hold for resource in changed)
@@ -122,7 +128,7 @@ class ChangeList:
 
     @cached_property
     def _by_category(self) -> dict[str, list[Resource]]:
-        """The resources of each category, and all writes. The page of a running run asks for them on every refresh."""
+        """The resources of each category, and all writes."""
         resources: dict[str, list[Resource]] = defaultdict(list)
         for resource in self._resources:
             categories = _get_categories(resource)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import datetime
 from itertools import groupby
@@ -193,6 +193,16 @@ class ApprovalQueries(SourceQueries, PlanQueries):
         writes = {change.target for change in await self._list_writes(binding_id, approval)}
         return writes | {claim.target for claim in await self._list_losses(binding_id, approval)}
 
+    async def select_remaining_targets(self, binding_id: int, approval: Approval, targets: Iterable[str]) -> set[str]:
+        """Return those of a request's targets for which it still stands, as waiting or as rejected. No plan is read."""
+        remaining = set(targets)
+        if approval.rejection is not None and approval.rejection.targets:
+            remaining.intersection_update(approval.rejection.targets)
+        for run_id in approval.withdrawn_by:  # The manifests of these later runs list what the source has given up.
+            if stored := await self.get_artifact(binding_id, run_id):
+                remaining.difference_update(json.loads(stored.manifest)["withdraws"][approval.run_id])
+        return remaining
+
     async def list_proposed_changes(self, run: Run) -> list[HeldChange]:
         """Return the changes of a proposed run, as those of a request that waits in Infrahub.
 
@@ -233,14 +243,8 @@ class ApprovalQueries(SourceQueries, PlanQueries):
         return await self._select_remaining(binding_id, approval, [claim for claim in claims if claim.change.loss])
 
     async def _select_remaining(self, binding_id: int, approval: Approval, changes: list[_Held]) -> list[_Held]:
-        if approval.rejection is not None and approval.rejection.targets:
-            rejected = set(approval.rejection.targets)
-            changes = [change for change in changes if change.target in rejected]
-        withdrawn: set[str] = set()
-        for run_id in approval.withdrawn_by:  # The manifests of these later runs list what the source has given up.
-            if stored := await self.get_artifact(binding_id, run_id):
-                withdrawn.update(json.loads(stored.manifest)["withdraws"][approval.run_id])
-        return [change for change in changes if change.target not in withdrawn]
+        remaining = await self.select_remaining_targets(binding_id, approval, [change.target for change in changes])
+        return [change for change in changes if change.target in remaining]
 
     async def _follow_recreated_nodes(self, binding_id: int, items: list[_Held]) -> list[_Held]:
         new_ids = await self._read_new_ids(binding_id) if items else {}

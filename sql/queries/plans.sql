@@ -45,3 +45,39 @@ select ledger.store_detail($1);
 -- name: details
 -- The details with the digests $1.
 select sha256, data from ledger.detail where sha256 = any($1::bytea[]);
+
+-- name: plan_excerpt
+-- The objects of plan $1 by kind and category, and the ordinals of the operations on its first $2 changed objects:
+-- deletes with the largest cascades, then updates, then creates. A step belongs to the operation with its target.
+with operation as materialized (
+    select p.ordinal, r.kind, r.step, r.cascade,
+           coalesce(r.destination_id, r.created_by, p.operation_id) as target,
+           case when r.action = 'delete' and r.cascade is null then 'kept' else r.action end as category
+    from ledger.plan_operation p,
+         json_to_record(p.line::json) as r (
+             action text, kind text, step bigint, cascade json, destination_id text, created_by text)
+    where p.plan_checksum = $1
+),
+objects as (
+    select kind, category from operation where step is null and cascade is null
+    union all
+    select removed ->> 'kind', 'delete' from operation, json_array_elements(cascade) as removed
+),
+writes as not materialized (select * from operation where step is null and category <> 'kept'),
+first_writes as (
+    select target from writes
+    order by json_array_length(cascade) desc nulls last, category = 'create', ordinal
+    limit $2
+)
+select (select count(*) from writes) as writes,
+       array(select json_build_array(kind, category, count(*)) from objects group by kind, category) as counts,
+       array(select ordinal from operation where target in (select target from first_writes)) as ordinals;
+
+-- name: excerpt_lines
+-- The operations of plan $1 with the ordinals $2, each with its coverage line if it has one.
+select p.ordinal, p.line,
+       (select line from ledger.plan_coverage
+        where plan_checksum = $1 and operation_id = p.operation_id order by ordinal limit 1) as coverage
+from ledger.plan_operation p
+where p.plan_checksum = $1 and p.ordinal = any($2::bigint[])
+order by p.ordinal;

@@ -133,7 +133,7 @@ class LocalBackend:
         return replace(
             review,
             approval=approval,
-            rejected=frozenset(await find_rejected_targets(ledger, row.id, approval)),
+            rejected=frozenset(await _find_rejected_targets(ledger, row.id, approval)),
             outdated=await describe_outdated_request(ledger, row.id, approval),
         )
 
@@ -314,7 +314,7 @@ def _parse_artifact_digest(body: bytes) -> str | None:
         return None
 
 
-async def find_rejected_targets(ledger: Ledger, binding_id: int, approval: Approval) -> set[str]:
+async def _find_rejected_targets(ledger: Ledger, binding_id: int, approval: Approval) -> set[str]:
     """Return the changes of a run whose rejection still holds."""
     if approval.state != "rejected":
         return set()

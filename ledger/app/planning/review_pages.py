@@ -5,30 +5,34 @@ from __future__ import annotations
 import asyncio
 import json
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from ledger.app.backend.local import find_rejected_targets, find_staleness
+from ledger.app.backend.local import find_staleness
 from ledger.app.lookup import get_run_name, read_manifest, read_plan_origin
 from ledger.app.runs.decisions import describe_outdated_request
 from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError
+from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError, TamperingError
 from ledger.core.models import View
-from ledger.database.plans import StoredArtifact
-from ledger.lifecycle.approvals import Approval
+from ledger.database.plans import PlanExcerpt, StoredArtifact
+from ledger.events.commit import format_utc
 from ledger.lifecycle.run import Run
 from ledger.plan import read_saved_plan
+from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.errors import raise_for_findings
 from ledger.plan.holds import Hold
-from ledger.plan.manifest import PlanManifest
+from ledger.plan.manifest import PlanManifest, parse_manifest
 from ledger.plan.model import PlannedOperation
+from ledger.plan.verify import check_stored_plan
 from ledger.review.changes import ChangeGroup
 from ledger.review.listing import CATEGORIES, Category, ChangeList, HoldSummary, ObjectChange
 from ledger.store.ledger import Ledger
@@ -37,6 +41,12 @@ from producers.errors import RunDirectoryError
 from producers.run_directory import read_run_record
 
 MAX_SAVED_PLANS = 200
+
+MAX_SMALL_PLAN_LINES = 1500
+"""A plan with no more lines, such as one that creates 500 objects, is read anew for each page of its review."""
+
+_OUTLINED_OBJECTS = 200
+"""An outline reads so many objects, to choose its first changes and to group its updates."""
 
 _OUTCOMES = ("unknown", "failed", "not_attempted", "skipped", "applied")
 """An object that takes several writes shows the first of these that occurs."""
@@ -77,45 +87,73 @@ class PlanReview(View):
     changes: list[ObjectChange]
 
 
+class PlanOutline(View):
+    """The totals of a stored plan and its first writes. It is not verified again, so nobody may decide by it."""
+
+    destination: DestinationBinding | None
+    address: str | None
+    counts: dict[str, dict[Category, int]]
+    totals: dict[Category, int]
+    groups: list[ChangeGroup] = Field(description="Empty if the plan has more updates than an outline reads.")
+    writes: int = Field(description="The number of objects that the plan writes, without cascades.")
+    changes: list[ObjectChange]
+
+
 class Reviews:
-    """A reader of plans for review. It keeps the latest plan in memory, so that paging through it is fast."""
+    """A reader of plans for review.
+
+    A large plan takes about a second and 10 MB for each thousand objects. The reviews of such plans therefore take
+    turns, and the latest plan stays in memory, so that paging through it is fast. Small plans and outlines neither wait
+    for a turn nor replace that plan.
+    """
 
     def __init__(self, ledger: Ledger, settings: Settings) -> None:
         self._ledger = ledger
         self._settings = settings
-        self._latest: tuple[str, ChangeList] | None = None
-        self._loading = asyncio.Lock()
+        self._latest: dict[str, ChangeList] = {}  # It has at most one plan.
+        self._turn = asyncio.Lock()
 
     async def get_stored(self, run: Run, filters: ReviewFilter) -> PlanReview:
-        """Return the review of a committed run from the ledger alone. It is empty until a writer has verified it."""
-        checksum = run.plan_checksum
-        changes = ChangeList([], [])
-        unlisted = 0
-        stored = await self._ledger.get_artifact(run.binding_id, run.run_id)
-        if run.plan_stored:  # Perhaps only for an earlier run with the same checksum.
-            key = f"{checksum}/{stored.digest if stored else ''}"
-            changes = await self._load(key, lambda: self._read_stored(checksum, stored))
-        if stored is not None and stored.coverage is not None:
-            unlisted = sum(stored.coverage.unstored.values()) - changes.unstored_count
+        """Return the review of a committed run from the ledger alone. It is empty until a writer has verified it.
+
+        Raises:
+            TamperingError: The ledger's copy does not match the run's checksum.
+        """
         holds = run.approval.request.holds if run.approval else ()
+        if run.plan_stored:
+            page = await self._read_stored_page(run, filters, holds)
+        else:
+            page = _select_page(ChangeList([], []), filters, holds)
         row = await self._ledger.get_binding_by_id(run.binding_id)
+        outdated = await describe_outdated_request(self._ledger, run.binding_id, run.approval) if run.approval else None
         review = PlanReview(
             run_id=run.run_id,
             source=run.source,
             destination=row.binding if row else None,
             address=await self._ledger.find_address(run.url),
-            plan_checksum=checksum,
+            plan_checksum=run.plan_checksum,
             reverts=run.reverts,
             run=run,
-            unlisted=unlisted,
-            unlisted_objects=json.loads(stored.manifest).get("unlisted_objects", 0) if stored else 0,
-            **await asyncio.to_thread(_select_page, changes, filters, holds),
+            warnings=[outdated] if outdated else [],
+            **page,
         )
-        if run.approval is not None:
-            review = await self._add_decisions(review, run.binding_id, run.approval)
-        if run.started_at:
-            await self._add_outcomes(run, [change for change in review.changes if change.ordinals])
+        await self._add_rejections(run, review.changes)
+        await self._add_outcomes(run, review.changes)
         return review
+
+    async def get_outline(self, run: Run, limit: int) -> PlanOutline:
+        """Return the outline of a run's stored plan, with up to ``limit`` changes. The database does the counting."""
+        excerpt = await self._ledger.read_plan_excerpt(run.plan_checksum, _OUTLINED_OBJECTS)
+        row = await self._ledger.get_binding_by_id(run.binding_id)
+        outline = PlanOutline(
+            destination=row.binding if row else None,
+            address=await self._ledger.find_address(run.url),
+            **await asyncio.to_thread(_describe_excerpt, excerpt, limit),
+        )
+        await self._add_rejections(run, outline.changes)
+        if not run.is_pending:  # The page keeps the outline of a pending run, whose outcomes would go out of date.
+            await self._add_outcomes(run, outline.changes)
+        return outline
 
     async def get_saved(self, source: str, run_id: str, filters: ReviewFilter) -> PlanReview:
         """Return the review of a plan in this host's ``cache_dir``.
@@ -126,7 +164,8 @@ class Reviews:
         run_dir = self._settings.cache_dir / source / run_id
         manifest = _require_manifest(run_dir)
         checksum, binding = manifest.plan_checksum, manifest.destination_binding
-        changes = await self._load(checksum, lambda: asyncio.to_thread(_read_saved, run_dir, checksum))
+        read = partial(asyncio.to_thread, _read_saved, run_dir, checksum)
+        page = await self._read_page(manifest, checksum, read, filters, manifest.holds or ())
         row = await self._ledger.get_binding(self._settings.resolve_alias(binding)) if binding else None
         stale = await find_staleness(self._ledger, row.id, manifest) if row else []
         warnings = [f"This plan is stale. {finding.message}" for finding in stale]
@@ -137,9 +176,8 @@ class Reviews:
             address=await self._ledger.find_address(binding.url) if binding else None,
             plan_checksum=checksum,
             reverts=manifest.reverts,
-            unlisted_objects=manifest.unlisted_objects,
             warnings=[*warnings, *read_plan_origin(run_dir).warnings],
-            **await asyncio.to_thread(_select_page, changes, filters, manifest.holds or ()),
+            **page,
         )
 
     async def list_saved(self) -> list[str]:
@@ -152,29 +190,63 @@ class Reviews:
         uncommitted = [run_dir for run_dir in run_dirs if run_dir.name not in committed]
         return await asyncio.to_thread(_list_latest, uncommitted)
 
-    async def _load(self, key: str, read: Callable[[], Awaitable[ChangeList]]) -> ChangeList:
-        """Return the changes of a plan. Its copies need different keys, because a stored one can lack lines."""
-        async with self._loading:  # Parsing several large plans at once would take too much memory.
-            if self._latest is None or self._latest[0] != key:
-                self._latest = (key, await read())
-            return self._latest[1]
+    async def _read_stored_page(self, run: Run, filters: ReviewFilter, holds: Sequence[Hold]) -> dict[str, Any]:
+        # The manifest gets the run's own checksum, because that is the one which a decision names.
+        checksum = run.plan_checksum
+        document = json.loads(await self._ledger.get_plan_body(checksum) or "{}")
+        document |= {"plan_checksum": checksum, "run_id": run.run_id, "created_at": format_utc(run.committed_at)}
+        # This is None if only an earlier run with the same checksum has stored the plan.
+        stored = await self._ledger.get_artifact(run.binding_id, run.run_id)
+        key = f"{checksum}/{stored.digest if stored else ''}"
+        read = partial(self._read_stored, checksum, canonical_json_bytes(document), stored)
+        return await self._read_page(parse_manifest(document), key, read, filters, holds)
 
-    async def _read_stored(self, checksum: str, stored: StoredArtifact | None) -> ChangeList:
+    async def _read_page(
+        self,
+        manifest: PlanManifest,
+        key: str,
+        read: Callable[[], Awaitable[ChangeList]],
+        filters: ReviewFilter,
+        holds: Sequence[Hold],
+    ) -> dict[str, Any]:
+        """Return a page of a plan's changes. Its copies need different keys, because a stored one can lack lines."""
+        if _count_lines(manifest) <= MAX_SMALL_PLAN_LINES:
+            changes = await read()
+            page = await asyncio.to_thread(_select_page, changes, filters, holds)
+        else:
+            # The turn includes the search, or a few searches would take all the threads that other pages need.
+            async with self._turn:
+                if key not in self._latest:
+                    self._latest.clear()  # Free one plan before reading the next.
+                    self._latest[key] = await read()
+                changes = self._latest[key]
+                page = await asyncio.to_thread(_select_page, changes, filters, holds)
+        unstored = sum(manifest.coverage.unstored.values()) if manifest.coverage else 0
+        return page | {"unlisted": unstored - changes.unstored_count, "unlisted_objects": manifest.unlisted_objects}
+
+    async def _read_stored(self, checksum: str, manifest: bytes, stored: StoredArtifact | None) -> ChangeList:
         operations = [line async for line in self._ledger.iter_plan_lines(checksum)]
-        coverage = await self._ledger.read_uploaded_coverage(stored) if stored else None
-        if coverage is None:
-            coverage = [line async for line in self._ledger.iter_coverage_lines(checksum)]
+        coverage = [line async for line in self._ledger.iter_coverage_lines(checksum)]
         claims = [line async for line in self._ledger.iter_claim_lines(checksum)]
+        if problems := await asyncio.to_thread(check_stored_plan, manifest, operations, coverage, claims):
+            raise TamperingError(problems[0].message, next_action="run `apply-ledger verify`")
+        if stored is not None:
+            # The upload has further lines. It is checked against the digest in the manifest.
+            coverage = await self._ledger.read_uploaded_coverage(replace(stored, manifest=manifest)) or coverage
         return await asyncio.to_thread(_parse_stored, operations, coverage, claims)
 
-    async def _add_decisions(self, review: PlanReview, binding_id: int, approval: Approval) -> PlanReview:
-        rejected = await find_rejected_targets(self._ledger, binding_id, approval)
-        for change in review.changes:
+    async def _add_rejections(self, run: Run, changes: list[ObjectChange]) -> None:
+        if run.approval is None or run.approval.state != "rejected":
+            return
+        targets = [change.target for change in changes if change.target]
+        rejected = await self._ledger.select_remaining_targets(run.binding_id, run.approval, targets)
+        for change in changes:
             change.rejected = change.target in rejected
-        outdated = await describe_outdated_request(self._ledger, binding_id, approval)
-        return review.model_copy(update={"warnings": [outdated] if outdated else []})
 
     async def _add_outcomes(self, run: Run, changes: list[ObjectChange]) -> None:
+        if not run.started_at:
+            return
+        changes = [change for change in changes if change.ordinals]
         ordinals = [ordinal for change in changes for ordinal in change.ordinals]
         found = await self._ledger.list_operations(run, OperationFilter(ordinals=ordinals), limit=None)
         operations = {operation.ordinal: operation for operation in found}
@@ -183,22 +255,53 @@ class Reviews:
             change.node_id = change.node_id or operations[change.ordinals[0]].node_id
 
 
+def _count_lines(manifest: PlanManifest) -> int:
+    """Return the number of lines that the review of a plan reads."""
+    coverage = manifest.coverage.counts if manifest.coverage else {}
+    changed = sum(count for action, count in coverage.items() if action != "none")
+    claims = manifest.claims.count if manifest.claims else 0
+    return manifest.operations_count + changed + claims
+
+
 def _select_page(changes: ChangeList, filters: ReviewFilter, holds: Sequence[Hold]) -> dict[str, Any]:
     """Return the fields of a :class:`PlanReview` that describe the changes."""
     matches = changes.filter(filters.text, filters.kind, filters.category)
     page = matches[filters.start : filters.start + filters.limit]
-    counts = changes.counts_by_kind
-    totals: Counter[Category] = sum(counts.values(), Counter())
     return {
         "holds": holds,
         "hold_summaries": changes.summarise_holds(holds),
-        "counts": counts,
-        "totals": {name: totals[name] for name in CATEGORIES if name in totals},
+        "counts": changes.counts_by_kind,
+        "totals": _sum_categories(changes.counts_by_kind.values()),
         "groups": changes.groups,
         "branch_agnostic": changes.branch_agnostic_count,
         "matches": len(matches),
         "changes": [changes.build_change(resource) for resource in page],
     }
+
+
+def _describe_excerpt(excerpt: PlanExcerpt, limit: int) -> dict[str, Any]:
+    """Return the fields of a :class:`PlanOutline` that describe the changes."""
+    changes = ChangeList(
+        [PlannedOperation.model_validate_json(line) for line in excerpt.operations.values()],
+        [CoverageLine.model_validate_json(line) for line in excerpt.coverage],
+        ordinals=excerpt.operations.keys(),
+    )
+    totals = _sum_categories(excerpt.counts.values())
+    has_all_updates = len(changes.filter("", None, "update")) == totals.get("update")
+    return {
+        "counts": excerpt.counts,
+        "totals": totals,
+        "groups": changes.groups if has_all_updates else [],
+        "writes": excerpt.writes,
+        "changes": [changes.build_change(resource) for resource in changes.filter("", None, "write")[:limit]],
+    }
+
+
+def _sum_categories(counts: Iterable[Mapping[Any, int]]) -> dict[Category, int]:
+    totals: Counter[str] = Counter()
+    for of_kind in counts:
+        totals.update(of_kind)
+    return {name: totals[name] for name in CATEGORIES if name in totals}
 
 
 def _require_manifest(run_dir: Path) -> PlanManifest:

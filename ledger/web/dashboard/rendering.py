@@ -34,6 +34,7 @@ from ledger.plan.holds import label_cause
 from ledger.plan.masking import mask_result
 from ledger.plan.model import get_node_id
 from ledger.review.changes import format_diff
+from ledger.review.holds import group_by_cause
 from ledger.web.problems import ProblemDetails
 from ledger.web.service import get_service
 
@@ -229,7 +230,8 @@ STATES: Mapping[str, State] = {
     "interrupted": State("bad", "interrupted", "Stopped at an operation that Infrahub did not confirm"),
     "refused": State("bad", "refused", "The plan was refused, and this attempt wrote nothing"),
     "waiting": State("warn", "waiting for approval", "The plan is waiting for approval"),
-    "rejected": State("bad", "rejected", "A person rejected the plan, or some of its changes"),
+    "rejected": State("quiet", "rejected", "A person rejected the plan, or some of its changes"),
+    "edit_kept": State("quiet", "edit kept", "A person chose to keep what was set by hand in Infrahub"),
     "superseded": State(
         "quiet", "superseded", "A later pass dropped or replaced its changes, or they were already waiting"
     ),
@@ -316,6 +318,7 @@ def _create_environment() -> Environment:
         "object_key": get_object_key,
         "format_command": format_command,
         "label_cause": label_cause,
+        "group_by_cause": group_by_cause,
         "label_claim": label_claim,
         "list_sources": list_sources,
         "label_equal_values": label_equal_values,

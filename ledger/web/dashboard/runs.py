@@ -10,13 +10,12 @@ from fastapi import APIRouter, Query, Request
 from pydantic import AfterValidator, Field
 from starlette.responses import Response
 
-from ledger.app.planning.review_pages import ReviewFilter
 from ledger.app.reports.bindings import describe_binding
 from ledger.events.loaded import parse_body
 from ledger.lifecycle.run import STORED_STATUSES, OutcomeName, RunStatus, format_policy
 from ledger.store.runs import OperationFilter, RunFilter
 from ledger.web.auth import CAN_READ, CurrentCaller
-from ledger.web.dashboard.rendering import PageQuery, SearchText, render
+from ledger.web.dashboard.rendering import PageQuery, SearchText, is_refresh, render
 from ledger.web.pagination import paginate_operations, paginate_runs, to_utc
 from ledger.web.parameters import RUN_PATH, BindingFilter, BindingId, Cursor, KindName, Ordinal, RunId, SourceName
 from ledger.web.service import Service
@@ -40,6 +39,12 @@ class RunQuery(PageQuery):
     """The kind of command that was just submitted, for the confirmation notice."""
 
     submitted: Annotated[str | None, Field(max_length=20)] = None
+
+
+class RunPageQuery(RunQuery):
+    """With ``has_outline``, the page that asks for a refresh already shows the planned changes."""
+
+    has_outline: bool = False
 
 
 class RunsPageQuery(RunQuery):
@@ -95,7 +100,7 @@ async def show_run(
     caller: CurrentCaller,
     binding_id: BindingId,
     run_id: RunId,
-    query: Annotated[RunQuery, Query()],
+    query: Annotated[RunPageQuery, Query()],
 ) -> Response:
     """Show a run with its errors, changes and timeline."""
     run = await service.get_run(binding_id, run_id, messages=caller.can_read_events)
@@ -104,6 +109,10 @@ async def show_run(
         failed_operation = await service.ledger.get_operation(run, run.unsettled[-1].ordinal)
     # The parameter may come from an old link, so only a command that is still queued is confirmed.
     is_queued = any(command.kind == query.submitted for command in run.queued_commands)
+    outline = None
+    keeps_outline = is_refresh(request) and query.has_outline and run.is_pending  # The plan does not change.
+    if run.plan_stored and not keeps_outline:
+        outline = await service.reviews.get_outline(run, LISTED_CHANGES)
     return render(
         request,
         "run.html",
@@ -115,7 +124,7 @@ async def show_run(
         failed_operation=failed_operation,
         policy=format_policy(run.policy),
         submitted=query.submitted if is_queued else None,
-        review=await service.reviews.get_stored(run, ReviewFilter(category="write", limit=LISTED_CHANGES)),
+        outline=outline,
     )
 
 

@@ -45,7 +45,7 @@ from producers.planner.model import DesiredObject, Draft, Matches, Need, ObjectI
 from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
 from producers.planner.ownership.kept_edits import KeptEdits
 
-_HOLD = Hold(cause="manual_edit", reason="it undoes manual edits that on_drift protects")
+_HOLD = Hold(cause="manual_edit", reason="it undoes edits that were made by hand in Infrahub")
 
 
 class Verdict(IntEnum):

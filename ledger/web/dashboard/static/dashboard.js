@@ -118,7 +118,7 @@
   };
 
   document.addEventListener("DOMContentLoaded", () => {
-    const renderedAt = document.querySelector(".bottom time");
+    const renderedAt = document.querySelector("[data-aged] time");
     if (renderedAt) offset = Date.parse(renderedAt.dateTime) - Date.now();
     initThemeSwitch();
     for (const button of document.querySelectorAll("[data-reload]")) button.addEventListener("click", () => location.reload());
