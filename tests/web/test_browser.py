@@ -144,11 +144,13 @@ async def test_run_is_followed_and_resumed_by_keyboard(window: MonitoredPage, wr
     await expect(page.locator(".chip").first).to_have_text("running")
     await expect(page.get_by_role("link", name="Stop…")).to_be_focused()
     await expect(page.get_by_text(plan.checksum)).to_be_visible()
+    await expect(page.get_by_role("rowheader", name="tag of run-watched")).to_be_visible()
 
     await recording.outcome(plan, 0, "unknown")
     await recording.ended(plan, "run.interrupted")
     await expect(page.locator(".chip").first).to_have_text("interrupted")
     await expect(page.locator("main")).to_contain_text("the write may have happened")
+    await expect(page.locator("#changes")).to_contain_text("in doubt")
 
     await window.tab_to("Resume…")
     await page.keyboard.press("Enter")

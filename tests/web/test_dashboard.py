@@ -10,14 +10,17 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from ledger.app.planning import review_pages
 from ledger.app.tokens import Role
 from ledger.core.errors import Finding, Remedy
 from ledger.core.text import format_duration
 from ledger.events.catalog import OperationFailed, PlanRefused
+from ledger.plan.model import RemovedObject
 from ledger.web.dashboard.home import MAX_BARS, Period, load_activity
 from ledger.web.dashboard.rendering import format_datetime_input
-from tests.support.ledgers.audit_scenario import changed_tag, commit, make_covered_plan
+from tests.support.ledgers.audit_scenario import changed_tag, commit, make_covered_plan, tag
 from tests.support.ledgers.store import connection_to
+from tests.support.plans.operations import delete, executed_delete, step
 from tests.support.servers.postgres import PostgresServer
 from tests.support.web.api import BASE, Served, served
 from tests.support.web.visitors import visitor
@@ -122,6 +125,37 @@ async def test_large_run_starts_with_its_kinds_and_groups(writable: WritableSite
     page = await _read(writable.server, "/bindings/1/runs/run-grouped")
     assert 'description: "planned" → "active" BuiltinTag 12' in page
     assert page.index("BuiltinTag 12") < page.index("tag-0")
+
+
+async def test_outline_has_the_totals_and_first_changes_of_the_review(
+    writable: WritableSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def removed(kind: str, name: str) -> RemovedObject:
+        return RemovedObject(id=f"node-{name}", kind=kind, identity={"name": name}, values={}, links={}, secrets=[])
+
+    updated = changed_tag("updated", description="new")
+    created = [tag(f"created-{number}") for number in range(3)]
+    operations = [
+        *created,
+        *(step(operation, {"description": "later"}) for operation in (updated, *created)),
+        updated,
+        delete("BuiltinTag", {"name": "only recorded"}),
+        executed_delete(removed("LabCable", "cable")),
+        executed_delete(removed("LabDevice", "sw1"), removed("LabPort", "p1"), removed("LabPort", "p2"), tier=1),
+    ]
+    plan = make_covered_plan("run-outlined", "cmdb", operations, {"updated": {"description": "old"}})
+    await commit(writable.recording, plan, actor="ada", reason="")
+    service = writable.server.service
+    run = await service.get_run(1, plan.run_id)
+    review = await service.reviews.get_stored(run, review_pages.ReviewFilter(category="write"))
+    assert review.totals == {"delete": 4, "update": 1, "create": 3, "kept": 1}
+
+    for objects in (1, 3, 6):
+        monkeypatch.setattr(review_pages, "_OUTLINED_OBJECTS", objects)
+        outline = await service.reviews.get_outline(run, limit=10)
+        assert (outline.counts, outline.totals, outline.writes) == (review.counts, review.totals, review.matches)
+        assert outline.changes == review.changes[:objects]
+        assert outline.groups == (review.groups if objects > 1 else [])
 
 
 @pytest.mark.parametrize(

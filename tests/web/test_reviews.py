@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import html
+import threading
+from dataclasses import replace
 
 import pytest
 
+from ledger.app.planning import review_pages
 from ledger.app.tokens import Role
+from ledger.review.listing import ChangeList
 from tests.support.ledgers.audit_scenario import commit, make_covered_plan, tag
-from tests.support.ledgers.recorded_runs import make_commit, make_plan
+from tests.support.ledgers.recorded_runs import make_commit, make_plan, recorder
 from tests.support.plans.committed import save
 from tests.support.web.api import BASE, Served, served
 from tests.support.web.visitors import visitor
@@ -38,6 +43,57 @@ async def test_review_explains_the_request_and_pages_its_changes(writable: Writa
     assert (found["matches"], rest["matches"], len(rest["changes"])) == (1, 60, 2)
 
 
+async def test_large_reviews_take_turns_and_keep_no_other_page_waiting(
+    writable: WritableSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first = await _request_approval(writable, "run-first", changes=4)
+    second = await _request_approval(writable, "run-second", changes=5)
+    small = await _request_approval(writable, "run-small")
+    loop, has_started, may_finish = asyncio.get_running_loop(), asyncio.Event(), threading.Event()
+    parse, parsed_sizes = review_pages._parse_stored, []
+
+    def parse_when_allowed(operations: list[bytes], coverage: list[bytes], claims: list[bytes]) -> ChangeList:
+        if len(operations) > 1:
+            parsed_sizes.append(len(operations))
+            loop.call_soon_threadsafe(has_started.set)
+            may_finish.wait()
+        return parse(operations, coverage, claims)
+
+    monkeypatch.setattr(review_pages, "_parse_stored", parse_when_allowed)
+    monkeypatch.setattr(review_pages, "MAX_SMALL_PLAN_LINES", 2)
+    other_pages = [first.removesuffix("/review"), small.removesuffix("/review"), small, "/", "/runs"]
+    async with visitor(writable.server, Role.APPROVER) as user:
+        reviews = [asyncio.create_task(user.get(first))]
+        try:
+            await has_started.wait()
+            reviews.append(asyncio.create_task(user.get(second)))
+            for path in other_pages:
+                assert (await user.get(path)).status_code == 200
+            assert parsed_sizes == [4]
+        finally:
+            may_finish.set()
+        assert [response.status_code for response in await asyncio.gather(*reviews)] == [200, 200]
+
+        for path in (*other_pages, f"{second}?start=2"):
+            assert (await user.get(path)).status_code == 200
+    assert parsed_sizes == [4, 5]
+
+
+@pytest.mark.slow
+@pytest.mark.rules("G1")
+async def test_stored_plan_that_was_altered_is_not_offered_for_approval(private_dsns: dict[str, str]) -> None:
+    plan = make_covered_plan("run-altered", "netbox", [tag("red")])
+    altered = replace(plan, coverage=tuple(line.replace(b"jsonl", b"csv") for line in plan.coverage))
+    async with recorder(private_dsns) as recording:
+        await recording.commit(altered)
+        await recording.requested(altered)
+    async with served(private_dsns) as server, visitor(server, Role.APPROVER) as user:
+        response = await user.get("/bindings/1/runs/run-altered/review")
+    assert response.is_error
+    assert "do not match its manifest" in response.text
+    assert "apply-ledger verify" in response.text
+
+
 async def test_request_is_titled_by_its_effect_and_decided_after_its_changes(writable: WritableSite) -> None:
     path = await _request_approval(writable, "run-titled", changes=3)
     async with visitor(writable.server, Role.APPROVER) as user:
@@ -57,7 +113,9 @@ async def test_approver_rejects_and_lifts_the_rejection(writable: WritableSite) 
         for decision, result in (("reject", "Rejected by"), ("lift", "rejection was lifted by")):
             assert f'name="decision" value="{decision}"' in (await user.get(path)).text
             assert (await user.send(path, form | {"decision": decision})).status_code == 303
-            assert result in (await user.get(path)).text
+            page = (await user.get(path)).text
+            assert result in page.partition("<h1>")[2].partition("</h1>")[0]
+            assert not any(style in page for style in ("chip bad", "notice bad"))
 
 
 async def test_approval_from_an_outdated_page_does_not_lift_a_rejection(writable: WritableSite) -> None:

@@ -102,7 +102,7 @@ class PlanOutline(View):
 class Reviews:
     """A reader of plans for review.
 
-    A large plan takes about a second and 10 MB for each thousand objects. The reviews of such plans therefore take
+    A large plan takes seconds to parse, and 10 MB for each thousand objects. The reviews of such plans therefore take
     turns, and the latest plan stays in memory, so that paging through it is fast. Small plans and outlines neither wait
     for a turn nor replace that plan.
     """
