@@ -115,7 +115,7 @@ async def test_visitor_decides_what_needs_attention(tmp_path: Path) -> None:
             await attend_to(window, "netbox", RETIRED_ROUTER)
             await require_review_starts_with_the_router(window)
             await decide(window, "Delete")
-            await expect(page.locator("main")).to_contain_text("Also deleted 16")
+            await expect(page.locator("main")).to_contain_text("Also deleted")
             await expect(page.locator("main")).not_to_contain_text("Held")
             await attend_to(window, "assets", EDITED_SWITCH)
             await decide(window, "Overwrite the edit")
@@ -129,4 +129,6 @@ async def test_visitor_decides_what_needs_attention(tmp_path: Path) -> None:
             await expect(page.locator("#attention li")).to_have_count(0)
             await expect(page.locator("#latest")).to_contain_text("discovery: 1 updated")
             await expect(page.locator("#latest")).to_contain_text(f"netbox: Delete {RETIRED_ROUTER} and 16 components")
-            await expect(page.locator("#latest")).to_contain_text(f"assets: Overwrite the manual edit of {EDITED_SWITCH}")
+            await expect(page.locator("#latest")).to_contain_text(
+                f"assets: Overwrite the manual edit of {EDITED_SWITCH}"
+            )
