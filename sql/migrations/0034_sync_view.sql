@@ -65,7 +65,8 @@ language sql stable as $$
     from (select *, true as is_stored from ledger.run
           union all
           select *, false from jsonb_populate_recordset(null::ledger.run, p_recent)) r
-    where (r.binding_id, r.source) = (p_binding_id, p_source)
+    -- An argument can have another collation than the indexes.
+    where (r.binding_id, r.source) = (p_binding_id, p_source collate "default")
       and (not r.is_stored or r.run_id not in (
           select recent.run_id from jsonb_to_recordset(p_recent) recent (binding_id bigint, run_id text)
           where recent.binding_id = p_binding_id))
@@ -112,7 +113,7 @@ begin
            order by committed_at desc limit 1)
           union all
           select * from ledger.list_runs_of_sync(v_binding_id, p_source, p_recent)
-          where run_id = v_pass.summary ->> 'held_run') r
+          where run_id = v_pass.summary ->> 'held_run' collate "C") r
     where is_failure and ended_at >= v_idle_at
     order by committed_at desc limit 1;
     if not found then

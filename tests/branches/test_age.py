@@ -61,6 +61,7 @@ async def count_rows_read(lab: DeliveryLab, dsn: str) -> dict[str, int]:
         ledger = Ledger(cast("PooledSession", PinnedSession(connection)), is_projector=True)
         reads: dict[str, Callable[[], Awaitable[object]]] = {
             "status": ledger.list_syncs,
+            "view of the syncs": lambda: connection.fetch("select * from ledger.sync"),
             "runs": lambda: ledger.list_runs(limit=2),
             "number of runs": ledger.count_runs,
             "destinations": lambda: list_bindings(ledger),

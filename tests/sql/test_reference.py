@@ -81,7 +81,7 @@ async def test_documented_columns_are_the_real_ones(reader: asyncpg.Connection) 
 def _list_documented_columns() -> set[tuple[str, str, str]]:
     """Return the table, name and type of each column."""
     columns = set()
-    for table, section in re.findall(r"^### `ledger\.(\w+)`\n([^#]*)", PAGE, re.MULTILINE):
+    for table, section in re.findall(r"^### `ledger\.(\w+)`\n((?:[^#\n].*\n|\n)*)", PAGE, re.MULTILINE):
         columns.add((table, "binding_id", "bigint"))
         for names, type_name in re.findall(r"^\| (`[^|]+`) \| `([^`]+)` \|", section, re.MULTILINE):
             columns.update((table, name, type_name) for name in re.findall(r"\w+", names))

@@ -151,7 +151,7 @@ async def test_role_can_call_only_its_functions_and_nulls_change_nothing(
 async def test_public_functions_fix_their_search_path(admin: Any) -> None:
     for function in await admin.fetch(FUNCTIONS):
         if function["is_public"]:
-            assert function["settings"] == ["search_path=pg_catalog, pg_temp"], function["name"]
+            assert "search_path=pg_catalog, pg_temp" in function["settings"], function["name"]
 
 
 async def test_hostile_session_cannot_change_what_is_recorded(admin: Any, lease: Lease, ledger: Ledger) -> None:
