@@ -63,6 +63,8 @@ async def test_migrated_schema_lists_the_kinds_of_the_catalog(ledger_dsns: dict[
     assert set(registered) == set(EventKind), "Insert the kind into ledger.event_kind with a file in sql/migrations."
     for name, kinds in KINDS_BY_SCHEMA_OBJECT.items():
         assert set(KIND.findall(definitions[name])) == kinds, f"Replace ledger.{name} with a file in sql/migrations."
+    results = {state for state in RUN_STATES if state.is_complete or state.is_resumable}
+    assert find_states(definitions["list_runs_of_sync"]) == results
 
 
 @pytest.mark.parametrize("name", KINDS_BY_QUERY)
