@@ -195,6 +195,8 @@ def _check_adapter_entry(index: int, entry: EntryTable) -> Iterator[Configuratio
         "for_each": entry.for_each,
         "id_column": entry.id_column,
         "fields.reference_by": any(mapped.reference_by for mapped in entry.fields),
+        "fields.values": any(mapped.values for mapped in entry.fields),
+        "fields.mapping as a list": any(len(mapped.paths) > 1 for mapped in entry.fields),
     }
     for key, value in keys.items():
         if value:
@@ -221,13 +223,8 @@ def _check_entry(index: int, entry: EntryTable, unknown: list[UnknownKey]) -> It
     if not entry.fields:
         yield _key_error(f"{location}.fields", f"is missing or empty{hint}", "map at least one field")
     for position, mapped in enumerate(entry.fields):
-        if mapped.mapping is None and not mapped.has_static:
-            problem = "needs 'mapping' or 'static'" + format_unknown_keys(unknown, f"{table}.fields.{position}")
-            yield _key_error(f"{location}.fields.{mapped.name}", problem, "add one of them")
-        if mapped.reference_by is not None and mapped.reference is None:
-            yield _key_error(
-                f"{location}.fields.{mapped.name}", "has reference_by but no reference", "add the peer's kind"
-            )
+        hint = format_unknown_keys(unknown, f"{table}.fields.{position}")
+        yield from _check_field(f"{location}.fields.{mapped.name}", mapped, hint)
     for part in (*entry.filters, *entry.transforms):
         try:
             if isinstance(part, FilterTable):
@@ -236,6 +233,16 @@ def _check_entry(index: int, entry: EntryTable, unknown: list[UnknownKey]) -> It
                 compile_transform(part)
         except ConfigurationError as exc:
             yield ConfigurationError(f"{location}: {exc.message}", next_action=exc.next_action)
+
+
+def _check_field(location: str, mapped: FieldTable, hint: str) -> Iterator[ConfigurationError]:
+    if mapped.mapping is None and not mapped.has_static:
+        yield _key_error(location, f"needs 'mapping' or 'static'{hint}", "add one of them")
+    if mapped.reference_by is not None and mapped.reference is None:
+        yield _key_error(location, "has reference_by but no reference", "add the peer's kind")
+    if len(mapped.paths) > 1 and (mapped.reference is None or mapped.reference_by == "id"):
+        advice = "add the peer's kind as reference, without reference_by: id, or join the columns in a transform"
+        yield _key_error(location, "has several columns, which can only be the identifiers of a peer", advice)
 
 
 def _key_error(key: str, problem: str, next_action: str) -> ConfigurationError:

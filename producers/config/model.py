@@ -16,6 +16,7 @@ from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, StringConstr
 
 from ledger.events.commit import SourceName
 from ledger.plan.manifest import MAX_PRUNE_AFTER, DriftPolicy
+from producers.config.markers import FILE_SOURCES, MARKERS_SETTING, Markers
 from producers.config.spellings import MatchRule
 
 if TYPE_CHECKING:
@@ -83,8 +84,9 @@ class FieldTable(ConfigTable):
     """One field of the destination and where its value comes from."""
 
     name: FieldName
-    mapping: FieldName | None = None
+    mapping: FieldName | list[FieldName] | None = None
     static: Any = None
+    values: dict[str, Any] = Field(default_factory=dict)
     reference: FieldName | None = None
     reference_by: ReferenceBy | None = None
     on_drift: DriftPolicy | None = None
@@ -92,6 +94,23 @@ class FieldTable(ConfigTable):
     qualify: bool | FieldName = False
     refuse_secrets: bool = False
     match: MatchRule | None = None
+
+    @field_validator("mapping", mode="plain")
+    @classmethod
+    def _parse_paths(cls, value: Any) -> str | list[str] | None:
+        if value is None:
+            return None
+        paths = value if isinstance(value, list) else [value]
+        if not paths or not all(isinstance(path, str) and path for path in paths):
+            raise ValueError("it must be the name of a column, or a list of them; quote a name that is a number")
+        return paths if len(paths) > 1 else paths[0]
+
+    @property
+    def paths(self) -> tuple[str, ...]:
+        """The dotted paths in ``mapping``. A constant has none, and only a reference can have several."""
+        if self.mapping is None:
+            return ()
+        return (self.mapping,) if isinstance(self.mapping, str) else tuple(self.mapping)
 
     @property
     def has_static(self) -> bool:
@@ -200,6 +219,13 @@ class SyncConfiguration(ConfigTable):
         """Whether the source is an infrahub-sync adapter, which evaluates the mapping itself."""
         is_custom = self.source.adapter not in (None, self.source.name) or bool(self.adapters_path)
         return is_custom or INTERPRETER_SETTING in self.source.settings
+
+    @property
+    def markers(self) -> Markers | None:
+        """What means "unknown" in the cells of a file source, or None if its cells are not cleaned."""
+        texts = self.source.settings.get(MARKERS_SETTING)
+        is_file = self.source.name in FILE_SOURCES and not self.uses_adapter
+        return Markers(texts) if is_file and isinstance(texts, list) else None
 
     def is_peer_entry(self, entry: EntryTable) -> bool:
         """Return whether an entry maps no rows, and only says how peers of its kind are identified."""

@@ -249,10 +249,13 @@ def _parse_expression(expression: str) -> nodes.Template:
     return _load_environment().parse(expression)
 
 
-def apply_transforms(transforms: tuple[CompiledTransform, ...], row: Mapping[str, Any]) -> dict[str, Any]:
+def apply_transforms(
+    transforms: tuple[CompiledTransform, ...], row: Mapping[str, Any], unknown_cells: Iterable[ColumnPath] = ()
+) -> dict[str, Any]:
     """Return a transformed copy of the row. Each transform sees the results of the earlier ones.
 
-    A transform that reads an unknown cell has no result. Otherwise its default would replace the real value.
+    A transform that reads an unknown cell has no result. Otherwise its default would replace the real value. Those are
+    the ``unknown_cells``, which have markers, and the gaps of a ``PartialRow``.
 
     Raises:
         InvalidRowError: An expression failed for this row.
@@ -260,6 +263,7 @@ def apply_transforms(transforms: tuple[CompiledTransform, ...], row: Mapping[str
     changed = dict(row)
     whole_row = dict.fromkeys(_ROW_VARIABLES, _WholeRow(changed))
     unknown = set(row.unknown_columns) if isinstance(row, PartialRow) else set()
+    unknown.update(".".join(path) for path in unknown_cells)
     for transform in transforms:
         if not unknown.isdisjoint(transform.dotted_paths):
             changed.pop(transform.field, None)
@@ -463,9 +467,9 @@ def count_indirect_keys(entry: EntryTable) -> Counter[str]:
     results = {transform.field for transform in entry.transforms}
     keys = []
     for mapped in entry.fields:
-        column, *below = (mapped.mapping or "").split(".")
-        if column in results:
-            keys += below
+        for column, *below in map(split_path, mapped.paths):
+            if column in results:
+                keys += below
     for transform in entry.transforms:
         tree = _parse_expression(transform.expression)
         variables = results | {name.name for name in tree.find_all(nodes.Name) if name.ctx != "load"}

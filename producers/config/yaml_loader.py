@@ -19,6 +19,7 @@ from yaml.constructor import ConstructorError, SafeConstructor
 
 _MAX_LIBYAML_DEPTH = 100
 _CACHED_TEXTS = 16
+_GUESSED_TYPES = ("bool", "int", "float", "null", "timestamp")
 
 _READ_DIFFERENTLY = re.compile(r"[\t\ufeff]|\B!(?![=\w])")
 """What the two parsers disagree about: tabs, byte order marks, and the tag ``!``, as in ``value: !``."""
@@ -54,6 +55,7 @@ class _StrictConstructor(SafeConstructor):
     def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Hashable, Any]:
         if isinstance(node, yaml.MappingNode):  # A tag such as !!map can put any node here. PyYAML reports that.
             _require_distinct_keys(node)
+            _read_keys_as_text(node)
         return super().construct_mapping(node, deep=deep)
 
 
@@ -65,6 +67,14 @@ def _require_distinct_keys(node: yaml.MappingNode) -> None:
         if name in seen and not is_merge:
             raise ConstructorError(None, None, f"the key {name!r} is written twice", key.start_mark)
         seen.add(name)
+
+
+def _read_keys_as_text(node: yaml.MappingNode) -> None:
+    """Keep keys as they are written. In ``values: {No: ..., 010: ...}``, YAML would read false and 8."""
+    for position, (key, value) in enumerate(node.value):
+        if isinstance(key, yaml.ScalarNode) and key.tag.rpartition(":")[2] in _GUESSED_TYPES:
+            text = yaml.ScalarNode("tag:yaml.org,2002:str", key.value, key.start_mark, key.end_mark)
+            node.value[position] = text, value
 
 
 class _PythonLoader(_StrictConstructor, yaml.SafeLoader):

@@ -73,7 +73,7 @@ class SyncContext:
         exclusions: The rows that filters have excluded.
         missing_lists: The nested lists that rows lack.
         unreadable_rows: For each host whose file is broken, a record that has only the error and is not planned.
-        schema_advice: The next step for a value that is not among the schema's choices, if there is a special one.
+        schema_advice: How to add a choice to the schema, if ``init`` can do that.
         waiting: What is left out of the mapping until the schema extension is loaded.
         loading_advice: The next step for a reference to a row that is left out.
         advise_on_field: Returns that step for a kind and a field, if the extension would let the field take more.

@@ -159,7 +159,7 @@ class EnrichmentFinder:
         fields = {item.name: item for item in written.fields}
         for name in written.identifiers or ():
             item = fields.get(name)
-            if item is not None and item.mapping is not None:
+            if item is not None and isinstance(item.mapping, str):
                 value, column = Expression(item.mapping, is_path=True), columns.get(item.mapping)
                 _add_identifier(entry, Field(name, value, column, item.reference, item.reference_by, match=item.match))
         return entry

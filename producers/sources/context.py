@@ -173,13 +173,12 @@ def list_written_paths(entry: EntryTable) -> list[str]:
     """Return the paths in the id, the filters and the fields of an entry, as they are written."""
     paths = [*entry.id_column, *(condition.field for condition in entry.filters)]
     for mapped in entry.fields:
-        if mapped.mapping is None:
-            continue
-        paths.append(mapped.mapping)
-        if isinstance(mapped.qualify, str):
-            paths.append(mapped.qualify)
-        if mapped.reference is not None and mapped.mapping.endswith("_id"):  # A plain id needs the type beside it.
-            paths.append(f"{mapped.mapping.removesuffix('_id')}_type")
+        for path in mapped.paths:
+            paths.append(path)
+            if isinstance(mapped.qualify, str):
+                paths.append(mapped.qualify)
+            if mapped.reference is not None and path.endswith("_id"):  # A plain id needs the type beside it.
+                paths.append(f"{path.removesuffix('_id')}_type")
     return paths
 
 

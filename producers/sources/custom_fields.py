@@ -128,8 +128,8 @@ def _iter_copied_paths(entry: EntryTable, schema: DestinationSchema) -> Iterator
     attributes = schema.kinds[entry.name].attributes
     for mapped in entry.fields:
         attribute = attributes.get(mapped.name)
-        if mapped.mapping is not None and attribute is not None and attribute.traits.is_structured:
-            yield from trace_path(split_path(mapped.mapping), origins)
+        if mapped.paths and attribute is not None and attribute.traits.is_structured:
+            yield from trace_path(split_path(mapped.paths[0]), origins)
     for transform in entry.transforms:
         may_use_plugin = not is_deterministic([transform])
         if may_use_plugin or _READS_EVERY_KEY.search(transform.expression):

@@ -297,7 +297,7 @@ def test_duplicate_key_is_rejected(tmp_path: Path) -> None:
         load_configuration(path)
 
 
-@pytest.mark.parametrize("text", ["- a\n- b\n", "", "1: 2\n"])
+@pytest.mark.parametrize("text", ["- a\n- b\n", "", "!!binary YQ==: 2\n"])
 def test_non_mapping_file_is_rejected(tmp_path: Path, text: str) -> None:
     path = tmp_path / "config.yml"
     path.write_text(text)

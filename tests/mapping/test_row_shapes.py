@@ -237,7 +237,7 @@ async def test_row_that_lacks_its_column_named_row_is_not_read_in_its_place(tmp_
     ],
 )
 def test_value_is_converted_only_if_nothing_is_lost(kind: str, value: Any, converted: Any) -> None:
-    field = FieldMapping("x", ("x",), attribute=Attribute("x", kind))
+    field = FieldMapping("x", (("x",),), attribute=Attribute("x", kind))
     assert repr(convert_value(value, field, is_cell=False)) == repr(converted)
 
 

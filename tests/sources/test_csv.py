@@ -37,7 +37,7 @@ from tests.support.plans.planning import entry, mapped, operations, plan
     ],
 )
 def test_cell_takes_the_type_of_its_attribute(kind: str, cell: str, value: Any) -> None:
-    field = FieldMapping("x", ("x",), attribute=Attribute("x", kind))
+    field = FieldMapping("x", (("x",),), attribute=Attribute("x", kind))
     assert repr(convert_value(cell, field, is_cell=True)) == repr(value)
 
 

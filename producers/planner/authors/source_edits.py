@@ -40,7 +40,14 @@ from producers.planner.authors.row_history import RowHistory
 from producers.planner.extract.cells import convert_value
 from producers.planner.extract.mapping import EntryMapping, FieldMapping
 from producers.planner.extract.records import SourceRecord
-from producers.planner.extract.references import PlainValues, Reference, RowId, parse_references
+from producers.planner.extract.references import (
+    PlainValues,
+    Reference,
+    RowId,
+    UniqueId,
+    join_name_parts,
+    parse_references,
+)
 from producers.planner.extract.rows import RowSet, SourceRow, read_row_id
 from producers.planner.extract.source import SourceSide, select_transforms
 from producers.planner.model import Matches, PlanningContext
@@ -383,6 +390,9 @@ class _FieldValues:
         columns = row.columns
         if mapped.is_transformed:
             columns = apply_transforms(tuple(select_transforms(self._entry, [mapped])), columns)
+        if len(mapped.paths) > 1:
+            name = join_name_parts(self._context.mapping, mapped, columns)
+            return self._identify_peers(mapped.name, [UniqueId(name)] if isinstance(name, str) else [])
         value = get_path_value(columns, mapped.path)
         if mapped.attribute is not None:
             if value is ABSENT:

@@ -5,7 +5,8 @@ because the source may have written 17.10. Such a value stays as it is, so that 
 A YAML file is the exception: its 17.10 is read as text, so its 17.9 is known to be exact.
 
 Before that, blank text becomes null, and two notations are read. A CSV cell has commas for a list, and a transform may
-print a Python literal. Neither applies to other text, in which "Acme, Inc." is one name.
+print a Python literal. Neither applies to other text, in which "Acme, Inc." is one name. The field's ``values`` then
+translate what has been read.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from __future__ import annotations
 import ast
 import json
 import re
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -20,8 +22,9 @@ from ledger.core.attribute_kinds import ValueType
 from ledger.core.schema import Attribute
 from ledger.plan.values import convert_blank, is_blank
 from producers.config.filters import CompiledFilter
-from producers.config.paths import ExactDecimal
-from producers.planner.extract.mapping import FieldMapping
+from producers.config.markers import Markers
+from producers.config.paths import ColumnPath, ExactDecimal, find_value
+from producers.planner.extract.mapping import EntryMapping, FieldMapping
 
 _BOOLEANS = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
 _WHOLE_NUMBER = re.compile(r"([+-]?(?:0|[1-9][0-9]{0,19}))(?:\.0{1,2})?")
@@ -30,16 +33,28 @@ _LEADING_ZEROS = re.compile(r"^([+-]?)0+(?=[0-9])")
 _MAX_TEXT_BITS = 256  # Python refuses to convert very long integers to text.
 
 
+def find_unknown_cells(entry: EntryMapping, row: Mapping[str, Any], markers: Markers | None) -> set[ColumnPath]:
+    """Return the paths at which an entry reads a marker. One that a field's ``values`` list is a real value."""
+    unknown: set[ColumnPath] = set()
+    if markers is None:
+        return unknown
+    for path in entry.input_paths:
+        value = find_value(row, path)
+        if value not in markers:
+            continue
+        translations = [field.translation for field in entry.fields if field.translation and path in field.paths]
+        if not any(value in translation for translation in translations):
+            unknown.add(path)
+    return unknown
+
+
 def convert_value(value: Any, field: FieldMapping, *, is_cell: bool) -> Any:
     """Return a row's value as a value of the field. ``is_cell`` says that the source has no other type than text."""
-    if value is None:  # As in most fields of a wide mapping.
+    if value is None and field.translation is None:  # As in most fields of a wide mapping.
         return None
-    if field.is_transformed and isinstance(value, str):
-        value = _read_literal(value, field)
-    if is_cell and isinstance(value, str) and not is_blank(value):
-        value = _read_cell(value, field)
-    if _get_type(field) is not ValueType.JSON:
-        value = _unwrap_choices(value)
+    value = _read_value(value, field, is_cell=is_cell)
+    if value is None:
+        return None
     if is_blank(value):
         return None if field.attribute is None else convert_blank(field.attribute, value)
     if field.attribute is None:
@@ -50,6 +65,18 @@ def convert_value(value: Any, field: FieldMapping, *, is_cell: bool) -> Any:
         return str(value)
     # YAML reads the constant 010 as 8, so its digits are lost already.
     return _convert_whole_number(value, field.attribute) if type(value) is int and not field.is_static else value
+
+
+def _read_value(value: Any, field: FieldMapping, *, is_cell: bool) -> Any:
+    if field.is_transformed and isinstance(value, str):
+        value = _read_literal(value, field)
+    if is_cell and isinstance(value, str) and not is_blank(value):
+        value = _read_cell(value, field)
+    if _get_type(field) is not ValueType.JSON:
+        value = _unwrap_choices(value)
+    if field.translation is not None:
+        value = field.translation.apply(value)
+    return value
 
 
 def _convert_text(text: str, attribute: Attribute) -> Any:

@@ -11,11 +11,12 @@ That is a fault of the configuration and not of a row, so there is no plan, even
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Any
 
 from ledger.core.text import escape_text, find_close_match
 from producers.config.filters import CompiledFilter
+from producers.config.markers import blank_cells
 from producers.config.paths import PARENT_COLUMN, VALUE_COLUMN, ColumnPath, PathValues, follow_path
 from producers.errors import InvalidRowError, PlanningError
 from producers.planner.extract.cells import convert_for_filter
@@ -50,16 +51,22 @@ class EntryFilters:
         """Whether a row has shown that the path of any filter leads through a list."""
         return any(check.crosses_list for check in self._checks)
 
-    def find_excluding(self, columns: Mapping[str, Any], *, is_partial: bool = False) -> CompiledFilter | None:
+    def find_excluding(
+        self, columns: Mapping[str, Any], *, is_partial: bool = False, unknown: Container[ColumnPath] = ()
+    ) -> CompiledFilter | None:
         """Return the first filter that a row fails. If it ``is_partial``, the columns that it lacks are unknown.
+
+        The ``unknown`` cells have markers. They count as empty, but a filter can still compare their text.
 
         Raises:
             InvalidRowError: An operation does not apply to the row's value, or an unknown value would decide.
         """
         undecided = None
         for check in self._checks:
-            is_match = check.matches(columns)
-            if is_partial and follow_path(columns, check.condition.path).dead_ends:
+            path = check.condition.path
+            is_blanked = check.condition.asks_if_empty and path in unknown
+            is_match = check.matches(blank_cells(columns, [path]) if is_blanked else columns)
+            if is_partial and follow_path(columns, path).dead_ends:
                 undecided = check.condition
             elif not is_match:
                 return check.condition

@@ -6,7 +6,7 @@ Errors in the mapping, such as an unknown kind or a read-only field, are all rep
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from dataclasses import field as dataclass_field
 from functools import cache, cached_property, partial
@@ -31,6 +31,7 @@ from ledger.plan.errors import SchemaMismatchError, SecretValueRefusedError
 from ledger.plan.keys import get_candidate_keys
 from ledger.plan.manifest import DriftPolicy
 from producers.config.filters import CompiledFilter, compile_filter
+from producers.config.markers import Markers, fold_cell
 from producers.config.model import EntryTable, FieldTable, ReferenceBy, SyncConfiguration
 from producers.config.paths import ColumnPath, split_path
 from producers.config.spellings import MatchRule
@@ -62,15 +63,36 @@ def can_refer(schema: DestinationSchema, relationship: Relationship, reference: 
     return not set(kinds).isdisjoint(schema.concrete_kinds(relationship.peer))
 
 
+class Translation:
+    """The ``values`` of a field. Keys are compared as text, and an exact one wins over one in another case."""
+
+    def __init__(self, values: Mapping[str, Any]) -> None:
+        self._exact = values
+        self._folded = {fold_cell(key): result for key, result in values.items()}
+
+    def __contains__(self, value: object) -> bool:
+        return not isinstance(value, list | Mapping) and fold_cell(value) in self._folded
+
+    def apply(self, value: Any) -> Any:
+        """Return the translation of a value, or of each item of a list. Other values pass through."""
+        if isinstance(value, list):
+            return [self.apply(item) for item in value]
+        if isinstance(value, str) and value in self._exact:
+            return self._exact[value]
+        return self._folded[fold_cell(value)] if value in self else value
+
+
 @dataclass(frozen=True, slots=True)
 class FieldMapping:
     """A mapped field: the origin of its value and its definition in the schema.
 
     Attributes:
-        path: The keys that lead to the value in a row, such as ``("site", "name")``.
+        paths: The keys that lead to the value in a row, such as ``("site", "name")``. A constant has no path, and a
+            reference can have one for each part of its peer's name.
         input_paths: The paths that its value comes from, in the row as it was read. Transforms are traced back.
         static: The value for all rows, if ``is_static``. It can be None.
-        is_transformed: Whether the path starts at a column that a transform sets.
+        translation: The field's ``values``, if it has any.
+        is_transformed: Whether a path starts at a column that a transform sets.
         reference: The kind or generic that the configuration gives for the peers of a relationship.
         reference_by: What a plain value in the relationship is, if the configuration says so.
         on_drift: The field's own policy for manual edits, if it has one.
@@ -83,10 +105,11 @@ class FieldMapping:
     """
 
     name: str
-    path: tuple[str, ...] = ()
+    paths: tuple[ColumnPath, ...] = ()
     input_paths: frozenset[ColumnPath] = frozenset()
     static: Any = None
     is_static: bool = False
+    translation: Translation | None = None
     is_transformed: bool = False
     reference: str | None = None
     reference_by: ReferenceBy | None = None
@@ -100,9 +123,9 @@ class FieldMapping:
     relationship: Relationship | None = None
 
     @property
-    def dotted_path(self) -> str:
-        """The dotted path in the source row. Empty for a constant."""
-        return ".".join(self.path)
+    def path(self) -> ColumnPath:
+        """The first path, which for most fields is the only one. Empty for a constant."""
+        return self.paths[0] if self.paths else ()
 
 
 @dataclass(frozen=True)
@@ -145,7 +168,13 @@ class EntryMapping:
     @cached_property
     def identifier_paths(self) -> frozenset[tuple[str, ...]]:
         """The columns from which the identifiers come."""
-        return frozenset(field.path for field in self.fields if field.name in self.identifiers)
+        return frozenset(path for field in self.fields if field.name in self.identifiers for path in field.paths)
+
+    @cached_property
+    def input_paths(self) -> frozenset[ColumnPath]:
+        """The paths that its filters and fields read, in the row as it was read."""
+        filtered = frozenset(condition.path for condition in self.filters)
+        return filtered.union(*(field.input_paths for field in self.fields))
 
     @property
     def label(self) -> str:
@@ -229,12 +258,14 @@ class CompiledMapping:
         kinds: The mapped kinds, in order of first appearance.
         order: The order of kinds that the configuration prescribes. It is empty if the planner is to choose.
         peer_identifiers: The identifiers of the kinds whose entries map no rows.
+        markers: What means "unknown" in a cell, or None if the source's cells are not cleaned.
     """
 
     schema: DestinationSchema
     kinds: Mapping[str, KindMapping]
     order: tuple[str, ...]
     peer_identifiers: Mapping[str, tuple[str, ...]] = dataclass_field(default_factory=dict)
+    markers: Markers | None = None
 
     @property
     def entries(self) -> tuple[EntryMapping, ...]:
@@ -288,6 +319,29 @@ class CompiledMapping:
         if kind in self.kinds:
             return self.kinds[kind].declared_identifiers
         return self.peer_identifiers.get(kind) or self.get_identifiers(kind)
+
+    def allows_blanks(self, reference: str, positions: Collection[int]) -> bool:
+        """Return whether the name of a peer can do without its parts at some positions, counted from 0."""
+        for kind in self.schema.concrete_kinds(reference):
+            required = {position for position, is_required in enumerate(self._list_key_columns(kind)) if is_required}
+            if required.isdisjoint(positions):
+                return True
+        return False
+
+    def _list_key_columns(self, kind: str, children: tuple[str, ...] = ()) -> list[bool]:
+        """Return for each plain part of a kind's name whether it is required. A parent adds the parts of its own."""
+        columns = []
+        for name in self.get_name_parts(kind):
+            relationship = self.schema.kinds[kind].relationships.get(name)
+            if relationship is None:
+                columns.append(True)
+                continue
+            mapped_peers = self.kinds[kind].peer_kinds.get(name) if kind in self.kinds else None
+            peers = set(mapped_peers or self.schema.concrete_kinds(relationship.peer)) - {kind, *children}
+            peer_keys = [self._list_key_columns(peer, (*children, kind)) for peer in sorted(peers)]
+            for is_required in min(peer_keys, key=len, default=[True]):
+                columns.append(is_required and not relationship.optional)
+        return columns
 
     def find_peer_kinds(self) -> list[str]:
         """Return the kinds that references can point to, whether or not they are mapped."""
@@ -364,7 +418,7 @@ def compile_mapping(config: SyncConfiguration, schema: DestinationSchema) -> Com
             findings=[finding for error in compiler.errors for finding in error.findings],
             next_action="correct the mapping, or load the schema that it was written for",
         )
-    return CompiledMapping(schema=schema, kinds=kinds, order=tuple(config.order), peer_identifiers=peer_identifiers)
+    return CompiledMapping(schema, kinds, tuple(config.order), peer_identifiers, config.markers)
 
 
 def _build_adapter_entry(kind: Kind, tables: Sequence[EntryTable]) -> EntryTable:
@@ -583,12 +637,14 @@ class _Compiler:
             )
         if relationship is not None and not self._check_reference(location, table, relationship):
             return None
-        path = split_path(table.mapping) if table.mapping is not None else ()
+        paths = tuple(map(split_path, table.paths))
+        columns = [*table.paths, *(path[0] for path in paths)]  # A dot can be part of a name.
         return FieldMapping(
             name=table.name,
-            path=path,
-            input_paths=trace_path(path, transformed) if path else frozenset(),
-            is_transformed=bool(path) and not transformed.keys().isdisjoint([path[0], table.mapping]),
+            paths=paths,
+            input_paths=frozenset(chain.from_iterable(trace_path(path, transformed) for path in paths)),
+            translation=Translation(table.values) if table.values else None,
+            is_transformed=not transformed.keys().isdisjoint(columns),
             static=table.static,
             is_static=table.has_static,
             reference=table.reference,

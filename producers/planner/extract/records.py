@@ -1,7 +1,7 @@
 """What extraction gives to the planner: a record for each source row, and a node for each destination object.
 
-Extraction fills them in. The planner only reads them, except that it qualifies names, sets row keys, and clears the
-row ids of identical rows. To save memory, they share equal texts and equal dictionaries of links with each other.
+Extraction fills them in. The planner only reads them, except that it qualifies and respells names, sets row keys, and
+clears the row ids of identical rows. To save memory, they share equal texts and equal dictionaries of links.
 """
 
 from __future__ import annotations
@@ -78,6 +78,7 @@ class SourceRecord:
         original_values: Descriptions of the values that normalisation changed, for error messages.
         qualified_names: Each field whose ``qualify`` gives a column, with the name in that column.
         references: Relationships. Null ones are in ``null_references`` instead.
+        first_values: The fields that read a marker. They are ``create_only`` in this row, and else say nothing.
         errors: What extraction found wrong with the row.
         invalid_fields: The fields that those errors are about. They are not also reported as missing.
         origin: Where a document or a revert declares the object. Empty for a real row.
@@ -96,6 +97,7 @@ class SourceRecord:
     qualified_names: tuple[tuple[str, str], ...] = ()
     references: dict[str, tuple[Reference, ...]] = field(default_factory=dict)
     null_references: frozenset[str] = frozenset()
+    first_values: frozenset[str] = frozenset()
     errors: tuple[ApplyLedgerError, ...] = ()
     invalid_fields: frozenset[str] = frozenset()
     origin: str = ""

@@ -2,6 +2,8 @@
 
 ``{"id": 7}`` is always an id. Text is a name, and a whole number is an id unless the peer's key has a number too.
 A field's ``reference_by`` overrides both of these defaults. What the rows happen to contain never decides.
+
+A name of several parts can come from as many columns, as with ``mapping: [Device, Interface]``.
 """
 
 from __future__ import annotations
@@ -11,9 +13,11 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from ledger.core.text import escape_text
-from ledger.plan.values import normalise_float
+from ledger.plan.values import is_blank, normalise_float
 from producers.config.model import ReferenceBy
+from producers.config.paths import ABSENT, get_path_value
 from producers.errors import InvalidRowError
+from producers.planner.extract.mapping import CompiledMapping, FieldMapping
 from producers.sources.object_types import is_same_type, parse_type_name, parse_url_type
 
 
@@ -102,6 +106,41 @@ def parse_references(value: Any, *, many: bool, field: str, plain: PlainValues) 
     return references or None
 
 
+def join_name_parts(mapping: CompiledMapping, field: FieldMapping, columns: Mapping[str, Any]) -> Any:
+    """Return the unique id that the several columns of a reference spell.
+
+    Returns:
+        ``ABSENT`` if the row lacks any of the columns, and None if all of them are blank.
+
+    Raises:
+        InvalidRowError: A part is not text or a whole number, or is blank although the peer's key needs it.
+    """
+    values = [get_path_value(columns, path) for path in field.paths]
+    if any(value is ABSENT for value in values):
+        return ABSENT
+    if field.translation is not None:
+        values = [field.translation.apply(value) for value in values]
+
+    parts, blanks = [], {}
+    for position, (path, value) in enumerate(zip(field.paths, values, strict=True)):
+        part = normalise_float(value) if isinstance(value, float) else value
+        if is_blank(part):
+            blanks[position] = ".".join(path)
+        elif isinstance(part, str) or type(part) is int:
+            parts.append(str(part).strip())
+        else:
+            raise InvalidRowError(
+                f"The reference {field.name!r} needs a name in {'.'.join(path)}, but finds a {type(part).__name__}.",
+                next_action="continue the path to a text or a whole number, as in device.name",
+            )
+    if parts and blanks and not mapping.allows_blanks(field.reference or "", blanks):
+        raise InvalidRowError(
+            f"The reference {field.name!r} is incomplete without {escape_text(' and '.join(blanks.values()))}.",
+            next_action="complete the row, or empty all columns of the reference to remove the link",
+        )
+    return "__".join(parts) or None
+
+
 def format_row_id(value: Any) -> str | None:
     """Return a row id as a string, or None if the value cannot be an id."""
     return str(value) if isinstance(value, str | int | float) and value != "" else None
@@ -143,6 +182,6 @@ def _parse_object(item: Mapping[str, Any], field: str) -> RowId:
 def _build_shape_error(field: str, found: str) -> InvalidRowError:
     return InvalidRowError(
         f"The reference {field!r} cannot be read from {found}. It must be "
-        """{"id": ...} with the id of the peer's row, or the peer's identity as text, with its parts joined by __.""",
+        """{"id": ...} with the id of the peer's row, or the peer's name.""",
         next_action="correct the mapping of this field; if it leads to a plain id, add reference_by: id",
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -18,6 +18,7 @@ from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.masking import mask_quotes
 from ledger.plan.report import EndpointRows
 from ledger.plan.values import is_blank, matches_only_at_start, normal_form
+from producers.config.markers import blank_cells, trim_cells
 from producers.config.paths import (
     ABSENT,
     KEY_COLUMN,
@@ -33,7 +34,7 @@ from producers.config.paths import (
 from producers.config.secret_names import find_secret_key, is_secret, is_secret_column, may_be_secret
 from producers.config.transforms import ROW_VARIABLE, CompiledTransform, apply_transforms, omit_unknown_results
 from producers.errors import InvalidRowError, PlanningError, PlanRefusedError
-from producers.planner.extract.cells import convert_for_filter, convert_value
+from producers.planner.extract.cells import convert_for_filter, convert_value, find_unknown_cells
 from producers.planner.extract.exclusions import Exclusions, list_key_fields
 from producers.planner.extract.filtering import EntryFilters
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
@@ -50,6 +51,8 @@ from producers.planner.extract.references import (
     PlainValues,
     Reference,
     RowId,
+    UniqueId,
+    join_name_parts,
     parse_references,
 )
 from producers.planner.extract.rows import RowSet, SourceRow, read_row_id
@@ -188,7 +191,7 @@ def load_source(
 
     def read_endpoint(endpoint: str) -> Iterator[SourceRow]:
         nonlocal done
-        for source_row in _read_rows(source, endpoint):
+        for source_row in _read_rows(source, endpoint, is_trimmed=mapping.markers is not None):
             side.endpoint_ids.setdefault(endpoint, []).append(source_row.columns.get("id"))
             if on_row is not None:
                 on_row(endpoint, source_row.columns)
@@ -294,13 +297,13 @@ def _count_rows(source: Source, endpoints: Iterable[str]) -> int | None:
     return sum(known) if len(known) == len(counts) else None
 
 
-def _read_rows(source: Source, endpoint: str) -> Iterator[SourceRow]:
+def _read_rows(source: Source, endpoint: str, *, is_trimmed: bool) -> Iterator[SourceRow]:
     """Yield an endpoint's rows, numbered from 1, checking for a wrong total."""
     # Count again, because the source may have changed while other endpoints were read.
     expected = None if getattr(source, "VERIFIES_READS", False) else source.count(endpoint)
     number = 0
     for number, columns in enumerate(source.rows(endpoint), start=1):
-        yield SourceRow(columns, endpoint, number)
+        yield SourceRow(trim_cells(columns) if is_trimmed else columns, endpoint, number)
     if expected is not None and number != expected:
         raise IncompleteExtractionError(
             f"The source endpoint {endpoint} returned {number} rows after counting {expected}, "
@@ -397,8 +400,9 @@ class _RecordBuilder:
         side, columns = self._side, row.columns
         record = SourceRecord(entry, row.number, row.item_numbers, url_type=parse_url_type(columns))
         _set_row_id(row, record)
+        unknown = find_unknown_cells(entry, columns, self._mapping.markers)
         try:
-            condition = self._filters[entry.index].find_excluding(columns, is_partial=row.is_partial)
+            condition = self._filters[entry.index].find_excluding(columns, is_partial=row.is_partial, unknown=unknown)
             if condition is not None and row.has_only_key and condition.path != (KEY_COLUMN,):
                 # To exclude a host that did not answer would drop its ports. Without values, it finds no object.
                 return record
@@ -409,7 +413,7 @@ class _RecordBuilder:
                 return None
             # Transforms work on a copy, so other entries of this endpoint see the original row.
             transforms = _select_key_transforms(entry) if row.has_only_key else entry.transforms
-            transformed = apply_transforms(transforms, columns) if transforms else columns
+            transformed = apply_transforms(transforms, columns, unknown) if transforms else columns
         except ApplyLedgerError as exc:
             record.errors += (_add_row_context(exc, record, columns),)
             record.invalid_fields |= {mapped.name for mapped in entry.fields}
@@ -423,15 +427,51 @@ class _RecordBuilder:
             if transformed.get(column, ABSENT) is None and not is_blank(columns.get(column)):
                 side.cleared[entry.index, column] += 1
         transformed = omit_unknown_results(transforms, columns, transformed)
-        for mapped in entry.fields:
+        self._extract_fields(row, transformed, unknown, record)
+        return record
+
+    def _extract_fields(
+        self, row: SourceRow, transformed: Mapping[str, Any], unknown: Set[ColumnPath], record: SourceRecord
+    ) -> None:
+        for mapped in record.entry.fields:
             try:
-                if self._extract_field(mapped, row, transformed, record) or _has_input(mapped, columns):
-                    side.seen_fields.add((entry.index, mapped.name))
+                if unknown and not unknown.isdisjoint(mapped.input_paths):
+                    self._extract_unknown_field(mapped, row, unknown, record)
+                elif self._extract_field(mapped, row, transformed, record) or _has_input(mapped, row.columns):
+                    self._side.seen_fields.add((record.entry.index, mapped.name))
             except ApplyLedgerError as exc:
-                values = {**columns, mapped.name: find_value(transformed, mapped.path)}
+                values = {**row.columns, mapped.name: find_value(transformed, mapped.path)}
                 record.errors += (_add_row_context(exc, record, values).about(mapped.name),)
                 record.invalid_fields |= {mapped.name}
-        return record
+
+    def _extract_unknown_field(
+        self, mapped: FieldMapping, row: SourceRow, unknown: Set[ColumnPath], record: SourceRecord
+    ) -> None:
+        """Handle a field that reads a marker. It says nothing about an existing object.
+
+        A new object has no value to keep. It gets what the field gives for a blank, such as the site for
+        ``Rack or Site``.
+        """
+        entry = record.entry
+        self._side.seen_fields.add((entry.index, mapped.name))
+        if entry.update_only:  # It creates nothing, and a row without its key finds no object.
+            return
+        if mapped.name in entry.identifiers:
+            column = escape_text(".".join(min(mapped.input_paths & unknown)))
+            raise InvalidRowError(
+                f"The cell {column} says that it is unknown, but the identifier {mapped.name} needs it.",
+                next_action="complete the row or, if that is a real value, list it in the field's values",
+            )
+
+        trial = SourceRecord(entry, row.number)
+        with suppress(ApplyLedgerError):  # Many expressions cannot handle a blank.
+            transforms = tuple(select_transforms(entry, [mapped]))
+            self._extract_field(mapped, row, apply_transforms(transforms, blank_cells(row.columns, unknown)), trial)
+        has_value = not is_blank(trial.values.get(mapped.name)) and not trial.defaulted
+        if has_value or trial.references.get(mapped.name):
+            record.values |= trial.values
+            record.references |= trial.references
+            record.first_values |= {mapped.name}
 
     def _require_one_meaning_of_row(self, entry: EntryMapping, row: SourceRow) -> None:
         """Refuse the plan if ``row.name`` is the name of a rack's row for one rack, and the rack's own for another."""
@@ -470,6 +510,11 @@ class _RecordBuilder:
         self, mapped: FieldMapping, row: SourceRow, transformed: Mapping[str, Any], record: SourceRecord
     ) -> bool:
         """Copy a field's value to the record, and return whether the row has the field."""
+        if len(mapped.paths) > 1 and not mapped.is_static:
+            name = join_name_parts(self._mapping, mapped, transformed)
+            if name is not ABSENT:
+                _set_references(record, mapped.name, None if name is None else (UniqueId(name),))
+            return name is not ABSENT
         value = mapped.static if mapped.is_static else get_path_value(transformed, mapped.path)
         if value is ABSENT:
             return False
@@ -513,7 +558,7 @@ def _has_input(mapped: FieldMapping, columns: Mapping[str, Any]) -> bool:
 def _list_expected_columns(entry: EntryMapping, mapped: FieldMapping) -> list[str]:
     """Return the columns that a field reads, and that a row can lack without an error."""
     if not mapped.is_transformed:
-        return [mapped.dotted_path]
+        return [".".join(path) for path in mapped.paths]
     columns = set()
     for transform in entry.transforms:
         for path in mapped.input_paths.intersection(transform.optional_paths):
@@ -555,7 +600,8 @@ def select_transforms(entry: EntryMapping, fields: Iterable[FieldMapping]) -> li
     needed: set[str] = set()
     for mapped in fields:
         if mapped.is_transformed:
-            needed.update((mapped.path[0], mapped.dotted_path))
+            for path in mapped.paths:
+                needed.update((path[0], ".".join(path)))
     transforms: list[CompiledTransform] = []
     for transform in reversed(entry.transforms):  # A transform can use the result of an earlier one.
         if transform.field in needed:

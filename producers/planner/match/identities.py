@@ -51,6 +51,7 @@ class _IdentityBuilder:
         self._finder = finder
         self._problems = problems
         self._failed: set[SourceRecord] = set()
+        self._padded_names = {} if context.mapping.markers is None else _index_padded_names(context)
 
     def advance(self, pending: Sequence[SourceRecord]) -> list[SourceRecord]:
         """Identify or fail at least one of the pending records, and return those that are still pending."""
@@ -111,7 +112,14 @@ class _IdentityBuilder:
 
         ref = _build_ref(mapped, record, parents)
         nodes = self._context.destination.find(ref)
-        return (nodes[0].ref or ref) if nodes else ref  # The node's ref is equal, and sharing it saves memory.
+        if nodes:
+            return nodes[0].ref or ref  # The node's ref is equal, and sharing it saves memory.
+        padded = self._padded_names.get(ref)
+        if padded is None:
+            return ref
+        # The row's name has been trimmed. It keeps the node's stray spaces, or it would make a second object.
+        record.values.update({name: part for name, part in padded.identity.items() if isinstance(part, str)})
+        return padded
 
     def _find_parent(
         self, record: SourceRecord, name: str, reference: Reference, ignored_kinds: Set[str]
@@ -137,6 +145,17 @@ class _IdentityBuilder:
             isinstance(reference, UniqueId) and self._find_parent(record, name, reference, set()) is _Unknown.WAITING
             for name, reference in _iter_parent_references(mapped, record)
         )
+
+
+def _index_padded_names(context: PlanningContext) -> dict[ObjectRef, ObjectRef]:
+    """Return the names of the nodes that have spaces around one of their own identifiers, by their trimmed names."""
+    names = {}
+    for kind in context.mapping.kinds:
+        for ref in filter(None, (node.ref for node in context.destination.get_nodes(kind))):
+            trimmed = {name: part.strip() if isinstance(part, str) else part for name, part in ref.identity.items()}
+            if trimmed != ref.identity:
+                names[ObjectRef.build(kind, trimmed)] = ref
+    return names
 
 
 def _iter_parent_references(mapped: KindMapping, record: SourceRecord) -> Iterator[tuple[str, Reference]]:

@@ -171,4 +171,4 @@ def format_unique_id(mapping: CompiledMapping, kind: str, identity: Identity) ->
 def _format_part(mapping: CompiledMapping, part: Any) -> str:
     if not isinstance(part, str) and is_reference(part):  # Most parts are text, which is much quicker to tell.
         return format_unique_id(mapping, part["peer_kind"], part["identity"])
-    return str(part)
+    return str(part) if mapping.markers is None else str(part).strip()  # As the cells that refer to it are trimmed.

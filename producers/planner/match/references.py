@@ -295,7 +295,8 @@ class _Resolver:
             diagnosis = _Diagnosis("waits", ", which may be waiting for the schema extension", sync.loading_advice)
         else:
             diagnosis = _diagnose(self._context, self._index, link, candidates)
-        message = f"{self._index.describe(link.record)} refers to {name} {link.reference.text!r}{diagnosis.detail}."
+        text = link.reference.text.replace("__", " / ") if len(link.field.paths) > 1 else link.reference.text
+        message = f"{self._index.describe(link.record)} refers to {name} {text!r}{diagnosis.detail}."
         error = UnresolvedReferenceError(message, next_action=diagnosis.advice).about(name)
         _add_error(self._context, link.record, error, self._problems, subject=f"{name} {diagnosis.cause}")
 

@@ -328,7 +328,7 @@ class _PlannedClaims:
 
 def _drop_create_only_fields(item: DesiredObject) -> DesiredObject:
     """Return an object without the fields that get only a first value, which people and other sources may change."""
-    for name in item.record.entry.create_only_fields:
+    for name in item.record.entry.create_only_fields | item.record.first_values:
         item = item.without(name)
     return item
 

@@ -27,6 +27,8 @@ def build_desired_objects(
             item = _build_object(context, matches, row)
             for name in problems.get_skipped_values(row.record):
                 item = item.without(name)
+            for name in row.record.first_values if item.node else ():  # A marker says nothing about an object.
+                item = item.without(name)
             item = _drop_foreign_blanks(context, item)
             item = _drop_supplied_nulls(item, context.schema)
             item = _drop_inherited_links(item)

@@ -181,7 +181,7 @@ class SilenceFinder:
         if not mapped.update_only and name not in record.entry.claimed_fields:  # The row has moved to another entry.
             return False
         is_in_row = name in record.values or name in record.references or name in record.null_references
-        return not is_in_row or name in self._problems.get_incomplete_fields(record)
+        return not is_in_row or name in record.first_values or name in self._problems.get_incomplete_fields(record)
 
     def find_retracted(self, node_id: str, claim: Claim | None) -> Claim | None:
         """Return what the source has supplied and now denies, but must leave in place for another source.

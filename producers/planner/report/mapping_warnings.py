@@ -131,7 +131,7 @@ def advise_updating(config: SyncConfiguration, config_file: Path, schema: Destin
     if config.source.name not in ("netbox", "nautobot"):
         for column in _list_choice_columns(config, schema):
             command += f" --add {shlex.quote(column)}"
-    return escape_text(f"correct the source or the mapping, or add the choice with `{command}`")
+    return escape_text(f"add the choice with `{command}`")
 
 
 def _list_choice_columns(config: SyncConfiguration, schema: DestinationSchema) -> list[str]:
@@ -142,8 +142,8 @@ def _list_choice_columns(config: SyncConfiguration, schema: DestinationSchema) -
         for mapped in entry.fields:
             if mapped.mapping is None or mapped.name not in attributes or attributes[mapped.name].choices is None:
                 continue
-            transform = transforms.get(mapped.mapping)
-            paths = find_column_paths(transform) if transform else {split_path(mapped.mapping)}
+            transform = transforms.get(mapped.paths[0])
+            paths = find_column_paths(transform) if transform else {split_path(mapped.paths[0])}
             columns.update(".".join(path) for path in paths)
     return sorted(columns)
 
@@ -340,7 +340,7 @@ class ColumnWatch:
         paths: Iterable[str] = _NAME_COLUMNS
         if not self._is_server:
             identifiers = entry.identifiers or ["name"]
-            paths = [mapped.mapping for mapped in entry.fields if mapped.name in identifiers and mapped.mapping]
+            paths = [path for mapped in entry.fields if mapped.name in identifiers for path in mapped.paths]
         names = []
         for path in paths:
             value = columns.get(path)
@@ -411,7 +411,7 @@ class ColumnWatch:
     def _is_decided(self, entry: EntryTable, path: str) -> bool:
         """Return whether the user has mapped a column by hand, or has removed its field."""
         for mapped in entry.fields:
-            if mapped.mapping == path:
+            if path in mapped.paths:
                 return True
         # That an entry reads a column does not mean that it stores it: a tenant may only qualify a name.
         # So only a difference from what init wrote shows a decision.

@@ -142,7 +142,8 @@ def _describe_key(entry: EntryTable, mapping: CompiledMapping) -> list[str]:
     fields = [field for field in entry.fields if field.name in identifiers]
     description = [entry.name, *sorted(f"{field.name} {field.mapping} {field.static!r}" for field in fields)]
     description += sorted(f"{field.name} by {field.reference_by}" for field in fields if field.reference_by)
-    inputs = [field.mapping or "" for field in fields]
+    description += sorted(f"{field.name} translates {field.values!r}" for field in fields if field.values)
+    inputs = [path for field in fields for path in field.paths]
     for transform in reversed(entry.transforms):  # A transform can use the result of an earlier one.
         may_feed_key = any(transform.field in text for text in inputs)  # A search in the text, which is not parsed.
         if may_feed_key:

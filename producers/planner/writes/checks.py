@@ -6,11 +6,14 @@ dropdown lacks can cost less (ADR 0099).
 
 from __future__ import annotations
 
+import json
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import Any
 
 from ledger.core.errors import RefusalError
+from ledger.core.schema import Attribute
+from ledger.core.text import escape_text
 from ledger.plan.canonical import identity_bytes
 from ledger.plan.collisions import CollisionIndex, Origin
 from ledger.plan.keys import get_candidate_keys
@@ -74,13 +77,21 @@ def _with_advice(context: PlanningContext, draft: Draft, error: RefusalError) ->
     has_value = draft.desired.values.get(error.field) is not None
     advice = None
     if attribute is not None and attribute.choices is not None and has_value:
-        advice = context.sync.advise_on_field((kind.kind, error.field)) or context.sync.schema_advice
+        advice = context.sync.advise_on_field((kind.kind, error.field)) or _advise_on_choice(context, draft, attribute)
     elif error.field in kind.relationships:
         advice = context.sync.advise_on_field((kind.kind, error.field))
     if not advice:
         return error
     details = {"checked": error.checked, "expected": error.expected, "found": error.found}
     return type(error)(error.message, next_action=advice, remedy=error.remedy, **details).about(error.field)
+
+
+def _advise_on_choice(context: PlanningContext, draft: Draft, attribute: Attribute) -> str | None:
+    if context.sync.schema_advice is None:
+        return None
+    value = json.dumps(draft.desired.values[attribute.name], ensure_ascii=False)
+    translation = escape_text(f"`values: {{{value}: CHOICE}}` in the field {attribute.name}")
+    return f"correct the source, translate it with {translation} of the mapping, or {context.sync.schema_advice}"
 
 
 def check_collisions(

@@ -13,11 +13,12 @@ from typing import Any, ClassVar
 
 from ledger.core.errors import ConfigurationError
 from ledger.core.text import escape_text
+from producers.config.markers import MARKERS_SETTING
 from producers.config.model import EntryTable
 from producers.config.paths import KEY_COLUMN, WHOLE_ROW
 from producers.config.transforms import find_transform_paths
 from producers.errors import SourceUnreadableError
-from producers.sources.context import SourceContext, find_entry_paths
+from producers.sources.context import SourceContext, build_setting_error, find_entry_paths
 
 _BYTE_ORDER_MARKS = {
     codecs.BOM_UTF32_LE: "utf-32",  # It starts with the mark of UTF-16, so it comes first.
@@ -41,16 +42,23 @@ _CHUNK_SIZE = 1024**2
 
 
 class FileSource(ABC):
-    """A directory of files. Setting: ``directory``, absolute or relative to the configuration file."""
+    """A directory of files. Its ``directory`` is absolute, or relative to the configuration file.
+
+    The planner applies ``na_values``, because a field's ``values`` can keep a marker.
+    """
 
     SUFFIXES: ClassVar[tuple[str, ...]]
-    KNOWN_SETTINGS: ClassVar[frozenset[str]] = frozenset({"directory"})
+    KNOWN_SETTINGS: ClassVar[frozenset[str]] = frozenset({"directory", MARKERS_SETTING})
 
     def __init__(
         self, *, settings: Mapping[str, Any], base_directory: Path, context: SourceContext | None = None
     ) -> None:
         self._entries = context.entries if context else ()
         self._only_file = context.only_file if context else ""
+        markers = settings.get(MARKERS_SETTING, [])
+        if not isinstance(markers, list) or not all(type(marker) in (str, int, float) for marker in markers):
+            advice = "write a list such as [N/A, TBD] in the file, and quote words such as 'null' and 'no'"
+            raise build_setting_error(MARKERS_SETTING, "is not a list of texts", advice)
         directory = settings.get("directory")
         if not isinstance(directory, str) or not directory:
             raise ConfigurationError(
