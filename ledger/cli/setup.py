@@ -19,7 +19,7 @@ from rich.text import Text
 from ledger.app.admin.doctor import CheckResult, check_installation
 from ledger.app.context import Context
 from ledger.app.init.advice import AdvisedError
-from ledger.app.init.naming import list_syncs, order_syncs
+from ledger.app.init.naming import list_syncs
 from ledger.app.init.scaffold import InitOptions, InitResult, detect_format, write_scaffold
 from ledger.app.init.update import UpdateResult, update_scaffold
 from ledger.app.planning.inputs import Source
@@ -43,7 +43,7 @@ from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text, format_count
 from producers.config.generated import DEFAULT_CONFIG_FILE, get_lock_path
-from producers.planner.report.mapping_warnings import build_load_command, build_restart_command
+from producers.planner.report.mapping_warnings import build_load_command, build_sandbox_command
 from producers.scaffold.catalog import KNOWN_SOURCES, Column
 from producers.scaffold.draft import DraftEntry
 from producers.scaffold.pairing import Pair
@@ -227,7 +227,7 @@ def _update(context: typer.Context, options: InitOptions) -> None:
         print_warning(f"{get_lock_path(config_file)} was missing, so all that the files had counts as yours.")
     for warning in (*result.conflicts, *result.omissions):
         print_warning(warning)
-    if not result.is_checked and result.sandbox is None:
+    if not result.is_checked and not result.is_sandbox:
         print_warning(_NOT_CHECKED)
     _print_offer(result.offered, _build_update_command(config_file, result.binding, options))
     print_line("Updated. Review the changes above." if result.diff else "Nothing is new.", "bold")
@@ -241,25 +241,15 @@ def _print_load_and_sync(
     branch = _list_branch_options(result.binding, options)
     # Both commands prefer INFRAHUB_ADDRESS to the address in the file, and `--url` may have overridden it.
     address = ["env", f"INFRAHUB_ADDRESS={result.binding.url}"] if options.url else []
-    files = [config_file]
-    if result.extension_file is not None and result.sandbox is not None:
-        print_line("The sandbox loads an extension only when it starts, and a restart discards its data.")
-        print_line("Stop it with Ctrl-C, run this in its terminal, and paste its new export line here:")
-        restart = build_restart_command(result.sandbox, result.binding.url, result.extension_file)
-        print_line(f"  {shlex.join(restart)}", no_wrap=True)
-        print_line("Then fill it again. If a sync asks about held changes that repair Infrahub, answer yes.")
-        ordered = order_syncs(config_file.parent, result.binding.url)
-        files = ordered if config_file in ordered else [*ordered, config_file]
+    if result.extension_file is not None and result.is_sandbox:
+        print_next(shlex.join(build_sandbox_command(str(result.extension_file), result.binding.url)))
     elif result.extension_file is not None:
         print_next(shlex.join([*address, *build_load_command(str(result.extension_file)), *branch]))
 
-    names = list_syncs(Path.cwd().resolve())
-    for file in files:
-        name = names.get(file.resolve())
-        sync = [name] if name else ["--config-file", str(file)]
-        may_have_invalid_rows = has_invalid_rows or file != config_file  # The other sources have not been read.
-        flags = ["--continue-on-error"] if may_have_invalid_rows else []
-        print_next(shlex.join([*address, "apply-ledger", "sync", *sync, *branch, *flags]))
+    name = list_syncs(Path.cwd().resolve()).get(config_file.resolve())
+    sync = [name] if name else ["--config-file", str(config_file)]
+    flags = ["--continue-on-error"] if has_invalid_rows else []
+    print_next(shlex.join([*address, "apply-ledger", "sync", *sync, *branch, *flags]))
 
 
 def _list_branch_options(binding: DestinationBinding, options: InitOptions) -> list[str]:
@@ -443,7 +433,7 @@ def _print_next_steps(result: InitResult, options: InitOptions) -> None:
         print_line(f"Created {result.config_file}. Review it.", "bold")
     else:
         print_line(f"Created {result.config_file} and {result.extension_file}. Review both.", "bold")
-        if not result.is_checked and result.sandbox is None:
+        if not result.is_checked and not result.is_sandbox:
             print_warning(_NOT_CHECKED)
     _print_load_and_sync(result, result.config_file, options, has_invalid_rows=result.scaffold.report.has_invalid_rows)
 

@@ -28,7 +28,7 @@ from ledger.infrahub.paging import Page, PageCursor
 from ledger.infrahub.queries import ProtectionQuery
 from ledger.infrahub.responses import FailedExchange, RequestEnd
 from ledger.infrahub.revisions import Revision, Watch
-from ledger.infrahub.server import SandboxFiles, SchemaCache, fetch_schema, read_sandbox_files
+from ledger.infrahub.server import SchemaCache, fetch_schema, is_sandbox
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.errors import SchemaMismatchError, SecretValueRefusedError
 from ledger.plan.manifest import Account
@@ -84,9 +84,9 @@ class InfrahubReader:
             self._schema = await fetch_schema(self._gateway, self._schema_cache)
         return self._schema
 
-    async def read_sandbox_files(self) -> SandboxFiles | None:
-        """Return the files with which the server was started, if it is the sandbox."""
-        return await read_sandbox_files(self._gateway)
+    async def is_sandbox(self) -> bool:
+        """Return whether the server is that of ``make sandbox``."""
+        return await is_sandbox(self._gateway)
 
     async def start_watch(self) -> Watch:
         """Return a new watch, to which this reader adds every kind before it reads it."""

@@ -13,8 +13,6 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-from pydantic import BaseModel, Field, ValidationError
-
 from ledger.core.errors import ConfigurationError, format_sentence
 from ledger.core.schema import DestinationSchema, parse_schema
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
@@ -139,17 +137,10 @@ async def read_version(gateway: InfrahubGateway) -> str:
         return gateway.redact(str(info["version"]))
 
 
-class SandboxFiles(BaseModel):
-    """The files with which the sandbox of ``make sandbox`` was started. It cannot load a schema while it runs."""
-
-    schema_file: str = Field(alias="schema")
-    extensions: list[str]
-
-
-async def read_sandbox_files(gateway: InfrahubGateway) -> SandboxFiles | None:
-    """Return the files of a sandbox, or None for any other server. This only serves advice, so it raises nothing."""
+async def is_sandbox(gateway: InfrahubGateway) -> bool:
+    """Return whether the server is that of ``make sandbox``. This only serves advice, so it raises nothing."""
     try:
         info = await gateway.get("/api/info", "the version")
-        return SandboxFiles.model_validate(info.get("sandbox"))
-    except (DestinationReadError, ValidationError):
-        return None
+    except DestinationReadError:
+        return False
+    return info.get("sandbox") is True

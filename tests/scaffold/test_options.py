@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import shlex
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
+import httpx
 import pytest
 
 from tests.scaffold.conftest import Trial, dropdown, kind, load_library, read_values
@@ -261,30 +265,39 @@ def test_report_has_a_line_for_each_column_and_then_the_problems_and_the_next_st
     assert output.endswith("next: apply-ledger sync devices --continue-on-error\n")
 
 
-def test_sandbox_is_restarted_with_its_earlier_extensions_and_the_new_one(trial: Trial) -> None:
-    sandbox = serve_devices(trial)
-    sandbox.app.more_info = {"sandbox": {"schema": "schema.json", "extensions": ["/first.yml"]}}
-    output = init(trial, "devices.csv", "name,owner\nsw1,Kim\n", "--add", "owner")
-    restart = f"--extension /first.yml --extension {trial.folder / 'schema-extension.yml'}"
+def test_sandbox_takes_an_extension_by_the_printed_command_and_keeps_its_data(trial: Trial) -> None:
+    sandbox = serve_devices(trial, "sw0")
+    sandbox.app.more_info = {"sandbox": True}
+    output = init(trial, "devices.csv", "name,owner\nsw1,Kim\n", "--create", "--add", "owner")
+    load = output.splitlines()[-2].removeprefix("next: ")
+    assert load in " ".join(trial.run("doctor", "--config-file", "config.yml").split())
 
-    for text in (output, " ".join(trial.run("doctor", "--config-file", "config.yml").split())):
-        assert restart in text
-        assert "discards its data" in text
-        assert "infrahubctl" not in text
+    subprocess.run(shlex.split(load), cwd=trial.folder, env=trial.environment, check=True, capture_output=True)
+
+    assert read_values(sandbox, "AcmeDevice", "owner") == {"sw0": None}
+    creates = [operation.payload for operation in trial.plan() if operation.action == "create"]
+    assert creates == [{"name": "sw1", "owner": "Kim"}]
 
 
-def test_restarted_sandbox_gets_its_devices_before_the_sheet_that_updates_them(trial: Trial) -> None:
-    sandbox = serve_devices(trial, "sw1")
-    sandbox.app.more_info = {"sandbox": {"schema": "schema.json", "extensions": []}}
-    (trial.folder / "devices.csv").write_text("name\nsw1\n")
-    (trial.folder / "assets.csv").write_text("name,serial,owner\nsw1,A,Kim\n")
-    trial.run("init", "devices.csv", "--create")
-    trial.run("init", "assets.csv")
-
-    output = trial.run("init", "--update", "--config-file", "assets.yml", "--add", "owner")
-
-    assert "repair Infrahub" in output
-    assert output.endswith("next: apply-ledger sync devices --continue-on-error\nnext: apply-ledger sync assets\n")
+def test_sandbox_prints_its_export_line_without_the_token_of_a_real_infrahub(tmp_path: Path) -> None:
+    schema = tmp_path / "schema.json"
+    schema.write_text(json.dumps({"nodes": [kind("Tag")], "generics": []}))
+    real = {"INFRAHUB_ADDRESS": "https://real.example", "INFRAHUB_API_TOKEN": "real", "INFRAHUB_DEFAULT_BRANCH": "dev"}
+    command = [sys.executable, "-m", "scripts.servers.sandbox", "--schema", str(schema), "--port", "0"]
+    with subprocess.Popen(command, env=real, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+        try:
+            assert process.stdout is not None
+            url, _, line = (process.stdout.readline().strip() for _ in range(3))
+            exported = dict(item.split("=") for item in shlex.split(line.removeprefix("next: export ")))
+            statuses = []
+            for token, body in ((exported["INFRAHUB_API_TOKEN"], []), ("real", [{"nodes": [{}]}]), ("other", [])):
+                with httpx.Client(headers={"X-INFRAHUB-KEY": token}, trust_env=False) as client:
+                    statuses.append(client.post(f"{url}/api/schema/load", json={"schemas": body}).status_code)
+        finally:
+            process.terminate()
+    assert (exported["INFRAHUB_ADDRESS"], exported["INFRAHUB_DEFAULT_BRANCH"]) == (url, "main")
+    assert exported["INFRAHUB_API_TOKEN"] != "real"
+    assert statuses == [200, 422, 401]
 
 
 def test_paired_file_is_not_asked_for_its_kind(trial: Trial) -> None:

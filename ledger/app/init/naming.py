@@ -31,7 +31,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.events.commit import SourceName
 from producers.config.generated import DEFAULT_CONFIG_FILE, EXTENSION_FILE, get_own_extension_path
-from producers.config_loader import load_configuration, read_yaml_document
+from producers.config_loader import read_yaml_document
 from producers.scaffold.naming import split_words
 from producers.sources import Source, get_location
 from producers.sources.files import FileSource
@@ -125,38 +125,6 @@ def list_syncs(folder: Path) -> dict[Path, str]:
             if "schema_mapping" in document:
                 names[path] = str(document.get("name"))
     return names
-
-
-def order_syncs(folder: Path, url: str) -> list[Path]:
-    """Return the configuration files of a folder that name a server, in an order that fills it when it is empty.
-
-    A sync follows those that create the kinds which it only updates or refers to. Invalid files are left out.
-    """
-    created: dict[Path, set[str]] = {}
-    needed: dict[Path, set[str]] = {}
-    for path in list_syncs(folder):
-        try:
-            config = load_configuration(path).config
-        except ConfigurationError:
-            continue
-        if config.destination.settings.get("url", url) != url:
-            continue
-        created[path], needed[path] = set(), set()
-        for entry in config.schema_mapping:
-            if entry.update_only or config.is_peer_entry(entry):
-                needed[path].add(entry.name)
-            else:
-                created[path].add(entry.name)
-            needed[path].update(field.reference for field in entry.fields if field.reference)
-
-    ordered, remaining = [], list(created)
-    while remaining:
-        missing = {kind for path in remaining for kind in created[path]}
-        ready = [path for path in remaining if missing.isdisjoint(needed[path] - created[path])]
-        first = ready[0] if ready else remaining[0]  # Two syncs may need each other.
-        ordered.append(first)
-        remaining.remove(first)
-    return ordered
 
 
 def choose_config_file(name: str) -> Path:

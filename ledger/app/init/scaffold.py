@@ -24,7 +24,7 @@ from ledger.database.errors import LedgerUnavailableError
 from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.nodes import iter_batches
 from ledger.infrahub.reader import InfrahubReader
-from ledger.infrahub.server import SandboxFiles, check_schema_file, read_sandbox_files
+from ledger.infrahub.server import check_schema_file, is_sandbox
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.files import translate_write_errors
 from producers.config.generated import EXTENSION_FILE, InitLock, get_lock_path
@@ -87,7 +87,7 @@ class InitResult:
         extension_file: None if no extension is needed.
         is_checked: Whether Infrahub could check the extension.
         owned: For each ``Kind.field`` that an update-only entry maps, the number of values that other sources own.
-        sandbox: The files of the destination, if it is the sandbox and needs the extension.
+        is_sandbox: Whether the destination is the sandbox, which loads an extension in its own way.
     """
 
     name: str
@@ -97,7 +97,7 @@ class InitResult:
     is_checked: bool
     scaffold: Scaffold
     owned: Mapping[str, Mapping[str, int]]
-    sandbox: SandboxFiles | None
+    is_sandbox: bool
 
 
 def detect_format(path: Path) -> str:
@@ -159,11 +159,11 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
         except NoFitError as error:
             raise await advise(error, header, ends, choices) from None
         await require_no_rivals(scaffold, header, ends, choices)
-        is_checked, sandbox = False, None
+        is_checked = uses_sandbox = False
         if scaffold.extension is not None:
             _require_no_other_extension(extension_file, scaffold.extension)
             is_checked = await check_schema_file(ends.gateway, parse_yaml(scaffold.extension))
-            sandbox = await read_sandbox_files(ends.gateway)
+            uses_sandbox = await is_sandbox(ends.gateway)
     owned = await owners.count(scaffold.report.enriched_fields)
 
     # The configuration comes last, because it would block the next attempt if the extension could not be written.
@@ -186,7 +186,7 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
     _write_file(get_lock_path(config_file), lock.render())
     _write_file(config_file, scaffold.configuration)
     written_extension = extension_file if scaffold.extension else None
-    return InitResult(name, binding, config_file, written_extension, is_checked, scaffold, owned, sandbox)
+    return InitResult(name, binding, config_file, written_extension, is_checked, scaffold, owned, uses_sandbox)
 
 
 async def _choose_name_and_file(

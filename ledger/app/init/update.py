@@ -19,7 +19,7 @@ from ledger.app.init.scaffold import InitOptions, OtherOwners, open_both_ends
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.core.text import escape_text
-from ledger.infrahub.server import SandboxFiles, check_schema_file, read_sandbox_files
+from ledger.infrahub.server import check_schema_file, is_sandbox
 from ledger.plan.files import DurableFile, translate_write_errors
 from producers.config.extension import SchemaExtension
 from producers.config.generated import (
@@ -66,7 +66,7 @@ class UpdateResult:
         offered: The number of rows of each endpoint that is only mapped on request, and has not been requested.
         had_lock: Whether the user's edits could be told from what ``init`` wrote.
         has_invalid_rows: Whether a sync would need ``--continue-on-error``, as far as the generated mapping shows.
-        sandbox: The files of the destination, if it is the sandbox.
+        is_sandbox: Whether the destination is the sandbox, which loads an extension in its own way.
     """
 
     name: str
@@ -79,7 +79,7 @@ class UpdateResult:
     offered: Mapping[str, int]
     had_lock: bool
     has_invalid_rows: bool
-    sandbox: SandboxFiles | None
+    is_sandbox: bool
 
 
 async def update_scaffold(context: Context, options: InitOptions, report_progress: ProgressCallback) -> UpdateResult:
@@ -126,7 +126,7 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
         is_checked = True
         if extension_file in changed:
             is_checked = await check_schema_file(ends.gateway, parse_yaml(extension.text))
-        sandbox = await read_sandbox_files(ends.gateway)
+        uses_sandbox = await is_sandbox(ends.gateway)
 
     # The lock comes last. If it stays behind, the next update finds the same changes, and that the files have them.
     new_lock = _advance_lock(lock, scaffold, ends.inventory.unreadable)
@@ -142,7 +142,7 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
         offered=scaffold.report.offered,
         had_lock=earlier is not None,
         has_invalid_rows=scaffold.report.has_invalid_rows,
-        sandbox=sandbox,
+        is_sandbox=uses_sandbox,
     )
 
 

@@ -22,14 +22,15 @@ from __future__ import annotations
 
 import os
 import shlex
+import sys
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
 import yaml
 
@@ -38,7 +39,6 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.core.text import escape_text, shorten_text
 from ledger.infrahub.reader import InfrahubReader
-from ledger.infrahub.server import SandboxFiles
 from ledger.plan.errors import SchemaMismatchError
 from ledger.plan.report import Problem
 from ledger.plan.values import is_blank
@@ -79,12 +79,11 @@ async def advise_loading(extension: SchemaExtension, reader: InfrahubReader) -> 
     """Return the next step if the schema lacks a part of an extension."""
     if extension.is_loaded():
         return None
-    if sandbox := await reader.read_sandbox_files():
-        restart = shlex.join(build_restart_command(sandbox, reader.binding.url, extension.path))
-        return escape_text(f"stop the sandbox, which discards its data, and start it again with `{restart}`")
     branch = reader.binding.branch
     command = build_load_command(_shorten(extension.path))
-    if branch != DEFAULT_BRANCH:
+    if await reader.is_sandbox():
+        command = build_sandbox_command(_shorten(extension.path), reader.binding.url)
+    elif branch != DEFAULT_BRANCH:
         command += ["--branch", branch]
     return f"load the schema extension with `{shlex.join(command)}`"
 
@@ -114,13 +113,11 @@ def build_load_command(schema_file: str) -> list[str]:
     return ["infrahubctl", "schema", "load", schema_file, "--wait", "60"]
 
 
-def build_restart_command(sandbox: SandboxFiles, url: str, extension_file: Path) -> list[str]:
-    """Return the command that starts the sandbox at ``url`` again, in its checkout, with one more extension."""
-    command = [".venv/bin/python", "-m", "scripts.servers.sandbox", "--schema", sandbox.schema_file]
-    command += ["--port", str(urlsplit(url).port)]
-    for path in dict.fromkeys([*sandbox.extensions, str(extension_file.resolve())]):
-        command += ["--extension", path]
-    return command
+def build_sandbox_command(schema_file: str, url: str) -> list[str]:
+    """Return the command that loads a schema file into the sandbox, whose checkout cannot run ``infrahubctl``."""
+    if find_spec("scripts") is None:  # An installed package has ``infrahubctl`` instead of the checkout's scripts.
+        return ["env", f"INFRAHUB_ADDRESS={url}", *build_load_command(schema_file)]
+    return [sys.executable, "-P", "-m", "scripts.servers.sandbox.load", url, schema_file]
 
 
 def advise_updating(config: SyncConfiguration, config_file: Path, schema: DestinationSchema) -> str | None:

@@ -5,7 +5,7 @@ including its error messages, codes and quirks. The contract tests compare it wi
 
 Simulated:
 
-* ``/api/schema`` and ``/api/info``.
+* ``/api/schema`` and ``/api/info``, and loading a schema extension, which keeps all objects.
 * Create, Update, Upsert and Delete for each kind.
 * List queries with ids, human-friendly ids, filters, pagination and counts.
 * Creating, deleting, merging and rebasing branches, including conflicts.
@@ -16,7 +16,7 @@ Simulated:
 
 Not simulated: diffs, reads of past states, RelationshipAdd and RelationshipRemove, accounts and roles, resource pools,
 what profiles and templates supply, computed attributes other than those of prefixes, custom ordering, events, webhooks,
-tasks, schema loading and persistence.
+tasks and persistence.
 
 :class:`SandboxFaults` injects faults into selected requests, and :class:`Journal` records every mutation received. Both
 are also available over HTTP under ``/sandbox``.

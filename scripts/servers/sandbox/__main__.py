@@ -1,6 +1,6 @@
 """Serve an in-memory Infrahub until Ctrl-C, and print its URL.
 
-The sandbox accepts the token in INFRAHUB_API_TOKEN. If that is not set, it generates and prints a token.
+It also prints the line that points a terminal at it, with a token of its own. It accepts INFRAHUB_API_TOKEN too.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from pathlib import Path
 
 from ledger.core.errors import ConfigurationError
 from scripts.servers.sandbox.server import serve
+from scripts.servers.sandbox.store.store import DEFAULT_BRANCH
 
 
 def main() -> None:
@@ -26,15 +27,16 @@ def main() -> None:
     parser.add_argument("--port", type=int, default=8000, help="0 picks a free port")
     arguments = parser.parse_args()
 
-    configured_token = os.environ.get("INFRAHUB_API_TOKEN", "").strip()
-    token = configured_token or secrets.token_urlsafe(24)
+    token = secrets.token_urlsafe(24)  # The configured one may be that of a real Infrahub, so it is never printed.
 
     def announce(url: str) -> None:
+        path = f'{shlex.quote(str(Path(sys.executable).parent))}:"$PATH"'  # For the commands that are printed next.
+        variables = [f"INFRAHUB_ADDRESS={url}", f"INFRAHUB_API_TOKEN={token}", f"PATH={path}"]
+        if "INFRAHUB_DEFAULT_BRANCH" in os.environ:
+            variables.append(f"INFRAHUB_DEFAULT_BRANCH={DEFAULT_BRANCH}")
         print(url, flush=True)
         print(f"Serving a sandbox Infrahub at {url}. All data is lost when it stops.", file=sys.stderr)
-        if not configured_token:
-            path = f'{shlex.quote(str(Path(sys.executable).parent))}:"$PATH"'  # For the commands that are printed next.
-            print(f"next: export INFRAHUB_ADDRESS={url} INFRAHUB_API_TOKEN={token} PATH={path}", file=sys.stderr)
+        print(f"next: export {' '.join(variables)}", file=sys.stderr)
 
     try:
         serve(
@@ -43,7 +45,8 @@ def main() -> None:
             arguments.schema,
             token,
             extensions=arguments.extension,
-            is_restartable=True,
+            is_announced=True,
+            further_token=os.environ.get("INFRAHUB_API_TOKEN", "").strip(),
             started=announce,
         )
     except ConfigurationError as error:

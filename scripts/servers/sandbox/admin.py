@@ -24,6 +24,10 @@ class Authenticator:
         if reader_token is not None:
             self._credentials.append((reader_token.encode(), "reader"))
 
+    def add_writer(self, token: str) -> None:
+        """Accept one more token that may write."""
+        self._credentials.append((token.encode(), "writer"))
+
     def identify(self, request: Request) -> Credential:
         """Classify the request's credential. ``invalid`` is always rejected, and only ``writer`` may write."""
         header = request.headers.get("x-infrahub-key")

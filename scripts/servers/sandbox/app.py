@@ -9,18 +9,22 @@ from datetime import datetime
 from functools import lru_cache
 from typing import Any
 
+from graphql import GraphQLError
 from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from ledger.core.errors import ConfigurationError
+from producers.scaffold.schema import apply_extension
 from scripts.servers.sandbox.admin import AdminRoutes, Authenticator, build_error_response
 from scripts.servers.sandbox.faults import SandboxFaults
+from scripts.servers.sandbox.graphql.documents import get_compiler
 from scripts.servers.sandbox.graphql.execution import Engine
 from scripts.servers.sandbox.graphql_endpoint import GraphQLEndpoint
 from scripts.servers.sandbox.journal import Journal
-from scripts.servers.sandbox.model.model import SchemaModel
+from scripts.servers.sandbox.model.model import SchemaModel, read_model
 from scripts.servers.sandbox.responses import TransportMiddleware
 from scripts.servers.sandbox.store.store import DEFAULT_BRANCH, SandboxStore, utc_now
 
@@ -37,17 +41,18 @@ class Sandbox:
         self.store = store
         self.faults = SandboxFaults()
         self.journal = Journal()
-        self._auth = Authenticator(token, reader_token)
+        self.auth = Authenticator(token, reader_token)
         self.version = version
         self.more_info: dict[str, Any] = {}
-        endpoint = GraphQLEndpoint(Engine(store), self._auth, self.faults, self.journal)
-        admin = AdminRoutes(self._auth, self.faults, self.journal)
+        endpoint = GraphQLEndpoint(Engine(store), self.auth, self.faults, self.journal)
+        admin = AdminRoutes(self.auth, self.faults, self.journal)
         starlette = Starlette(
             routes=[
                 Route("/graphql", endpoint, methods=["POST"]),
                 Route("/graphql/{branch:path}", endpoint, methods=["POST"]),
                 Route("/api/schema", self._get_schema, methods=["GET"]),
                 Route("/api/schema/summary", self._get_summary, methods=["GET"]),
+                Route("/api/schema/load", self._load_schema, methods=["POST"]),
                 Route("/api/info", self._get_info, methods=["GET"]),
                 Route("/objects/{path:path}", _explain_missing_page, methods=["GET"]),
                 *admin.build_routes(),
@@ -66,9 +71,26 @@ class Sandbox:
     async def _get_summary(self, request: Request) -> Response:
         return self._check_access(request) or JSONResponse(_summarize(self.store.model))
 
+    async def _load_schema(self, request: Request) -> Response:
+        """Extend the schema, and keep all objects. Unlike in Infrahub, the branches share one schema."""
+        if self.auth.identify(request) != "writer":
+            return build_error_response(401, "Invalid token")
+        previous = self.store.model
+        try:
+            document = previous.document
+            for extension in (await request.json())["schemas"]:
+                document = apply_extension(document, extension)
+            get_compiler(read_model(document))  # Whatever can fail does so before the store changes.
+        except (ConfigurationError, GraphQLError, LookupError, TypeError, ValueError, AttributeError) as error:
+            return build_error_response(422, f"The sandbox cannot load this schema: {error!r}")
+        self.store.migrate(document, {})
+        return JSONResponse(
+            {"hash": _summarize(self.store.model)["main"], "previous_hash": _summarize(previous)["main"]}
+        )
+
     def _check_access(self, request: Request) -> Response | None:
         """Return an error response if the token or branch is invalid, otherwise None."""
-        if self._auth.identify(request) == "invalid":
+        if self.auth.identify(request) == "invalid":
             return build_error_response(401, "Invalid token")
         branch = request.query_params.get("branch", DEFAULT_BRANCH)
         return None if branch in self.store.branches else build_error_response(400, f"Branch: {branch} not found.")

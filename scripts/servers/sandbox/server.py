@@ -48,15 +48,16 @@ def serve(
     *,
     seed: str | None = None,
     extensions: Sequence[Path] = (),
-    is_restartable: bool = False,
+    is_announced: bool = False,
+    further_token: str | None = None,
     fill: Callable[[SandboxStore], None] | None = None,
     middleware: Callable[[ASGIApp], ASGIApp] | None = None,
     started: Callable[[str], None] = lambda _url: None,
 ) -> None:
     """Serve a sandbox until SIGINT or SIGTERM, calling ``started`` with its URL once it accepts requests.
 
-    ``fill`` can create objects before that, and ``middleware`` wraps the application. With ``is_restartable``,
-    ``/api/info`` names the files, so that ``apply-ledger`` can print the command that loads one more extension.
+    ``fill`` can create objects before that, and ``middleware`` wraps the application. With ``is_announced``,
+    ``/api/info`` says that this is the sandbox. A ``further_token`` may write, like ``token``.
 
     Raises:
         ConfigurationError: The schema document is invalid, or the address is not available.
@@ -65,9 +66,10 @@ def serve(
     for extension in extensions:
         document = apply_extension(document, read_yaml_document(extension))
     sandbox = create_app(document, token=token, seed=seed)
-    if is_restartable:
-        paths = [str(extension.resolve()) for extension in extensions]
-        sandbox.more_info = {"sandbox": {"schema": str(schema_path), "extensions": paths}}
+    if is_announced:
+        sandbox.more_info = {"sandbox": True}
+    if further_token:
+        sandbox.auth.add_writer(further_token)
     if fill is not None:
         fill(sandbox.store)
     listener = open_listener(host, port)

@@ -27,7 +27,7 @@ from scripts.servers.sandbox.model.attribute_types import DATE_TIME
 from scripts.servers.sandbox.model.branch import BranchInfo
 from scripts.servers.sandbox.store.store import DEFAULT_BRANCH, SandboxStore
 
-BRANCH_QUERIES = ("Branch", "InfrahubBranch", "InfrahubEvent", "CoreGenericAccount")
+BRANCH_QUERIES = ("Branch", "InfrahubBranch", "InfrahubEvent", "CoreGenericAccount", "InfrahubStatus")
 
 _STATUSES = ("OPEN", "NEED_REBASE", "NEED_UPGRADE_REBASE", "DELETING", "MERGING", "MERGE_FAILED", "MERGED")
 _STATUS = GraphQLEnumType("BranchStatus", {name: name for name in _STATUSES})
@@ -75,7 +75,9 @@ def build_branch_queries() -> dict[str, GraphQLField]:
     updated_by = GraphQLField(GraphQLObjectType("BranchAccount", account))
     metadata = GraphQLObjectType("BranchMetadata", {"updated_at": text, "updated_by": updated_by})
     edges = GraphQLList(GraphQLObjectType("InfrahubBranchEdge", {"node_metadata": GraphQLField(metadata)}))
+    summary = GraphQLObjectType("StatusSummary", {"schema_hash_synced": GraphQLField(GraphQLBoolean)})
     return {
+        "InfrahubStatus": GraphQLField(GraphQLObjectType("Status", {"summary": GraphQLField(summary)})),
         "InfrahubBranch": GraphQLField(
             GraphQLObjectType("InfrahubBranchType", {"edges": GraphQLField(edges)}),
             {"name__value": GraphQLArgument(GraphQLString)},
@@ -140,6 +142,8 @@ def resolve_branch_query(
     """Resolve one of the :data:`BRANCH_QUERIES`."""
     if item.name == "Branch":
         return select_fields(_list_branches(store, arguments), item, selector)
+    if item.name == "InfrahubStatus":  # ``infrahubctl schema load --wait`` asks whether all workers have the schema.
+        return select_fields({"summary": {"schema_hash_synced": True}}, item, selector)
     if item.name == "InfrahubBranch":
         info = store.branches[arguments["name__value"]].info
         metadata = {"updated_at": info.merged_at or info.branched_from, "updated_by": _ACCOUNT}

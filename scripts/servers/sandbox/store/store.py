@@ -149,6 +149,10 @@ class SandboxStore:
                 for node in new.nodes.values():
                     node.kind = self.model.kinds[renamed.get(node.kind.name, node.kind.name)]
                     node.unique_keys = ()
+                    for added in node.kind.attributes.keys() - node.values.keys():
+                        node.values[added] = node.kind.attributes[added].default
+                        node.defaults.add(added)
+                        node.changed_at[added] = node.created_at
                     new.by_kind[node.kind.name][node.id] = node
                     new.reindex(node)
 
