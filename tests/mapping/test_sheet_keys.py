@@ -269,7 +269,7 @@ async def test_reference_may_leave_out_an_optional_part_of_the_key(lab: Lab) -> 
     fields = mapped("name", "VID"), mapped("place", "Site", "LabPlace")
     vlans = entry("LabVlan", "sheet", ["place", "name"], *fields, filters=[{"field": "VID", "operation": "has_value"}])
     addresses = entry("LabAddress", "sheet", ["name"], mapped("name"), link("vlan", ["Site", "VID"], "LabVlan"))
-    rows = [
+    rows: Rows = [
         {"name": "a", "Site": "ams", "VID": 10},
         {"name": "b", "Site": "", "VID": "20"},
         {"name": "c", "Site": "ams", "VID": ""},

@@ -290,7 +290,8 @@ def test_sandbox_prints_its_export_line_without_the_token_of_a_real_infrahub(tmp
             url, _, line = (process.stdout.readline().strip() for _ in range(3))
             exported = dict(item.split("=") for item in shlex.split(line.removeprefix("next: export ")))
             statuses = []
-            for token, body in ((exported["INFRAHUB_API_TOKEN"], []), ("real", [{"nodes": [{}]}]), ("other", [])):
+            requests: dict[str, Any] = {exported["INFRAHUB_API_TOKEN"]: [], "real": [{"nodes": [{}]}], "other": []}
+            for token, body in requests.items():
                 with httpx.Client(headers={"X-INFRAHUB-KEY": token}, trust_env=False) as client:
                     statuses.append(client.post(f"{url}/api/schema/load", json={"schemas": body}).status_code)
         finally:
