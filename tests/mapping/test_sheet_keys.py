@@ -24,7 +24,7 @@ from tests.support.plans.planning import entry, mapped, plan, write_config
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
 
-NAME = attribute("name", optional=False)
+NAME = attribute("name", optional=False, parameters={"max_length": 20})
 BY_NAME = ["name__value"]
 NODES = [
     kind("Place", [NAME], hfid=BY_NAME),
@@ -146,13 +146,21 @@ async def test_filter_can_compare_a_marker(lab: Lab) -> None:
 
 
 @pytest.mark.slow
-async def test_marker_in_an_identifier_is_a_problem_that_deletes_nothing(lab: Lab) -> None:
+@pytest.mark.parametrize(
+    ("name", "problem"),
+    [
+        ("TBD", "LabHost (sheet row 2): The cell Name says that it is unknown, but the identifier name needs it."),
+        ("x" * 21, "at most 20 characters"),
+    ],
+)
+async def test_unknown_or_invalid_identifier_is_a_problem_that_deletes_nothing(
+    lab: Lab, name: str, problem: str
+) -> None:
     sheet = Sheet(lab, [map_hosts()])
     await sheet.sync({"Name": "sw1"}, {"Name": "sw2"})
-    run = await sheet.plan([{"Name": "sw1"}, {"Name": "TBD"}])
-    assert list_problems(run) == [
-        "LabHost (sheet row 2): The cell Name says that it is unknown, but the identifier name needs it."
-    ]
+    run = await sheet.plan([{"Name": "sw1"}, {"Name": name}])
+    [message] = list_problems(run)
+    assert problem in message
     assert is_settled(run)
     assert not operations(run)
     assert run.held is None

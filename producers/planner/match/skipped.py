@@ -13,6 +13,7 @@ from typing import Any
 
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.keys import is_usable
+from ledger.plan.values import check_value
 from producers.planner.extract.records import ObjectRef, SourceRecord
 from producers.planner.model import Matches, PlanningContext, Row
 from producers.planner.problems import Problems
@@ -74,12 +75,22 @@ def find_skipped_nodes(context: PlanningContext, matches: Matches, problems: Pro
         if node := matches.get_node(row):
             node_ids.add(node.id)
         else:
-            partial_identities.add(row.record, row.ref.identity, row.invalid_fields)
+            partial_identities.add(row.record, row.ref.identity, row.invalid_fields | _find_typos(context, row))
 
     for node_id in context.claims.own | context.claims.dropped:
         if matches.get_row(node_id) is None and partial_identities.fits_claim(node_id):
             node_ids.add(node_id)
     return node_ids
+
+
+def _find_typos(context: PlanningContext, row: Row) -> set[str]:
+    """Return the identifiers that the schema refuses, such as ``10.0.0.l``, unless an id tells which row this is."""
+    if context.sync.track_renames and row.record.row_id is not None:
+        return set()
+    attributes = context.schema.kinds[row.kind].attributes
+    return {
+        name for name, part in row.ref.identity.items() if name in attributes and check_value(attributes[name], part)
+    }
 
 
 class _PartialIdentities:
