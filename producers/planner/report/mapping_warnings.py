@@ -23,15 +23,16 @@ from __future__ import annotations
 
 import os
 import shlex
+import sys
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
+from importlib.util import find_spec
 from operator import attrgetter
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
 import yaml
 
@@ -40,7 +41,6 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.core.text import escape_text, shorten_text
 from ledger.infrahub.reader import InfrahubReader
-from ledger.infrahub.server import SandboxFiles
 from ledger.plan.errors import SchemaMismatchError
 from ledger.plan.report import LossCause, Problem, UnmappedColumn, UnmappedValues
 from ledger.plan.values import is_blank
@@ -81,12 +81,11 @@ async def advise_loading(extension: SchemaExtension, reader: InfrahubReader) -> 
     """Return the next step if the schema lacks a part of an extension."""
     if extension.is_loaded():
         return None
-    if sandbox := await reader.read_sandbox_files():
-        restart = shlex.join(build_restart_command(sandbox, reader.binding.url, extension.path))
-        return escape_text(f"stop the sandbox, which discards its data, and start it again with `{restart}`")
     branch = reader.binding.branch
     command = build_load_command(_shorten(extension.path))
-    if branch != DEFAULT_BRANCH:
+    if await reader.is_sandbox():
+        command = build_sandbox_command(_shorten(extension.path), reader.binding.url)
+    elif branch != DEFAULT_BRANCH:
         command += ["--branch", branch]
     return f"load the schema extension with `{shlex.join(command)}`"
 
@@ -116,13 +115,11 @@ def build_load_command(schema_file: str) -> list[str]:
     return ["infrahubctl", "schema", "load", schema_file, "--wait", "60"]
 
 
-def build_restart_command(sandbox: SandboxFiles, url: str, extension_file: Path) -> list[str]:
-    """Return the command that starts the sandbox at ``url`` again, in its checkout, with one more extension."""
-    command = [".venv/bin/python", "-m", "scripts.servers.sandbox", "--schema", sandbox.schema_file]
-    command += ["--port", str(urlsplit(url).port)]
-    for path in dict.fromkeys([*sandbox.extensions, str(extension_file.resolve())]):
-        command += ["--extension", path]
-    return command
+def build_sandbox_command(schema_file: str, url: str) -> list[str]:
+    """Return the command that loads a schema file into the sandbox, whose checkout cannot run ``infrahubctl``."""
+    if find_spec("scripts") is None:  # An installed package has ``infrahubctl`` instead of the checkout's scripts.
+        return ["env", f"INFRAHUB_ADDRESS={url}", *build_load_command(schema_file)]
+    return [sys.executable, "-P", "-m", "scripts.servers.sandbox.load", url, schema_file]
 
 
 def advise_updating(config: SyncConfiguration, config_file: Path, schema: DestinationSchema) -> str | None:
@@ -133,7 +130,7 @@ def advise_updating(config: SyncConfiguration, config_file: Path, schema: Destin
     if config.source.name not in ("netbox", "nautobot"):
         for column in _list_choice_columns(config, schema):
             command += f" --add {shlex.quote(column)}"
-    return escape_text(f"correct the source or the mapping, or add the choice with `{command}`")
+    return escape_text(f"add the choice with `{command}`")
 
 
 def _list_choice_columns(config: SyncConfiguration, schema: DestinationSchema) -> list[str]:
@@ -144,8 +141,8 @@ def _list_choice_columns(config: SyncConfiguration, schema: DestinationSchema) -
         for mapped in entry.fields:
             if mapped.mapping is None or mapped.name not in attributes or attributes[mapped.name].choices is None:
                 continue
-            transform = transforms.get(mapped.mapping)
-            paths = find_column_paths(transform) if transform else {split_path(mapped.mapping)}
+            transform = transforms.get(mapped.paths[0])
+            paths = find_column_paths(transform) if transform else {split_path(mapped.paths[0])}
             columns.update(".".join(path) for path in paths)
     return sorted(columns)
 
@@ -342,7 +339,7 @@ class ColumnWatch:
         paths: Iterable[str] = _NAME_COLUMNS
         if not self._is_server:
             identifiers = entry.identifiers or ["name"]
-            paths = [mapped.mapping for mapped in entry.fields if mapped.name in identifiers and mapped.mapping]
+            paths = [path for mapped in entry.fields if mapped.name in identifiers for path in mapped.paths]
         names = []
         for path in paths:
             value = columns.get(path)
@@ -423,7 +420,7 @@ class ColumnWatch:
     def _is_decided(self, entry: EntryTable, path: str) -> bool:
         """Return whether the user has mapped a column by hand, or has removed its field."""
         for mapped in entry.fields:
-            if mapped.mapping == path:
+            if path in mapped.paths:
                 return True
         # That an entry reads a column does not mean that it stores it: a tenant may only qualify a name.
         # So only a difference from what init wrote shows a decision.
