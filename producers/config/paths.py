@@ -41,11 +41,20 @@ class PartialRow(dict[str, Any]):
 
 
 class UnreadableRow(dict[str, Any]):
-    """The row of a host whose file is empty or broken. It has only its key, as if the host had not answered."""
+    """A row that cannot be read, although the others can.
 
-    def __init__(self, key: str, error: SourceUnreadableError) -> None:
-        super().__init__({KEY_COLUMN: key})
+    That of a host whose file is empty or broken has only its key, as if the host had not answered. A CSV row whose
+    cells are shifted has no column at all.
+    """
+
+    def __init__(self, key: str | None, error: SourceUnreadableError) -> None:
+        super().__init__({} if key is None else {KEY_COLUMN: key})
         self.error = error
+
+
+def is_unidentifiable(row: Mapping[str, Any]) -> bool:
+    """Return whether a row is unreadable and has no key, so that it may stand for any object."""
+    return isinstance(row, UnreadableRow) and KEY_COLUMN not in row
 
 
 class ExactDecimal(float):

@@ -71,8 +71,8 @@ class SyncContext:
         issuer: A hash of the source's address, which is recorded with the row ids.
         incomplete_read: Why rows may be missing although the source was read without an error.
         exclusions: The rows that filters have excluded.
-        missing_lists: The nested lists that rows lack.
-        unreadable_rows: For each host whose file is broken, a record that has only the error and is not planned.
+        missing_lists: The nested lists that rows lack, and the rows that cannot even be identified.
+        unreadable_rows: For each row that cannot be read, a record that has only the error and is not planned.
         schema_advice: The next step for a value that is not among the schema's choices, if there is a special one.
         waiting: What is left out of the mapping until the schema extension is loaded.
         loading_advice: The next step for a reference to a row that is left out.
@@ -273,7 +273,7 @@ class Matches:
             duplicates lose.
         needs_second_pass: Whether a row refers to an object that Infrahub has yet to copy from a template.
         protected: The ids of the nodes that skipped rows of ``update_only`` entries may describe, of those whose
-            rows wait for the schema extension, and of those that a missing nested list may hold.
+            rows wait for the schema extension or may be unreadable, and of those that a missing nested list may hold.
         unlisted: The last of these alone. The source is silent about them.
         unmatched_rows: The names of the ``update_only`` rows that have no object, by their position.
         former_nodes: For each node to which such a row has followed its name, the one that it described so far.

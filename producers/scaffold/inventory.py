@@ -8,6 +8,7 @@ from contextlib import suppress
 from functools import cache, cached_property
 
 from ledger.core.errors import ConfigurationError
+from producers.config.paths import is_unidentifiable
 from producers.errors import SourceUnreadableError
 from producers.planner.extract.references import format_row_id
 from producers.scaffold.catalog import Catalog
@@ -47,6 +48,7 @@ class Inventory:
         self._requested = set(map(normalize_endpoint, requested))
         self._lacks_description = False
         self._rows: dict[str, list[Row]] = {}
+        self._all_rows: dict[str, list[Row]] = {}
         list_endpoints = getattr(source, "list_endpoints", None)
         self._endpoints: list[str] = sorted(list_endpoints()) if list_endpoints else []
 
@@ -67,7 +69,7 @@ class Inventory:
             return
         self.counts[endpoint] = count or 0
         if count == 0:
-            self._rows[endpoint] = []  # There is nothing to read.
+            self._rows[endpoint] = self._all_rows[endpoint] = []  # There is nothing to read.
 
     def require_readable_files(self) -> None:
         """Raise ``ConfigurationError`` with the names of the ignored files, if a file source has no endpoint."""
@@ -83,14 +85,20 @@ class Inventory:
                 self._source.count(endpoint)
 
     def read(self, endpoint: str) -> Sequence[Row]:
-        """Return all rows of an endpoint."""
+        """Return the rows of an endpoint, without those that have no cell to learn from."""
         if endpoint not in self._rows:
             rows = []
             for row in self._source.rows(endpoint):
                 rows.append(row)
                 self._on_row()
-            self._rows[endpoint] = rows
+            self._all_rows[endpoint] = rows
+            self._rows[endpoint] = [row for row in rows if not is_unidentifiable(row)]
         return self._rows[endpoint]
+
+    def read_all(self, endpoint: str) -> Sequence[Row]:
+        """Return the rows of an endpoint as a sync gets them, including the unreadable ones."""
+        self.read(endpoint)
+        return self._all_rows[endpoint]
 
     def read_if_possible(self, endpoint: str) -> Sequence[Row]:
         """Return the rows of an endpoint that the source may lack, or that the token may not read."""

@@ -185,10 +185,10 @@ class _InventorySource:
         self._inventory = inventory
 
     def count(self, endpoint: str) -> int:
-        return len(self._inventory.read(endpoint))
+        return len(self._inventory.read_all(endpoint))
 
     def rows(self, endpoint: str) -> Iterator[Row]:
-        return iter(self._inventory.read(endpoint))
+        return iter(self._inventory.read_all(endpoint))
 
 
 @contextmanager
@@ -226,13 +226,19 @@ def build_report(
     with _open_temporary_snapshots(mapping) as snapshots:
         extracted = load_source(_InventorySource(inventory), mapping, snapshots, _ignore_progress)
     records = extracted.records
-    sync = SyncContext(ignore_unclaimed=True, exclusions=extracted.exclusions, schema_advice=schema_advice)
+    sync = SyncContext(
+        ignore_unclaimed=True,
+        exclusions=extracted.exclusions,
+        missing_lists=extracted.missing_lists,
+        unreadable_rows=extracted.unreadable_rows,
+        schema_advice=schema_advice,
+    )
     computed = compute_plan(_build_context(config, mapping, destination, sync), records)
 
     counter = DeliveryCounter(config, mapping, computed, inventory)
     objects = Share()
     left_out: dict[str, dict[str, int]] = defaultdict(Counter)
-    for name, rows in sorted(_collect_rows(inventory, mapping, records).items()):
+    for name, rows in sorted(_collect_rows(inventory, mapping, [*records, *sync.unreadable_rows]).items()):
         unselected = reasons.get(name) or _explain_unselected(config, inventory, name, extracted.exclusions)
         for item in rows:
             if _is_without_object(item, computed):
@@ -317,7 +323,7 @@ def _collect_rows(
             added.append(known.setdefault(key, _SourceRow(row, is_outside_query)))
         return added
 
-    mapped = {entry.endpoint: add(entry.endpoint, inventory.read(entry.endpoint)) for entry in mapping.entries}
+    mapped = {entry.endpoint: add(entry.endpoint, inventory.read_all(entry.endpoint)) for entry in mapping.entries}
     for record in records:  # Planning may have cleared a record's own id, but not its number.
         mapped[record.entry.endpoint][record.row_number - 1].records.append(record)
 

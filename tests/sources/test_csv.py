@@ -10,6 +10,7 @@ import yaml
 
 from ledger.core.schema import Attribute
 from ledger.infrahub.nodes import FieldSelection
+from producers.config.paths import UnreadableRow
 from producers.config_loader import load_configuration
 from producers.errors import SourceUnreadableError
 from producers.planner.extract.cells import convert_value
@@ -78,7 +79,8 @@ async def test_spreadsheet_export_is_planned_with_references_and_typed_filters(t
         (b"a,a\n", "more than once"),
         (b"a;b\n1;2\n3\n", "line 3: the header has 2 columns"),
         (b"a,b\n1,2\n3\n", "line 3: the header has 2 columns"),
-        (b'a\n"open\n', "unexpected end"),
+        (b"a,b\n1,2,3\n4,5\n6,7,8\n", "line 2: the header has 2 columns"),
+        (b'a\n"open\nnext\n', "line 2: unexpected end"),
         (b"a\n\xe9\n", "not utf-8.*'encoding: cp1252'.*--source-setting encoding=cp1252"),
         (b"sep=;\na;b\n1\n", "line 3: the header has 2 columns"),
         (b"a,b,a\n", r"more than once\. Give each column a name of its own\.$"),
@@ -105,6 +107,22 @@ def test_malformed_file_is_refused(tmp_path: Path, content: bytes, message: str)
 def test_delimiter_is_detected(tmp_path: Path, text: str, row: dict[str, str]) -> None:
     (tmp_path / "Asset register.csv").write_bytes(text.encode())
     assert list(CsvSource(settings={"directory": "."}, base_directory=tmp_path).rows("Asset register")) == [row]
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("b,Second, ref 99", "line 3: the header has 2 columns in line 1, but this row has 3"),
+        ("b,Second,", "line 3: the header has 2 columns"),
+        ('b,"Second\nc,Third\n\nd,Rack 19"', "line 3: a quote is not closed until line 6"),
+    ],
+)
+def test_row_with_shifted_cells_has_none(tmp_path: Path, text: str, message: str) -> None:
+    (tmp_path / "rows.csv").write_text(f'name,note\na,First\n{text}\nz,"1 High St\nLeeds, UK"\n')
+    first, unreadable, last = CsvSource(settings={"directory": "."}, base_directory=tmp_path).rows("rows")
+    assert (first["note"], unreadable, last["note"]) == ("First", {}, "1 High St\nLeeds, UK")
+    assert isinstance(unreadable, UnreadableRow)
+    assert message in unreadable.error.message
 
 
 def test_configured_delimiter_is_not_second_guessed(tmp_path: Path) -> None:

@@ -52,6 +52,7 @@ from producers.cache import FullReadRequiredError
 from producers.config.extension import SchemaExtension
 from producers.config.generated import InitLock, read_lock
 from producers.config.model import LoadedConfiguration
+from producers.config.paths import UnreadableRow
 from producers.documents.model import Document
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
@@ -62,6 +63,7 @@ from producers.planner.sync import compile_with_advice
 from producers.scaffold.catalog import load_catalog
 from producers.scaffold.report import MappingReport, describe_offer
 from producers.sources.context import SourceContext
+from producers.sources.files import FileSource
 from producers.sources.object_types import normalize_endpoint
 from producers.sources.rest import LoggedSource
 
@@ -251,9 +253,8 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
         async for result in _check_permissions(gateway, schema, SyncKinds(kinds, deletable, pruned), delivery):
             yield result
         async with _open_source(context, resolved, resolved.content, schema) as opened:
-            yield await _check_endpoints(opened, mapping)
-            if isinstance(opened, LoggedSource):
-                yield await _check_change_log(opened, mapping)
+            async for result in _check_source(opened, mapping, in_depth=in_depth):
+                yield result
             if in_depth:
                 reader = InfrahubReader(gateway, schema=schema)
                 watch = ColumnWatch(resolved.content)
@@ -375,6 +376,15 @@ async def _open_source(
             sources.close_source(source)
 
 
+async def _check_source(source: sources.Source, mapping: CompiledMapping, *, in_depth: bool) -> Results:
+    yield await _check_endpoints(source, mapping)
+    if isinstance(source, LoggedSource):
+        yield await _check_change_log(source, mapping)
+    if isinstance(source, FileSource) and not in_depth:  # The report on the mapping names them too.
+        for result in await asyncio.to_thread(_check_rows, source, mapping):
+            yield result
+
+
 async def _check_endpoints(source: sources.Source, mapping: CompiledMapping) -> CheckResult:
     """Check that the source has every mapped endpoint. Rows are counted but not read."""
     names = dict.fromkeys(entry.endpoint for entry in mapping.entries)
@@ -383,6 +393,17 @@ async def _check_endpoints(source: sources.Source, mapping: CompiledMapping) -> 
     if empty:
         return _warn(f"The source has no rows in {', '.join(empty)}.", "Check that these endpoints should be empty.")
     return _ok(f"The source has {format_count(len(counts), 'mapped endpoint')}.")
+
+
+def _check_rows(source: FileSource, mapping: CompiledMapping) -> list[CheckResult]:
+    """Warn of the first unreadable row in each mapped file."""
+    results = []
+    for endpoint in dict.fromkeys(entry.endpoint for entry in mapping.entries):
+        for row in source.rows(endpoint):
+            if isinstance(row, UnreadableRow):
+                results.append(_warn(row.error.message, format_sentence(row.error.next_action)))
+                break
+    return results
 
 
 async def _check_change_log(source: LoggedSource, mapping: CompiledMapping) -> CheckResult:

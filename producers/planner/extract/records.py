@@ -154,11 +154,13 @@ class MissingList(NamedTuple):
         position: That of the row.
         links: The references to their parent that all its items would have, by field. None stands for an item of an
             outer list that is missing too. If there are no links, any object of the entry may be an item.
+        is_unreadable_row: Whether the row itself is missing in this way, because none of its cells can be trusted.
     """
 
     entry: EntryMapping
     position: str
     links: Mapping[str, tuple[Reference, ...] | None]
+    is_unreadable_row: bool = False
 
 
 @dataclass(slots=True, eq=False)

@@ -28,6 +28,7 @@ from producers.config.paths import (
     find_value,
     follow_path,
     get_path_value,
+    is_unidentifiable,
     split_path,
 )
 from producers.config.secret_names import find_secret_key, is_secret, is_secret_column, may_be_secret
@@ -73,8 +74,8 @@ class SourceSide:
         without_id: The number of selected rows that have no id, by entry index.
         extracted_entries: The indexes of the entries with a row that got through their filters and transforms.
         seen_fields: The ``(entry index, field)`` pairs for which at least one selected row has a column.
-        missing_lists: The nested lists that rows lack.
-        unreadable_rows: For each host whose file is broken, a record that has only the error and is not planned.
+        missing_lists: The nested lists that rows lack, and the rows that cannot even be identified.
+        unreadable_rows: For each row that cannot be read, a record that has only the error and is not planned.
         absent_columns: A warning for each list or filtered column that no row has.
         secrets: The column of each field that is seen to map a secret, by entry index and field.
         incomplete_read: Why rows may be missing although the read succeeded, as a clause. Deletes are then held.
@@ -197,7 +198,8 @@ def load_source(
             progress(done, max(total, done) if total else total)  # The source may have grown since it was counted.
 
     for endpoint, row_sets in row_sets_by_endpoint.items():
-        for row_set, row in _expand_rows(read_endpoint(endpoint), row_sets, filters):
+        source_rows = builder.set_aside_unidentifiable(read_endpoint(endpoint))
+        for row_set, row in _expand_rows(source_rows, row_sets, filters):
             if row.missing_levels:
                 side.missing_lists += builder.build_missing_lists(row_set.entries, row)
                 continue
@@ -344,12 +346,25 @@ class _RecordBuilder:
                 self._note_if_unreadable(entry, placeholder.get_real_row())
         return lists
 
+    def set_aside_unidentifiable(self, rows: Iterable[SourceRow]) -> Iterator[SourceRow]:
+        """Yield the rows that have cells. Any other is a missing list for each entry, whatever its filters."""
+        for row in rows:
+            if not is_unidentifiable(row.columns):
+                yield row
+                continue
+            for entry in self._mapping.entries:
+                if entry.endpoint == row.row_set:
+                    self._side.missing_lists.append(MissingList(entry, row.position, links={}, is_unreadable_row=True))
+                    self._note_if_unreadable(entry, row)
+
     def _note_if_unreadable(self, entry: EntryMapping, row: SourceRow) -> None:
-        """Note the error of a host's broken file, once for all the entries that might select it."""
+        """Note the error of an unreadable row, once for all the entries that might select it."""
         if not isinstance(row.columns, UnreadableRow) or row.position in self._unreadable_positions:
             return
         self._unreadable_positions.add(row.position)
-        origin = f"{row.position}, host {escape_text(row.columns[KEY_COLUMN])}"
+        origin = row.position
+        if KEY_COLUMN in row.columns:
+            origin += f", host {escape_text(row.columns[KEY_COLUMN])}"
         self._side.unreadable_rows.append(SourceRecord(entry, row.number, errors=(row.columns.error,), origin=origin))
 
     def _excludes_all_items(self, entry: EntryMapping, placeholder: SourceRow) -> bool:

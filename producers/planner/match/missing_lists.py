@@ -10,6 +10,9 @@ missed. So are the addresses that link to those ports. The source is silent abou
 cell. The ports of sw2 are dropped.
 
 If no link tells whose items the nodes of an entry are, all that have no row are protected.
+
+That is also so for each entry that reads a CSV row whose cells are shifted, because not even its identifier can be
+trusted. Such a row is a problem, so the claims stay as they are, and the source does not count as silent.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from dataclasses import replace
 
 from ledger.core.text import format_count
 from ledger.plan.report import MAX_EXAMPLES
+from ledger.plan.split import find_reachable
 from producers.planner.extract.mapping import EntryMapping, FieldMapping
 from producers.planner.extract.records import MissingList, NodeRecord, SourceRecord
 from producers.planner.extract.references import Reference, RowId
@@ -43,21 +47,39 @@ def protect_missing_lists(
         lists_by_entry[missing.entry.index].append(missing)
 
     finder = _ParentFinder(context, source, matches, problems)
-    protected: set[str] = set()
+    unlisted: set[str] = set()
+    unreadable: set[str] = set()
     warnings = []
     for entry in sorted(context.mapping.entries, key=lambda entry: len(entry.for_each)):  # Outer lists come first.
         lists = lists_by_entry.get(entry.index)
         if not lists:
             continue
-        parents = finder.find_all(lists, protected)
+        parents = finder.find_all(lists, unlisted)
         node_ids = _find_items(context, matches, entry, parents)
-        protected |= node_ids
-        if entry.merges_duplicates and parents is not None:
+        if entry.merges_duplicates:
             _skip_merged_rows(context, matches, entry, parents, problems)
+        if any(missing.is_unreadable_row for missing in lists):
+            unreadable |= node_ids
+        else:
+            unlisted |= node_ids
         if claimed := node_ids & context.claims.own:
             warnings.append(_describe_protection(lists, len(claimed)))
-    warnings = [*matches.warnings, *warnings]
-    return replace(matches, protected=matches.protected | protected, unlisted=protected, warnings=warnings)
+    protected = matches.protected | unlisted | _include_dropped_referrers(matches, unreadable)
+    return replace(matches, protected=protected, unlisted=unlisted, warnings=[*matches.warnings, *warnings])
+
+
+def _include_dropped_referrers(matches: Matches, node_ids: Set[str]) -> set[str]:
+    """Return some nodes, and those without a row that link to them, directly or not.
+
+    If sw1 has left both the sheet of devices and that of ports, it must not lose its ports while it stays itself.
+    """
+    if not node_ids:
+        return set()
+    referrers = defaultdict(list)
+    for node in matches.unmatched:
+        for _, peer in node.iter_links():
+            referrers[peer.id].append(node.id)
+    return find_reachable(referrers, node_ids)
 
 
 class _ParentFinder:
@@ -152,16 +174,20 @@ def _list_peers(context: PlanningContext, node: NodeRecord, name: str) -> set[st
 
 
 def _skip_merged_rows(
-    context: PlanningContext, matches: Matches, entry: EntryMapping, parents: _Parents, problems: Problems
+    context: PlanningContext, matches: Matches, entry: EntryMapping, parents: _Parents | None, problems: Problems
 ) -> None:
-    """Skip the objects that are merged from several lists, and would lose their link to the parent of a missing one."""
+    """Skip the objects that are merged from several rows, and would lose a link that a missing one may have."""
+    names = [field.name for field in entry.fields if field.relationship] if parents is None else list(parents)
     for node in context.destination.get_nodes(entry.kind):
         row = matches.get_row(node.id)
         if row is None or node.id not in context.claims.own:
             continue
-        for name, parent_ids in parents.items():
+        for name in names:
             lost = _list_peers(context, node, name).difference(matches.get_ids(row.peers.get(name, ())))
-            if not parent_ids.isdisjoint(lost):
+            if parents is None and lost:
+                reason = f"it may also be in a row of {entry.row_set} that is missing or cannot be read"
+                problems.skip(row.record, reason, disposition="left_alone")
+            elif parents is not None and not parents[name].isdisjoint(lost):
                 reason = f"it is also in a list of {entry.row_set} that is missing"
                 problems.skip(row.record, reason, disposition="left_alone")
 
@@ -171,7 +197,7 @@ def _describe_protection(lists: Sequence[MissingList], count: int) -> str:
     positions = [missing.position for missing in lists[:MAX_EXAMPLES]]
     if omitted := len(lists) - len(positions):
         positions.append(f"and {omitted:,} more")
-    return (
-        f"schema_mapping.{entry.index} ({entry.kind}) leaves {format_count(count, 'object')} alone, because the list "
-        f"is missing in {', '.join(positions)}. Only an empty list drops its objects"
-    )
+    effect = f"schema_mapping.{entry.index} ({entry.kind}) leaves {format_count(count, 'object')} alone"
+    if lists[0].is_unreadable_row:
+        return f"{effect}, because {', '.join(positions)} cannot be read"
+    return f"{effect}, because the list is missing in {', '.join(positions)}. Only an empty list drops its objects"

@@ -21,9 +21,9 @@ _Fields = tuple[str, ...]
 
 
 def report_unreadable_rows(context: PlanningContext, matches: Matches, problems: Problems) -> None:
-    """Report each host whose file is broken, and create nothing for it, because the file may be no host at all.
+    """Report each unreadable row. Create nothing for a host whose file is broken, because it may be no host at all.
 
-    The row of an existing object is not skipped. It has only its key, so the source is silent about the rest.
+    The row of an existing host is not skipped. It has only its key, so the source is silent about the rest.
     """
     unreadable: dict[tuple[str, int], SourceRecord] = {}
     for record in context.sync.unreadable_rows:

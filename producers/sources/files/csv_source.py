@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import csv
 import re
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -12,6 +12,7 @@ from typing import Any, ClassVar, TextIO
 
 from pydantic import Field
 
+from producers.config.paths import UnreadableRow
 from producers.errors import SourceUnreadableError
 from producers.sources.context import SourceContext, SourceSettings, build_setting_error
 from producers.sources.files.directory import (
@@ -26,6 +27,7 @@ from producers.sources.files.headers import SAMPLE_LINES, Line, build_row, find_
 csv.field_size_limit(16 * 1024**2)  # The default of 128 KiB is too small for a cell with a device's configuration.
 
 _DELIMITERS = ",;\t"
+_LINE_BREAK = re.compile(r"\r\n|\r|\n")
 _DELIMITER_LINE = re.compile(r'"?sep=([^"\r\n])"?\r?\n?', re.IGNORECASE)
 _TYPE_LINE = re.compile(r"#TYPE [\w.#/\\]+\s*")
 """What Windows PowerShell writes above the header."""
@@ -63,8 +65,10 @@ class CsvSource(FileSource):
     def rows(self, endpoint: str) -> Iterator[Mapping[str, Any]]:
         """Yield the rows below the header of the endpoint's file, skipping blank ones. An error text is unknown.
 
+        A row with too many cells, or with a quote that swallows the next rows, is an ``UnreadableRow``.
+
         Raises:
-            SourceUnreadableError: The file is not valid CSV, or a row does not fit the header.
+            SourceUnreadableError: The file is not valid CSV, a row has too few cells, or most rows are unreadable.
         """
         path = self._resolve_path(endpoint)
         encoding = self._settings.encoding
@@ -108,14 +112,37 @@ class _CsvFile:
         if len(header.cells) == 1 and any(other in header.texts[0] for other in _DELIMITERS):
             raise self._build_error(header.number, "the header uses another delimiter")
         columns = parse_header(header, self._name)
+        row_count = 0
+        errors = []
         for line in self._read_lines(delimiter):
             if line.number <= header.number:
                 continue
-            if len(line.cells) != len(columns):
-                widths = f"{len(columns)} columns in line {header.number}, but this row has {len(line.cells)}"
-                raise self._build_error(line.number, f"the header has {widths}")
-            cells = [None if _ERROR_TEXT.fullmatch(cell.strip()) else cell for cell in line.cells]
-            yield build_row(columns, cells)
+            if len(line.cells) < len(columns):  # The file may have been cut off.
+                raise self._build_error(line.number, _describe_widths(header, line))
+            row_count += 1
+            if error := self._find_row_error(header, line, delimiter):
+                errors.append(error)
+                yield UnreadableRow(None, error)
+            else:
+                cells = [None if _ERROR_TEXT.fullmatch(cell.strip()) else cell for cell in line.cells]
+                yield build_row(columns, cells)
+        if len(errors) > row_count / 2:  # The header or the delimiter is wrong, so even a row that fits may be shifted.
+            raise errors[0]
+
+    def _find_row_error(self, header: Line, line: Line, delimiter: str) -> SourceUnreadableError | None:
+        """Return why the cells of a row cannot be trusted. This quotes none, because any may be a shifted secret."""
+        text_lines = _LINE_BREAK.split(delimiter.join(line.cells))
+        if _look_like_rows(text_lines, delimiter, width=len(header.cells)):
+            first_number = line.number - len(text_lines) + 1
+            return build_file_error(
+                f"{self._name} line {first_number}",
+                f"a quote is not closed until line {line.number}, so one cell holds what look like further rows",
+                f"close the quote, or put a space after each {delimiter!r} in that cell",
+            )
+        if len(line.cells) > len(header.cells):
+            advice = f"put quotes around each cell that contains {delimiter!r}, or give each column a name"
+            return build_file_error(f"{self._name} line {line.number}", _describe_widths(header, line), advice)
+        return None
 
     def _rate_delimiter(self, delimiter: str) -> tuple[bool, bool, int]:
         """Prefer a delimiter that splits the header and the first rows alike, and then one with more columns."""
@@ -135,15 +162,39 @@ class _CsvFile:
     def _read_lines(self, delimiter: str, *, strict: bool = True) -> Iterator[Line]:
         self._file.seek(0)
         reader = csv.reader(self._file, delimiter=delimiter, strict=strict)
+        lines_read = 0
         try:
             if self._skips_first_line:
                 next(reader)  # The reader skips the line itself, so that its line numbers stay right.
+                lines_read = reader.line_num
             for cells in reader:
+                lines_read = reader.line_num
                 if any(cell.strip() for cell in cells):
                     yield Line(reader.line_num, cells)
         except csv.Error as exc:
-            raise self._build_error(reader.line_num, str(exc)) from exc
+            # An unclosed quote is noticed much later, so name the line in which its row starts.
+            raise self._build_error(lines_read + 1, str(exc)) from exc
 
     def _build_error(self, number: int, problem: str) -> SourceUnreadableError:
         advice = "correct the file, or set the source's delimiter"
         return build_file_error(f"{self._name} line {number}", problem, advice)
+
+
+def _describe_widths(header: Line, line: Line) -> str:
+    return f"the header has {len(header.cells)} columns in line {header.number}, but this row has {len(line.cells)}"
+
+
+def _look_like_rows(text_lines: Sequence[str], delimiter: str, *, width: int) -> bool:
+    """Return whether a row has several lines of text, each with enough delimiters to be a row of its own.
+
+    A quote that somebody forgot to close ends at the next one, as in ``19"``, and that is valid CSV. A cell with
+    several lines of prose differs in having few delimiters, or a space after them.
+    """
+    filled_lines = [text for text in text_lines if text.strip()]
+    if width == 1 or len(filled_lines) == 1:
+        return False
+    for text in filled_lines:
+        separators = text.count(delimiter) - text.count(f"{delimiter} ")
+        if separators < width - 1:
+            return False
+    return True

@@ -55,7 +55,7 @@ def find_header(lines: Sequence[Line], mapped: Set[str], name: str) -> Line:
     index = matches.index(max(matches))
     is_mapped = matches[index] >= (2 if index else 1)  # One value of a row may equal a column's name by chance.
     if not is_mapped:
-        index = _count_titles(lines, width=max(len(line.texts) for line in lines))
+        index = _count_titles(lines, width=_measure_width(lines))
     header = lines[index]
     if index == 0:
         return header
@@ -72,6 +72,15 @@ def find_header(lines: Sequence[Line], mapped: Set[str], name: str) -> Line:
 
 def _count_mapped(line: Line, mapped: Set[str]) -> int:
     return sum(text in mapped or text.partition(".")[0] in mapped for text in set(line.texts))
+
+
+def _measure_width(lines: Sequence[Line]) -> int:
+    """Return the most texts in a line. One with stray delimiters does not count: its neighbours have fewer cells."""
+    regular: list[Line] = []
+    for line, following in pairwise(lines):
+        if len(line.cells) == len(following.cells) > 1:
+            regular += [line, following]
+    return max(len(line.texts) for line in regular or lines)
 
 
 def _count_titles(lines: Sequence[Line], width: int) -> int:
