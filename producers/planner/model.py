@@ -13,6 +13,7 @@ The docstring of this package defines the other terms.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple, TypeVar
@@ -221,14 +222,20 @@ class StageHolds:
     Attributes:
         writes: Why the write of a row must wait for a person.
         deletes: Why any delete that removes a node must wait, by node id.
+        releases: Why the release of a node must wait, by node id.
     """
 
     writes: Mapping[SourceRecord, Hold] = field(default_factory=dict)
     deletes: Mapping[str, Hold] = field(default_factory=dict)
+    releases: Mapping[str, Hold] = field(default_factory=dict)
 
     def merge(self, later: StageHolds) -> StageHolds:
         """Return the holds of both. A row or a node that is held twice keeps its earlier hold."""
-        return StageHolds({**later.writes, **self.writes}, {**later.deletes, **self.deletes})
+        return StageHolds(
+            writes={**later.writes, **self.writes},
+            deletes={**later.deletes, **self.deletes},
+            releases={**later.releases, **self.releases},
+        )
 
 
 class Unlink(NamedTuple):
@@ -277,6 +284,7 @@ class Matches:
         unlisted: The last of these alone. The source is silent about them.
         unmatched_rows: The names of the ``update_only`` rows that have no object, by their position.
         former_nodes: For each node to which such a row has followed its name, the one that it described so far.
+        predecessors: For each new row that looks like a rename, the ids of the old node and of its dropped parts.
     """
 
     destination: DestinationSide
@@ -298,6 +306,7 @@ class Matches:
     unlisted: Set[str] = frozenset()
     unmatched_rows: Mapping[str, str] = field(default_factory=dict)
     former_nodes: Mapping[str, NodeRecord] = field(default_factory=dict)
+    predecessors: Mapping[SourceRecord, Sequence[str]] = field(default_factory=dict)
 
     def get_node(self, row: Row) -> NodeRecord | None:
         """Return the node of a row, or None if the row has no match."""
@@ -332,6 +341,14 @@ class Matches:
         if row := self.get_row(node_id):
             return row.ref
         return self.destination.get_ref(node_id)
+
+    def index_unmatched_referrers(self) -> Mapping[str, Sequence[str]]:
+        """Return the ids of the ``unmatched`` nodes that link to each node, by node id."""
+        referrers = defaultdict(list)
+        for node in self.unmatched:
+            for _, peer in node.iter_links():
+                referrers[peer.id].append(node.id)
+        return referrers
 
     def name_peer(self, peer: PeerPointer) -> ObjectRef:
         """Return the name by which a write keeps an existing peer: its identity if that is reliable, or else its id."""

@@ -33,6 +33,7 @@ from producers.planner.match.renames import claim_doubted_keys, list_doubted_anc
 from producers.planner.match.row_ids import update_ids_of_skipped_rows
 from producers.planner.match.rows_behind import hold_copies
 from producers.planner.match.skipped import drop_unreachable_peers, report_unreadable_rows
+from producers.planner.match.suspected_renames import hold_suspected_renames, iter_successor_needs
 from producers.planner.model import ComputedPlan, Matches, PlanningContext, Unlink
 from producers.planner.order.changes import order_changes
 from producers.planner.order.needs import list_first_delete_needs, record_needs
@@ -57,7 +58,6 @@ from producers.planner.writes.checks import (
     check_drafts,
     skip_missing_choices,
     warn_about_kind_order,
-    warn_about_untracked_renames,
     warn_about_unwritten_names,
 )
 from producers.planner.writes.diff import Diff, compute_diff
@@ -274,6 +274,7 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
         needs += list_first_delete_needs(context, diff, ordered.drafts, extracted.deleted_first)
     else:
         needs += iter_parent_needs(context, diff.matches, ordered.delete_plan)
+        needs += iter_successor_needs(diff.matches, ordered.drafts)
         needs_second_pass |= may_copy_unlisted(context, ordered.drafts, context.mapping.kinds)
     undeleted = {*ordered.delete_plan.postponed, *ordered.delete_plan.blocked}
     silence = SilenceFinder(context, resolution, problems, untouched=ordered.untouched, undeleted=undeleted)
@@ -288,7 +289,6 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
         *ordered.warnings,
         *warn_about_kind_order(context.mapping),
         *warn_about_unwritten_names(context.mapping),
-        *warn_about_untracked_renames(context, diff.matches, ordered.drafts),
     ]
     coverage, unchanged = build_coverage(context, diff, ordered, undone, problems)
     return ComputedPlan(
@@ -343,4 +343,5 @@ def _match(context: PlanningContext, extracted: Extracted, problems: Problems) -
     report_unreadable_rows(context, matches, problems)
     matches = protect_waiting_nodes(context, source.index, matches, problems)
     matches = protect_missing_lists(context, source, matches, problems)
-    return settle_exclusions(context, source.index, matches, problems)
+    matches = settle_exclusions(context, source.index, matches, problems)
+    return hold_suspected_renames(context, matches)

@@ -72,17 +72,6 @@ async def test_rename_keeps_node_id_and_children(lab: Lab) -> None:
 
 
 @pytest.mark.slow
-async def test_untracked_rename_warns_if_a_value_identifies_the_old_object(lab: Lab) -> None:
-    others = {"spare": {"note": "in stock"}}
-    await lab.sync("a", {"Host": others | {"old": {"note": "SN-1"}, "gone": {"note": "in stock"}}})
-    run = await lab.plan("a", {"Host": others | {"unrelated": {"note": "in stock"}, "new": {"note": "SN-1"}}})
-    (warning,) = run.warnings
-    assert warning.startswith("LabHost 'new' (Host row 3) looks like a rename of LabHost 'old'")
-    assert "give the rows ids" in warning
-    assert not (await lab.plan("a", {"Host": others | {"old": {"note": "SN-1"}, "x": {"note": "SN-1"}}})).warnings
-
-
-@pytest.mark.slow
 @pytest.mark.main_scenario
 async def test_other_source_does_not_create_old_name_again(lab: Lab) -> None:
     await lab.sync("a", numbered("old"), config=TRACKED)
@@ -604,3 +593,22 @@ async def test_new_row_waits_for_a_name_whose_approved_rename_is_not_written_yet
     run = await lab.sync("c", {"Host": {"x": {"note": "second"}}})
     assert (await lab.get_state("x")).claimants == ["a"]
     assert any("which a is about to rename" in problem.message for problem in run.findings)
+
+
+@pytest.mark.slow
+async def test_untracked_rename_is_suspected_only_on_evidence(lab: Lab) -> None:
+    def hosts(**changes: dict[str, Any] | None) -> Inventory:
+        rows = {"old": {"note": "core", "mtu": 1}, "a": {"note": "spare"}, "b": {"note": "spare"}, "c": {"note": ""}}
+        return {"Host": {name: row for name, row in (rows | changes).items() if row is not None}}
+
+    await lab.sync("a", hosts())
+    assert list_causes(await lab.plan("a", hosts(old=None, new={"note": "core", "mtu": 1}))) == ["similar_key"]
+    for ordinary in (
+        hosts(old=None, new={"note": "core", "mtu": 2}),  # A replacement that inherits the note.
+        hosts(old=None, new={"note": "core", "mtu": 1}, twin={"note": "core", "mtu": 1}),
+        hosts(new={"note": "core", "mtu": 1}),
+        hosts(a=None, new={"note": "spare"}),
+        hosts(c=None, new={"note": ""}),
+    ):
+        assert list_causes(await lab.plan("a", ordinary)) == []
+    assert list_causes(await lab.plan("b", hosts(old=None, new={"note": "core", "mtu": 1}))) == []

@@ -64,22 +64,10 @@ def protect_missing_lists(
             unlisted |= node_ids
         if claimed := node_ids & context.claims.own:
             warnings.append(_describe_protection(lists, len(claimed)))
-    protected = matches.protected | unlisted | _include_dropped_referrers(matches, unreadable)
+    if unreadable:  # A switch that has left two sheets must not lose its ports while it stays itself.
+        unreadable = find_reachable(matches.index_unmatched_referrers(), unreadable)
+    protected = matches.protected | unlisted | unreadable
     return replace(matches, protected=protected, unlisted=unlisted, warnings=[*matches.warnings, *warnings])
-
-
-def _include_dropped_referrers(matches: Matches, node_ids: Set[str]) -> set[str]:
-    """Return some nodes, and those without a row that link to them, directly or not.
-
-    If sw1 has left both the sheet of devices and that of ports, it must not lose its ports while it stays itself.
-    """
-    if not node_ids:
-        return set()
-    referrers = defaultdict(list)
-    for node in matches.unmatched:
-        for _, peer in node.iter_links():
-            referrers[peer.id].append(node.id)
-    return find_reachable(referrers, node_ids)
 
 
 class _ParentFinder:

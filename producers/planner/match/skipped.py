@@ -59,7 +59,7 @@ def find_skipped_nodes(context: PlanningContext, matches: Matches, problems: Pro
     A row without a match may describe any unmatched node that has its row id, or whose claimed identity agrees with
     the parts of the row's identity that are valid. If a part is invalid, that includes a node which an earlier pass has
     released. Otherwise matching has decided that the row is another object, which may be waiting for that node to go.
-    The nodes of a missing nested list are included too.
+    The nodes of a missing nested list are included too, and those of which a skipped row looks like a rename.
     """
     reserved = find_reserved_nodes(context, matches.rows, matches.unidentified, problems)
     node_ids = {node_id for node_id in reserved if matches.get_row(node_id) is None}
@@ -75,6 +75,7 @@ def find_skipped_nodes(context: PlanningContext, matches: Matches, problems: Pro
             node_ids.add(node.id)
         else:
             partial_identities.add(row.record, row.ref.identity, row.invalid_fields)
+            node_ids.update(matches.predecessors.get(row.record, ()))
 
     for node_id in context.claims.own | context.claims.dropped:
         if matches.get_row(node_id) is None and partial_identities.fits_claim(node_id):

@@ -260,7 +260,7 @@ def _find_holds(
 ) -> tuple[_Holds, _Holds]:
     """Return the holds in force, and those that an option waives. Some are of changes that are already skipped."""
     context = wanted.context
-    stage_holds = list(_collect_stage_holds(wanted.computed))
+    stage_holds = list(_collect_stage_holds(context, wanted.computed))
     holds = [
         *hold_mass_losses(context, wanted.computed, content, wanted.losses),
         *find_guard_holds(context, content),
@@ -292,7 +292,7 @@ def _record_waivers(part: PlanPart, waived: _Holds) -> PlanPart:
     return replace(part, waived=sorted(holds, key=lambda hold: hold.reason))
 
 
-def _collect_stage_holds(computed: ComputedPlan) -> list[tuple[TargetId, Hold]]:
+def _collect_stage_holds(context: PlanningContext, computed: ComputedPlan) -> list[tuple[TargetId, Hold]]:
     """Return the holds that the stages of the pipeline have recorded for rows and nodes."""
     by_record, by_node = computed.holds.writes, computed.holds.deletes
     holds = {draft.operation.target: by_record[draft.record] for draft in computed.drafts if draft.record in by_record}
@@ -303,6 +303,9 @@ def _collect_stage_holds(computed: ComputedPlan) -> list[tuple[TargetId, Hold]]:
             continue
         if by_record[row.record].cause == "reassigned_ids":
             holds.setdefault(claim.node, by_record[row.record])
+    for claim in computed.claims or ():
+        if claim.node in computed.holds.releases and context.claims.is_release(claim):
+            holds.setdefault(claim.node, computed.holds.releases[claim.node])
     for operation in computed.operations:
         for removed in operation.cascade or ():
             if removed.id in by_node:

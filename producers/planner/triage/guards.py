@@ -2,8 +2,8 @@
 
 A guard compares the plan with what the ledger knows about this destination, and keeps no state of its own.
 
-The guards here and in ``mass_loss`` judge a finished plan. Those in ``match.similar_keys`` and ``match.renames``
-judge new keys while rows are matched.
+The guards here and in ``mass_loss`` judge a finished plan. Those in ``match.similar_keys``, ``match.renames`` and
+``match.suspected_renames`` judge new keys while rows are matched.
 """
 
 from __future__ import annotations

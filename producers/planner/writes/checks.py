@@ -6,8 +6,7 @@ dropdown lacks can cost less (ADR 0099).
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import Any
 
 from ledger.core.errors import RefusalError
@@ -19,7 +18,7 @@ from ledger.plan.validate import check_operation_values, validate_operation
 from ledger.plan.values import is_missing_choice
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import NodeRecord, SourceRecord
-from producers.planner.model import Draft, Matches, PlanningContext, Row
+from producers.planner.model import Draft, Matches, PlanningContext
 from producers.planner.problems import Problems
 
 
@@ -178,48 +177,3 @@ def warn_about_unwritten_names(mapping: CompiledMapping) -> list[str]:
                     "never renames. Remove the field, or add it to the identifiers"
                 )
     return warnings
-
-
-def warn_about_untracked_renames(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> list[str]:
-    """Return a warning for each kind in which a create looks like the rename of an object that the source dropped."""
-    if context.sync.track_renames:
-        return []
-    dropped = {node for node in matches.unmatched if node.id in context.claims.own}
-    warnings = []
-    for kind in sorted({node.kind for node in dropped}):
-        created = [draft.row for draft in drafts if draft.node is None and draft.row.kind == kind]
-        if warning := _find_untracked_rename(created, context.destination.get_nodes(kind), dropped):
-            warnings.append(warning)
-    return warnings
-
-
-def _find_untracked_rename(
-    created: Sequence[Row], nodes: Iterable[NodeRecord], dropped: Container[NodeRecord]
-) -> str | None:
-    """Look for a text, such as a serial number, that only one new row and one dropped node have."""
-    if not created:
-        return None
-    uses = Counter(text for row in created for text in _list_texts(row.record.values, row.ref.identity))
-    dropped_by_text = {}
-    for node in nodes:
-        texts = _list_texts(node.values, node.identity or ())
-        uses.update(texts)
-        if node in dropped:
-            dropped_by_text.update(dict.fromkeys(texts, node))
-    for row in created:
-        for name, value in _list_texts(row.record.values, row.ref.identity):
-            former = dropped_by_text.get((name, value))
-            if former is not None and uses[name, value] == 2:  # This row and that node, and nothing else.
-                return (
-                    f"{row.label} looks like a rename of {former.label}, which has the same {name}, "
-                    "but will be created. If it is, rename the object in Infrahub first. "
-                    "To follow later renames, give the rows ids and set track_renames: true."
-                )
-    return None
-
-
-def _list_texts(values: Mapping[str, Any], identity: Container[str]) -> list[tuple[str, str]]:
-    """Return the name and the value of each text attribute outside the identity."""
-    return [
-        (name, value) for name, value in values.items() if isinstance(value, str) and value and name not in identity
-    ]

@@ -1,0 +1,190 @@
+"""The guard against renames that no row id reveals (ADR 0120).
+
+Suppose that a sheet has had the first row, and now has the second::
+
+    sw1,   FOC1001
+    core1, FOC1001
+
+Without row ids, that is a create and a dropped object. It is a *suspected rename* if the new row and the dropped object
+share a text that no other row or object of the source has in that field, and if either
+
+* that text is a serial number or an asset tag, or
+* they differ in nothing but their name.
+
+A switch that replaces sw1 may well inherit its description, but it has another serial number, so it is not suspected.
+
+Nothing is matched on this evidence. The create is held, and so is the delete or release of sw1. The new ports need that
+create anyway, and the dropped ones are made to need it, so that one decision covers all of them. Every pass finds the
+same evidence again, until a person approves, or renames sw1 in Infrahub.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict, deque
+from collections.abc import Iterator, Mapping, Sequence, Set
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from ledger.core.schema import Kind
+from ledger.plan.describe import format_object
+from ledger.plan.holds import Hold
+from ledger.plan.ids import TargetId
+from ledger.plan.report import MAX_EXAMPLES
+from ledger.plan.values import is_blank, same_value
+from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
+from producers.planner.model import Draft, Matches, Need, PlanningContext, Row, StageHolds
+
+_SERIAL_FIELD = re.compile(r"(\w+_)?(serial(_?(number|num|no))?|asset_?tag)")
+
+_Text = tuple[str, str]
+"""The name of an attribute, and its value."""
+
+
+class _Suspect(NamedTuple):
+    """A new row, the dropped node that it resembles, and the field in which only they have some text."""
+
+    row: Row
+    node: NodeRecord
+    field: str
+
+
+def hold_suspected_renames(context: PlanningContext, matches: Matches) -> Matches:
+    """Return the matches with the holds of the suspected renames, and with their ``predecessors``."""
+    dropped_kinds = {node.kind for node in matches.unmatched}
+    rows_by_kind: dict[str, list[Row]] = defaultdict(list)
+    for row in matches.rows:
+        if row.kind in dropped_kinds and not row.record.entry.update_only:
+            rows_by_kind[row.kind].append(row)
+
+    unmatched = set(matches.unmatched)
+    all_suspects = []
+    writes, drops = {}, {}
+    for kind, rows in rows_by_kind.items():
+        suspects = _find_suspects(context, matches, context.schema.kinds[kind], rows, unmatched)
+        if not suspects:
+            continue
+        hold = Hold(cause="similar_key", reason=_describe_suspects(suspects))
+        for suspect in suspects:
+            writes[suspect.row.record] = hold
+            drops[suspect.node.id] = hold
+        all_suspects += suspects
+    if not all_suspects:
+        return matches
+    holds = matches.holds.merge(StageHolds(writes=writes, deletes=drops, releases=drops))
+    return replace(matches, holds=holds, predecessors=_find_predecessors(matches, all_suspects))
+
+
+def iter_successor_needs(matches: Matches, drafts: Sequence[Draft]) -> Iterator[Need]:
+    """Yield that the old objects of a suspected rename are given up only along with the create of the new one."""
+    for draft in drafts:
+        for node_id in matches.predecessors.get(draft.record, ()):
+            yield Need(dependant=TargetId(node_id), needed=draft.operation.target)
+
+
+def _find_suspects(
+    context: PlanningContext, matches: Matches, kind: Kind, rows: Sequence[Row], unmatched: Set[NodeRecord]
+) -> list[_Suspect]:
+    new_rows = [row for row in rows if _is_new_and_untracked(context, matches, row)]
+    if not new_rows:
+        return []
+    identifiers = context.mapping.kinds[kind.kind].identifiers
+    fields = [name for name in kind.attributes if _is_free_text(kind, name) and name not in identifiers]
+
+    refs_by_text: dict[_Text, set[ObjectRef]] = defaultdict(set)
+    for row in rows:
+        for text in _list_texts(row.record.values, fields):
+            refs_by_text[text].add(row.ref)
+    nodes_by_text = _index_nodes(context, kind, fields)
+
+    suspects = []
+    for row in new_rows:
+        for text in _list_texts(row.record.values, fields):
+            if len(refs_by_text[text]) > 1:
+                continue
+            node = _find_only_own_node(context, nodes_by_text.get(text, ()))
+            if node is None or node not in unmatched:
+                continue
+            field, _ = text
+            if _SERIAL_FIELD.fullmatch(field) or _differs_only_in_name(matches, kind, row, node):
+                suspects.append(_Suspect(row, node, field))
+                break
+    return suspects
+
+
+def _is_new_and_untracked(context: PlanningContext, matches: Matches, row: Row) -> bool:
+    is_tracked = context.sync.track_renames and row.record.row_id is not None  # A new id means a new object.
+    return row.has_valid_identity and matches.get_node(row) is None and not is_tracked
+
+
+def _is_free_text(kind: Kind, name: str) -> bool:
+    attribute = kind.attributes.get(name)
+    return attribute is not None and attribute.traits.is_free_text and not attribute.enum
+
+
+def _list_texts(values: Mapping[str, Any], fields: Sequence[str]) -> list[_Text]:
+    texts = []
+    for name in fields:
+        value = values.get(name)
+        if isinstance(value, str) and value.strip():
+            texts.append((name, value))
+    return texts
+
+
+def _index_nodes(context: PlanningContext, kind: Kind, fields: Sequence[str]) -> Mapping[_Text, Sequence[NodeRecord]]:
+    nodes_by_text = defaultdict(list)
+    for node in context.destination.get_nodes(kind.kind):
+        for text in _list_texts(node.values, fields):
+            nodes_by_text[text].append(node)
+    return nodes_by_text
+
+
+def _find_only_own_node(context: PlanningContext, nodes: Sequence[NodeRecord]) -> NodeRecord | None:
+    """Return the one node that the source has mapped so far or, if there is none, the one that it has released."""
+    own = [node for node in nodes if context.claims.is_mapped(node.id)]
+    if not own:
+        own = [node for node in nodes if context.claims.get_last_claimant(node.id) == context.source]
+    return own[0] if len(own) == 1 else None
+
+
+def _differs_only_in_name(matches: Matches, kind: Kind, row: Row, node: NodeRecord) -> bool:
+    """Return whether a row equals a node apart from the texts in its key. An address or a number is no name."""
+    for name, value in row.record.values.items():
+        is_name = name in row.ref.identity and _is_free_text(kind, name)
+        current = node.values.get(name)
+        are_blank = is_blank(value) and is_blank(current)
+        if not is_name and not are_blank and not same_value(kind.attributes[name], value, current):
+            return False
+    for name, peers in row.peers.items():
+        if set(matches.get_ids(peers)) != {peer.id for peer in node.get_pointers(name)}:
+            return False
+    return True
+
+
+def _find_predecessors(matches: Matches, suspects: Sequence[_Suspect]) -> dict[SourceRecord, list[str]]:
+    """Return for each suspected row its old node, and the nodes without a row that link to that, directly or not."""
+    referrers = matches.index_unmatched_referrers()
+    predecessors = {suspect.row.record: [suspect.node.id] for suspect in suspects}
+    # Each further node goes with the nearest suspect alone. Cables can lead from one switch to all others.
+    pending = deque((suspect.node.id, suspect.row.record) for suspect in suspects)
+    seen = {suspect.node.id for suspect in suspects}
+    while pending:
+        node_id, record = pending.popleft()
+        for referrer in referrers.get(node_id, ()):
+            if referrer not in seen:
+                seen.add(referrer)
+                predecessors[record].append(referrer)
+                pending.append((referrer, record))
+    return predecessors
+
+
+def _describe_suspects(suspects: Sequence[_Suspect]) -> str:
+    examples = []
+    for row, node, field in suspects[:MAX_EXAMPLES]:
+        old, new = format_object(node.kind, node.identity or {}), format_object(row.kind, row.ref.identity)
+        examples.append(f"{old} to {new}, which has the same {field}")
+    if omitted := len(suspects) - len(examples):
+        examples.append(f"and {omitted:,} more")
+    # The advice comes first, because a request shortens a long reason.
+    advice = "to keep the existing object, rename it in Infrahub instead of approving"
+    return f"a new row looks like a rename ({advice}): {'; '.join(examples)}"
