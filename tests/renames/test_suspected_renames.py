@@ -114,6 +114,25 @@ async def test_rename_in_infrahub_keeps_the_object_and_ends_the_request(
     assert await sheets.app.drift() == []
 
 
+def test_request_that_also_needs_an_approver_is_still_one(sheets: Sheets) -> None:
+    sheets.cli.declare("require_approval = { deletes = true }")
+    command = ("sync", "--yes", "--prune", "--config-file")
+    sheets.cli.read(ExitCode.DONE, *command, str(sheets.write()))
+    sheets.replace("sw1", "core1")
+    requests = set()
+    for _ in range(3):
+        sheets.replace("4,sw4,", "4,sw4,x")
+        request = sheets.cli.read(ExitCode.APPROVAL_MISSING, *command, str(sheets.write()))["held_run"]
+        requests.add(request["run_id"])
+    assert len(requests) == 1
+    assert {hold["cause"] for hold in request["approval"]["request"]["holds"]} == {"approval_rule", "similar_key"}
+
+    rename_in_infrahub(sheets)
+    writes = sheets.cli.mutations()
+    sheets.cli.read(ExitCode.DONE, *command, str(sheets.write()))
+    assert sheets.cli.mutations() == writes
+
+
 @pytest.mark.parametrize("is_approved", [True, False], ids=["approved", "renamed"])
 async def test_ports_of_another_sync_wait_too(sheets: Sheets, is_approved: bool) -> None:
     sheets.syncs = {"sheets": [SITES, DEVICES], "ports": [PORTS, ADDRESSES]}
