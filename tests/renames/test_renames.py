@@ -597,18 +597,20 @@ async def test_new_row_waits_for_a_name_whose_approved_rename_is_not_written_yet
 
 @pytest.mark.slow
 async def test_untracked_rename_is_suspected_only_on_evidence(lab: Lab) -> None:
+    core: dict[str, Any] = {"note": "core", "mtu": 1}
+
     def hosts(**changes: dict[str, Any] | None) -> Inventory:
-        rows = {"old": {"note": "core", "mtu": 1}, "a": {"note": "spare"}, "b": {"note": "spare"}, "c": {"note": ""}}
-        return {"Host": {name: row for name, row in (rows | changes).items() if row is not None}}
+        rows = {"old": core, "a": {"note": "spare"}, "b": {"note": "spare"}, "c": {"note": ""}, **changes}
+        return {"Host": {name: row for name, row in rows.items() if row is not None}}
 
     await lab.sync("a", hosts())
-    assert list_causes(await lab.plan("a", hosts(old=None, new={"note": "core", "mtu": 1}))) == ["similar_key"]
+    assert list_causes(await lab.plan("a", hosts(old=None, new=core))) == ["similar_key"]
     for ordinary in (
         hosts(old=None, new={"note": "core", "mtu": 2}),  # A replacement that inherits the note.
-        hosts(old=None, new={"note": "core", "mtu": 1}, twin={"note": "core", "mtu": 1}),
-        hosts(new={"note": "core", "mtu": 1}),
+        hosts(old=None, new=core, twin=core),
+        hosts(new=core),
         hosts(a=None, new={"note": "spare"}),
         hosts(c=None, new={"note": ""}),
     ):
         assert list_causes(await lab.plan("a", ordinary)) == []
-    assert list_causes(await lab.plan("b", hosts(old=None, new={"note": "core", "mtu": 1}))) == []
+    assert list_causes(await lab.plan("b", hosts(old=None, new=core))) == []
