@@ -13,6 +13,7 @@ The docstring of this package defines the other terms.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple, TypeVar
@@ -71,8 +72,8 @@ class SyncContext:
         issuer: A hash of the source's address, which is recorded with the row ids.
         incomplete_read: Why rows may be missing although the source was read without an error.
         exclusions: The rows that filters have excluded.
-        missing_lists: The nested lists that rows lack.
-        unreadable_rows: For each host whose file is broken, a record that has only the error and is not planned.
+        missing_lists: The nested lists that rows lack, and the rows that cannot even be identified.
+        unreadable_rows: For each row that cannot be read, a record that has only the error and is not planned.
         schema_advice: How to add a choice to the schema, if ``init`` can do that.
         waiting: What is left out of the mapping until the schema extension is loaded.
         loading_advice: The next step for a reference to a row that is left out.
@@ -221,14 +222,20 @@ class StageHolds:
     Attributes:
         writes: Why the write of a row must wait for a person.
         deletes: Why any delete that removes a node must wait, by node id.
+        releases: Why the release of a node must wait, by node id.
     """
 
     writes: Mapping[SourceRecord, Hold] = field(default_factory=dict)
     deletes: Mapping[str, Hold] = field(default_factory=dict)
+    releases: Mapping[str, Hold] = field(default_factory=dict)
 
     def merge(self, later: StageHolds) -> StageHolds:
         """Return the holds of both. A row or a node that is held twice keeps its earlier hold."""
-        return StageHolds({**later.writes, **self.writes}, {**later.deletes, **self.deletes})
+        return StageHolds(
+            writes={**later.writes, **self.writes},
+            deletes={**later.deletes, **self.deletes},
+            releases={**later.releases, **self.releases},
+        )
 
 
 class Unlink(NamedTuple):
@@ -273,10 +280,11 @@ class Matches:
             duplicates lose.
         needs_second_pass: Whether a row refers to an object that Infrahub has yet to copy from a template.
         protected: The ids of the nodes that skipped rows of ``update_only`` entries may describe, of those whose
-            rows wait for the schema extension, and of those that a missing nested list may hold.
+            rows wait for the schema extension or may be unreadable, and of those that a missing nested list may hold.
         unlisted: The last of these alone. The source is silent about them.
         unmatched_rows: The names of the ``update_only`` rows that have no object, by their position.
         former_nodes: For each node to which such a row has followed its name, the one that it described so far.
+        predecessors: For each new row that looks like a rename, the ids of the old node and of its dropped parts.
     """
 
     destination: DestinationSide
@@ -298,6 +306,7 @@ class Matches:
     unlisted: Set[str] = frozenset()
     unmatched_rows: Mapping[str, str] = field(default_factory=dict)
     former_nodes: Mapping[str, NodeRecord] = field(default_factory=dict)
+    predecessors: Mapping[SourceRecord, Sequence[str]] = field(default_factory=dict)
 
     def get_node(self, row: Row) -> NodeRecord | None:
         """Return the node of a row, or None if the row has no match."""
@@ -332,6 +341,14 @@ class Matches:
         if row := self.get_row(node_id):
             return row.ref
         return self.destination.get_ref(node_id)
+
+    def index_unmatched_referrers(self) -> Mapping[str, Sequence[str]]:
+        """Return the ids of the ``unmatched`` nodes that link to each node, by node id."""
+        referrers = defaultdict(list)
+        for node in self.unmatched:
+            for _, peer in node.iter_links():
+                referrers[peer.id].append(node.id)
+        return referrers
 
     def name_peer(self, peer: PeerPointer) -> ObjectRef:
         """Return the name by which a write keeps an existing peer: its identity if that is reliable, or else its id."""

@@ -22,9 +22,9 @@ _Fields = tuple[str, ...]
 
 
 def report_unreadable_rows(context: PlanningContext, matches: Matches, problems: Problems) -> None:
-    """Report each host whose file is broken, and create nothing for it, because the file may be no host at all.
+    """Report each unreadable row. Create nothing for a host whose file is broken, because it may be no host at all.
 
-    The row of an existing object is not skipped. It has only its key, so the source is silent about the rest.
+    The row of an existing host is not skipped. It has only its key, so the source is silent about the rest.
     """
     unreadable: dict[tuple[str, int], SourceRecord] = {}
     for record in context.sync.unreadable_rows:
@@ -60,7 +60,7 @@ def find_skipped_nodes(context: PlanningContext, matches: Matches, problems: Pro
     A row without a match may describe any unmatched node that has its row id, or whose claimed identity agrees with
     the parts of the row's identity that are valid. If a part is invalid, that includes a node which an earlier pass has
     released. Otherwise matching has decided that the row is another object, which may be waiting for that node to go.
-    The nodes of a missing nested list are included too.
+    The nodes of a missing nested list are included too, and those of which a skipped row looks like a rename.
     """
     reserved = find_reserved_nodes(context, matches.rows, matches.unidentified, problems)
     node_ids = {node_id for node_id in reserved if matches.get_row(node_id) is None}
@@ -76,6 +76,7 @@ def find_skipped_nodes(context: PlanningContext, matches: Matches, problems: Pro
             node_ids.add(node.id)
         else:
             partial_identities.add(row.record, row.ref.identity, row.invalid_fields | _find_typos(context, row))
+            node_ids.update(matches.predecessors.get(row.record, ()))
 
     for node_id in context.claims.own | context.claims.dropped:
         if matches.get_row(node_id) is None and partial_identities.fits_claim(node_id):
