@@ -30,6 +30,7 @@ from ledger.database.errors import CommandRefusedError, DecisionForbiddenError
 from ledger.database.log import BindingRow
 from ledger.events.catalog import EventKind
 from ledger.lifecycle.approvals import Approval, Decision
+from ledger.lifecycle.failure_causes import FailureCause
 from ledger.plan.changes import Change
 from ledger.plan.describe import format_name
 from ledger.plan.ids import TargetId
@@ -257,7 +258,7 @@ async def _explain_missing_pass(ledger: Ledger, binding_id: int, source: str, pl
     for sync in await ledger.list_syncs():
         is_same_source = (sync.binding_id, sync.source) == (binding_id, source)
         if is_same_source and sync.last_check is not None and sync.last_check > planned_at:
-            if sync.error:
+            if sync.error and sync.error_code != FailureCause.PERMISSION_DENIED:  # That pass has read the source.
                 return f"The last pass of {sync.name} has failed since"
             checked_at = sync.last_check
     unfrozen_at = await ledger.get_unfrozen_at(binding_id)
