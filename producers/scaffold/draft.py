@@ -35,11 +35,13 @@ class Expression:
     """A dotted path in a row, or a Jinja expression without its braces.
 
     A path ``needs_lookup`` if its column is no variable in Jinja: it has a name like ``Serial No.``, or rows lack it.
+    A reference with ``parts`` is written as ``mapping: [Device, Interface]``. Its text is the same as one Jinja value.
     """
 
     text: str
     is_path: bool = False
     needs_lookup: bool = False
+    parts: tuple[Expression | Constant, ...] = ()
 
     @classmethod
     def parse(cls, text: str) -> Expression:
@@ -56,6 +58,15 @@ class Expression:
             return cls.parse(column.value)
         needs_lookup = column.sparse or not is_variable(column.name)
         return cls(column.value or column.name, is_path=True, needs_lookup=needs_lookup)
+
+    @classmethod
+    def from_parts(cls, identifiers: Sequence[Expression | Constant]) -> Expression:
+        """Return a reference by the values of the peer's identifiers, in their order. It is null if one is blank."""
+        parts: list[Expression | Constant] = []
+        for value in identifiers:
+            parts += value.parts if isinstance(value, Expression) and value.parts else [value]
+        identity = " ~ '__' ~ ".join(map(str, parts))
+        return cls(f"{identity} if {' and '.join(map(str, parts))} else none", parts=tuple(parts))
 
     def get_key(self, key: str) -> Expression:
         """Return the value at a key of this one, which is an object or null."""

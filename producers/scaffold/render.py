@@ -89,15 +89,31 @@ def remove_comments(configuration: str, columns: Iterable[str]) -> str:
     return re.sub(f"{re.escape(_UNMAPPED_HEADING)}\n(?! +#   )", "", configuration)
 
 
+def _name_inputs(field: Field) -> list[tuple[str, str | None]]:
+    """Return each column that a field maps, with the Jinja that computes it unless the rows have it."""
+    if isinstance(field.value, Constant):
+        return []
+    inputs: list[tuple[str, str | None]] = []
+    for number, part in enumerate(field.value.parts or [field.value], start=1):
+        result = f"infrahub_{field.name}_{number}" if field.value.parts else _get_result_column(field)
+        if isinstance(part, Constant):
+            inputs.append((result, str(part)))
+        else:
+            inputs.append((part.text, None) if part.is_path else (result, part.text))
+    return inputs
+
+
 def _needs_transform(field: Field) -> bool:
-    return isinstance(field.value, Expression) and not field.value.is_path
+    return any(jinja for _, jinja in _name_inputs(field))
 
 
 def _render_transforms(field: Field) -> Iterator[str]:
-    if isinstance(field.value, Expression) and _needs_transform(field):
+    if _needs_transform(field):
         yield from _render_comments(field.comments, indent=6)
-        yield f"      - field: {_render_scalar(_get_result_column(field))}"
-        yield _render_expression(f"{{{{ {field.value.text} }}}}")
+    for column, jinja in _name_inputs(field):
+        if jinja:
+            yield f"      - field: {_render_scalar(column)}"
+            yield _render_expression(f"{{{{ {jinja} }}}}")
     if isinstance(field.qualify, Expression):
         yield from _render_comments([f"Qualified, for a row that shares its {field.name} with another one."], indent=6)
         yield f"      - field: qualified_{field.name}"
@@ -123,7 +139,8 @@ def _describe_field(field: Field, entry: DraftEntry) -> dict[str, Any]:
     if isinstance(field.value, Constant):
         description["static"] = field.value.value
     else:
-        description["mapping"] = field.value.text if field.value.is_path else _get_result_column(field)
+        columns = [column for column, _ in _name_inputs(field)]
+        description["mapping"] = columns if field.value.parts else columns[0]
     if field.match is not None:
         description["match"] = field.match
     if field.qualify:
