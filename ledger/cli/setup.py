@@ -337,6 +337,9 @@ def _print_report(result: InitResult, options: InitOptions) -> None:
             print_line(f"  {line}")
     if not scaffold.files:  # A file seldom has more than a few of them.
         _print_empty_fields(scaffold.empty_fields)
+    for entry in scaffold.files:
+        for warning in entry.warnings:
+            print_warning(escape_text(warning))
     if report.unmatched:
         kinds = format_counts(report.unmatched)
         print_warning(

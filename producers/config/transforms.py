@@ -11,6 +11,7 @@ named ``row`` comes first, and ``_row`` serves instead. As in Ansible, the resul
 
 from __future__ import annotations
 
+import ipaddress
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping
 from contextlib import suppress
@@ -76,7 +77,33 @@ def _trim_text(value: Any) -> Any:
     return value.strip() if isinstance(value, str) else value
 
 
-_BUILT_IN_FILTERS = {**FILTERS, "omit_unknown": _omit_unknown, "trim_text": _trim_text}
+class _MaskError(ValueError):
+    """An address and its mask do not go together. The fault is the row's, and not the expression's."""
+
+
+def _with_mask(address: Any, mask: Any) -> Any:
+    """Return an address with the prefix length of a mask such as ``255.255.255.0``, ``24`` or ``/24``.
+
+    The address may have that length already. Without any, the row fails, because Infrahub would store a host.
+    """
+    if is_blank(address):
+        return address
+    host, _, own_mask = str(address).strip().partition("/")
+    given_mask = "" if is_blank(mask) else str(mask).strip().rpartition("/")[2]
+    lengths = set()
+    for text in filter(None, [own_mask, given_mask]):
+        try:
+            lengths.add(ipaddress.ip_interface(f"{host}/{text}").network.prefixlen)
+        except ValueError:
+            raise _MaskError(f"{host!r} with the mask {text!r} is not a valid address.") from None
+    if not lengths:
+        raise _MaskError(f"The address {host!r} has no mask.")
+    if len(lengths) > 1:
+        raise _MaskError(f"The address {address!r} has another length than its mask {mask!r}.")
+    return f"{host}/{lengths.pop()}"
+
+
+_BUILT_IN_FILTERS = {**FILTERS, "omit_unknown": _omit_unknown, "trim_text": _trim_text, "with_mask": _with_mask}
 
 
 def _join_output(values: Iterable[Any]) -> Any:
@@ -272,6 +299,8 @@ def apply_transforms(transforms: tuple[CompiledTransform, ...], row: Mapping[str
                 changed.pop(transform.field, None)
                 continue
             _require_defined(result)
+        except _MaskError as exc:
+            raise InvalidRowError(str(exc), next_action="correct the row in the source, or filter it out") from exc
         except Exception as exc:  # A user's expression can raise anything.
             raise InvalidRowError(
                 f"The transform of {transform.field!r} failed: {exc}.",

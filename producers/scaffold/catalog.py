@@ -32,6 +32,7 @@ class Vocabulary(_Data):
 
     kinds: dict[str, list[str]]
     loose_kinds: dict[str, list[str]]
+    sheet_kinds: dict[str, list[str]]
     namespaces: list[str]
     keys: dict[str, list[str]]
     fields: list[list[str]]
@@ -40,8 +41,8 @@ class Vocabulary(_Data):
     file_words: list[str]
     device_columns: list[str]
     host_names: list[str]
-    parent_names: list[str]
     child_names: list[str]
+    masks: list[str]
     labels: list[str]
     poll_words: list[str]
     measurements: list[str]

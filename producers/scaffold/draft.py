@@ -226,6 +226,7 @@ class DraftEntry:
         present: The values that those objects have, by attribute and node id.
         unmapped: An example for each column of a file that is only a comment.
         doubts: Why such a column is not mapped although it is named after a field, as a clause.
+        warnings: Sentences that ``init`` prints about the entry.
     """
 
     table: Table
@@ -243,6 +244,7 @@ class DraftEntry:
     present: dict[str, dict[str, Any]] = field(default_factory=dict)
     unmapped: dict[str, str] = field(default_factory=dict)
     doubts: dict[str, str] = field(default_factory=dict)
+    warnings: list[str] = field(default_factory=list)
 
     @property
     def row_set(self) -> str:

@@ -27,9 +27,11 @@ from ledger.infrahub.nodes import ObservedObject
 from ledger.plan.keys import get_candidate_keys
 from producers.config.model import EntryTable, FilterTable
 from producers.config.paths import KEY_COLUMN, PARENT_COLUMN, VALUE_COLUMN, WHOLE_ROW
+from producers.planner.extract.mapping import has_namespace
 from producers.scaffold.catalog import Column, Table, find_synonyms, list_nouns, load_vocabulary, stem
 from producers.scaffold.draft import DraftEntry, Expression, Field, Row
 from producers.scaffold.existing import ExistingObjects, Keys, Match, Target, is_label, is_most, read_text
+from producers.scaffold.headings import find_host_link, find_kind_of_file, list_kind_words, list_named_kinds
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.schema import SYSTEM_GENERICS, Schema
 from producers.scaffold.tables import describe_file, list_items, list_nested_tables
@@ -93,6 +95,7 @@ class _Layout:
     def list_children(self, parent: Column) -> list[Column]:
         """Return the columns that can name a row's object within a parent, as ``port`` does within ``host``."""
         columns = list(self.keys)
+        own = self.names or [column for column in columns[:1] if _is_address(column)]
         children = []
         for column in columns:
             if column == parent or _is_host_name(column):
@@ -100,8 +103,8 @@ class _Layout:
             if parent in self.distinct and not _is_among(column, load_vocabulary().child_names):
                 continue  # More likely, each row describes the parent.
             start = min(columns.index(parent), columns.index(column))
-            if self.names and columns.index(self.names[0]) < start:
-                continue  # Such as a server, with the switch and the port that it uses.
+            if own and columns.index(own[0]) < start:
+                continue  # Such as a server or an address, with the switch and the port that it uses.
             children.append(column)
         return children
 
@@ -171,6 +174,10 @@ class EnrichmentFinder:
 
         nouns = list_nouns(layout.table.name)
         named_kinds = [kind for kind in self._schema.kinds if self._schema.list_kind_names(kind).intersection(nouns)]
+        named = find_kind_of_file(layout.table, self._schema)
+        is_flat = not layout.table.for_each and not list_nested_tables(layout.table, layout.rows)
+        if named and is_flat and (has_namespace(named) or find_host_link(named, self._schema)):
+            named_kinds.append(named)  # Ports and addresses name a device in each row, and do not describe it.
         suggested, others = [], []
         for target in self._existing.targets:
             if self._is_suggested(target, layout.table, named_kinds):
@@ -178,7 +185,7 @@ class EnrichmentFinder:
             else:
                 others.append(target)
 
-        if named_kinds and not _lists_hosts(layout, named_kinds):
+        if named_kinds and not _lists_hosts(layout, named_kinds, self._schema):
             return suggested  # The rows of ``cables.csv`` are no ports, although they name some.
         return [*suggested, *others]
 
@@ -242,7 +249,7 @@ class EnrichmentFinder:
             return is_first or stem(attribute) in find_synonyms("name")
 
         # Any other key has two signs: its position and its header. If the row also has a name, it needs both.
-        header_fits = is_named_after or (target.is_address and _is_among(column, ["ip", "ip address"]))
+        header_fits = is_named_after or (target.is_address and _is_address(column))
         if layout.names:
             return is_first and header_fits
         return is_first or header_fits
@@ -283,7 +290,7 @@ class EnrichmentFinder:
         """Return the enrichments by the items of each nested table."""
         enrichments = []
         tables = list_nested_tables(layout.table, layout.rows)
-        named = [table for table in tables if paired in list_named_kinds(table, self._schema)]
+        named = [table for table in tables if paired in list_named_kinds(table.name, self._schema)]
         for table in named or tables:  # Beside ``ports``, a pair does not mean ``disks``.
             items, row_indexes = list_items(layout.rows, table.for_each)
             nested = _Layout(describe_file(self._inventory, table, items, self._added), items)
@@ -324,7 +331,7 @@ class EnrichmentFinder:
 
     def _start_new_items(self, items: _Layout, hosts: Match, paired: Kind | None) -> DraftEntry | None:
         """Return the entry for items of which none exists, if their kind is identified within such a host."""
-        for kind in [paired] if paired else list_named_kinds(items.table, self._schema):
+        for kind in [paired] if paired else list_named_kinds(items.table.name, self._schema):
             entry = DraftEntry(items.table, kind, items.rows)
             for name, link in kind.relationships.items():
                 if name in entry.key_fields and hosts.kinds[0] in self._schema.parsed.concrete_kinds(link.peer):
@@ -384,11 +391,15 @@ def _is_among(column: Column, names: Sequence[str]) -> bool:
     return stem(column.only_field or column.name) in map(stem, names)
 
 
+def _is_address(column: Column) -> bool:
+    return _is_among(column, ["ip", "ip address"])
+
+
 def _is_host_name(column: Column) -> bool:
     return column.name == KEY_COLUMN or _is_among(column, load_vocabulary().host_names)
 
 
-def _lists_hosts(layout: _Layout, named: Sequence[Kind]) -> bool:
+def _lists_hosts(layout: _Layout, named: Sequence[Kind], schema: Schema) -> bool:
     """Return whether the rows of a file such as ``platforms.csv`` start with a host, and have no key of that kind."""
     if layout.first is None or not _is_host_name(layout.first) or layout.table.for_each:
         return False
@@ -396,6 +407,8 @@ def _lists_hosts(layout: _Layout, named: Sequence[Kind]) -> bool:
     for kind in named:
         for key in get_candidate_keys(kind):
             key_names.update(stem(path.field) for path in key)
+        if has_namespace(kind):
+            key_names.update(list_kind_words(kind, schema))
     return all(key_names.isdisjoint(column.list_names()) for column in layout.keys if not _is_host_name(column))
 
 
@@ -429,16 +442,3 @@ def _spell_as_existing(field: Field, match: Match, rows: Sequence[Row]) -> Field
 
 def _count_rows(entries: Iterable[DraftEntry]) -> int:
     return sum(len(entry.rows_by_node) for entry in entries)
-
-
-def list_named_kinds(table: Table, schema: Schema) -> list[Kind]:
-    """Return the kinds that a table may be named after, also loosely: ``ports`` can be physical interfaces."""
-    vocabulary = load_vocabulary()
-    nouns = list_nouns(table.name)
-    for noun, synonyms in (*vocabulary.kinds.items(), *vocabulary.loose_kinds.items()):
-        if stem(table.name) in map(stem, synonyms):
-            nouns += list_nouns(noun)
-    kinds = []
-    for noun in nouns:
-        kinds += [kind for kind in schema.kinds if noun in schema.list_kind_names(kind)]
-    return kinds

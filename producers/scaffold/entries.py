@@ -19,6 +19,7 @@ from producers.scaffold.attributes import AttributeMapper
 from producers.scaffold.catalog import Table
 from producers.scaffold.draft import DraftEntry, UnmappableError, has_data
 from producers.scaffold.fits import map_clear_fits, remove_prefixes
+from producers.scaffold.headings import read_headings
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.links import LinkMapper
 from producers.scaffold.pairing import Overrides, Pair, choose_pairs, list_candidates
@@ -132,7 +133,7 @@ class Trial:
     def find_faults(self, proposed: Sequence[Pair]) -> list[Pair]:
         """Return the pairs that do not fit, each with a ``doubt`` that says why."""
         schema, pairs = self._complete(proposed)
-        started = [_start_entry(self._inventory, pair, pairs) for pair in pairs]
+        started = [_start_entry(self._inventory, schema, pair, pairs) for pair in pairs]
         attributes = AttributeMapper(self._inventory, schema, self._can_extend)
         links = LinkMapper(schema, started, by_name=self._inventory.has_files, can_extend=self._can_extend)
         faults = []
@@ -206,7 +207,7 @@ def _list_placeholder_fields(entry: DraftEntry, derived: Sequence[DraftEntry]) -
 
 def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *, can_extend: bool) -> MappingDraft:
     """Return the entries of all pairs that can be mapped, each after its derived peers."""
-    started = [_start_entry(inventory, pair, pairs) for pair in pairs]
+    started = [_start_entry(inventory, schema, pair, pairs) for pair in pairs]
     attributes = AttributeMapper(inventory, schema, can_extend)
     links = LinkMapper(schema, started, by_name=inventory.has_files, can_extend=can_extend)
 
@@ -257,7 +258,7 @@ def _replace_row_ids(entry: DraftEntry, derived: Sequence[DraftEntry]) -> None:
         reader.id_columns = tuple(dict.fromkeys(column.name for column in columns if column is not None))
 
 
-def _start_entry(inventory: Inventory, pair: Pair, pairs: Sequence[Pair]) -> DraftEntry:
+def _start_entry(inventory: Inventory, schema: Schema, pair: Pair, pairs: Sequence[Pair]) -> DraftEntry:
     if found := pair.found:  # Each draft changes its own copy.
         fields = {name: replace(item) for name, item in found.fields.items()}
         return replace(
@@ -266,6 +267,7 @@ def _start_entry(inventory: Inventory, pair: Pair, pairs: Sequence[Pair]) -> Dra
     entry = DraftEntry(pair.table, pair.kind, inventory.read(pair.table.endpoint))
     if inventory.has_files:
         remove_prefixes(entry, inventory.catalog.prefix)
+        read_headings(entry, schema)
     for condition in _build_filters(pair, pairs):
         entry.add_filter(condition)
     if pair.guess:

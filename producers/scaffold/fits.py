@@ -40,11 +40,13 @@ from producers.config.secret_names import is_secret
 from producers.config.spellings import MatchRule, read_spelling
 from producers.config.transforms import UNKNOWN_MARKERS, is_unknown
 from producers.planner.extract.cells import parse_list_cell
+from producers.scaffold.addresses import build_port_link
 from producers.scaffold.attributes import AttributeMapper
 from producers.scaffold.catalog import Column, Templates, find_synonyms, load_vocabulary, stem
 from producers.scaffold.conversions import Candidate, build_field, normalise
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, Row, UnmappableError, has_data
 from producers.scaffold.existing import ExistingObjects, is_most, read_text
+from producers.scaffold.headings import find_host_link, is_host
 from producers.scaffold.naming import make_plural, name_fields, split_words
 from producers.scaffold.schema import Schema, list_writable_relationships
 
@@ -94,9 +96,36 @@ async def compare_with_existing(entry: DraftEntry, existing: ExistingObjects, re
             owner = next((fields[name] for fields in owners.values() if name in fields), None)
             if owner and not column.is_added:
                 raise UnmappableError(f"{owner} owns the link {name}")
-            entry.fields[name] = await _fit_link(entry, column, kind.relationships[name], existing)
+            link = kind.relationships[name]
+            port = build_port_link(entry, link, existing.schema)
+            entry.fields[name] = port or await _fit_link(entry, column, link, existing)
         except UnmappableError as doubt:
             entry.doubts.setdefault(column.name, str(doubt))
+
+
+def refer_to_equipment(entries: Sequence[DraftEntry], existing: ExistingObjects) -> list[DraftEntry]:
+    """Link new objects to their ports, and return the entries without those that would make up a device or a port.
+
+    Once Infrahub has devices, an unknown ``Switch`` in a sheet of ports is more likely a mistake than a new device.
+    """
+    schema = existing.schema
+    present = {kind for kind, count in existing.counts.items() if count}
+    listed = {entry.kind.kind for entry in entries if not entry.is_derived}
+    kept: list[DraftEntry] = []
+    referenced: set[str] = set()
+    for entry in reversed(entries):  # An entry comes after those of its derived peers.
+        kind = entry.kind
+        is_equipment = is_host(kind, schema) or find_host_link(kind, schema) is not None
+        if entry.is_derived and (kind.kind not in referenced or (is_equipment and kind.kind in present)):
+            continue
+        for link in list_writable_relationships(kind) if not entry.is_update_only else ():
+            has_peers = not (present | listed).isdisjoint(schema.parsed.concrete_kinds(link.peer))
+            if has_peers and (port := build_port_link(entry, link, schema)):
+                entry.fields[link.name] = port
+        for mapped in entry.fields.values():
+            referenced.update(schema.parsed.concrete_kinds(mapped.reference) if mapped.reference else ())
+        kept.append(entry)
+    return kept[::-1]
 
 
 async def drop_dangling_links(entries: Sequence[DraftEntry], existing: ExistingObjects) -> None:
@@ -107,6 +136,8 @@ async def drop_dangling_links(entries: Sequence[DraftEntry], existing: ExistingO
             column = entry.fields[name].column if name in entry.fields else None
             if entry.is_update_only or column is None or column.is_added or not link.optional or link.peer in kinds:
                 continue
+            if entry.fields[name] == build_port_link(entry, link, existing.schema):
+                continue  # The plan names each row whose port is missing.
             try:
                 await _fit_link(entry, column, link, existing)
             except UnmappableError as doubt:

@@ -4,7 +4,8 @@
 2. ``enrichment``: Which files describe objects that Infrahub already has?
 3. ``pairing``: Which kinds may each other table describe? ``entries`` tries them in turn.
 4. ``extension``: Which kinds, keys and fields does the schema lack?
-5. ``entries``: Which column fills each field? It asks ``attributes``, ``links`` and, for a file, ``fits``.
+5. ``entries``: Which column fills each field? It asks ``attributes``, ``links`` and, for a file, ``headings``, ``fits``
+   and ``addresses``.
 6. ``spellings`` and ``twins``: How are made-up names spelt? What happens to rows that have the same key?
 7. ``render`` writes the files, and ``report`` tries them.
 """
@@ -33,6 +34,7 @@ from producers.planner.extract.mapping import compile_mapping
 from producers.planner.extract.records import NodeRecord
 from producers.planner.report.mapping_warnings import advise_updating, list_columns
 from producers.scaffold import fits
+from producers.scaffold.addresses import add_mask
 from producers.scaffold.catalog import Table, list_nouns
 from producers.scaffold.draft import Constant, DraftEntry, has_data
 from producers.scaffold.enrichment import EnrichmentFinder
@@ -46,6 +48,7 @@ from producers.scaffold.extension import (
     propose_keys,
     propose_kinds,
 )
+from producers.scaffold.headings import find_host_link, find_kind_of_file, read_headings
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.naming import name_fields, name_object
 from producers.scaffold.pairing import NEW_KIND, Overrides, Pair
@@ -169,6 +172,8 @@ async def build_scaffold(
     tables, overrides = await asyncio.to_thread(_describe_tables, inventory, schema, choices)
     found = await _recognise_files(ends, existing, tables, overrides, choices) if inventory.has_files else []
     draft, proposed = await asyncio.to_thread(_draft, ends, tables, found, overrides, keyable, choices)
+    if inventory.has_files:
+        draft = replace(draft, entries=fits.refer_to_equipment(draft.entries, existing))
     drafted, with_proposal = draft.entries, _extend(schema, proposed)
     added_fields = fits.list_added_fields(choices.added, drafted) if drafted and inventory.has_files else set()
     if inventory.has_files:
@@ -375,6 +380,9 @@ async def _recognise_files(
             continue
         paired = ends.schema.parsed.node(choice) if choice else None
         entries = await finder.find(table, paired)
+        named = find_kind_of_file(table, ends.schema)
+        if not entries and not paired and named and find_host_link(named, ends.schema):
+            entries = await finder.find(table, named)  # Gi0/1 must not be created beside GigabitEthernet0/1.
         if written:  # It may gain nested tables, but no entry changes its sort.
             kept = [finder.restore(table, item, entries) for item in written if len(item.for_each) <= 1]
             known = [(entry.row_set, entry.kind) for entry in kept]
@@ -385,6 +393,7 @@ async def _recognise_files(
             raise NoFitError(message, [DraftEntry(table, paired, ends.inventory.read(table.endpoint))])
         for entry in entries:
             fits.remove_prefixes(entry, ends.inventory.catalog.prefix)
+            read_headings(entry, ends.schema)
             await fits.compare_with_existing(entry, existing, ends.read_owners)
             pairs.append(Pair(entry.table, entry.kind, is_settled=True, found=entry))
     return pairs
@@ -396,6 +405,8 @@ def _finish_files(draft: MappingDraft, schema: Schema, choices: Choices) -> Mapp
     for entry in draft.entries:
         paths = [other.table.for_each for other in entries if other.table.endpoint == entry.table.endpoint]
         fits.omit_junk(entry, schema)
+        if not entry.is_update_only:
+            add_mask(entry, choices.written)
         if not entry.is_derived:
             fits.finish_entry(entry, paths)
         if not paths:

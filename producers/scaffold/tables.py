@@ -69,7 +69,9 @@ def _guess_nouns(inventory: Inventory, endpoint: str) -> tuple[str, ...]:
     vocabulary = load_vocabulary()
     words = [word for word in split_words(endpoint) if word not in vocabulary.file_words and not word.isdigit()]
     if words:
-        return tuple(list_nouns(" ".join(words)))
+        name = " ".join(words)
+        others = [noun for noun, synonyms in vocabulary.sheet_kinds.items() if stem(name) in map(stem, synonyms)]
+        return tuple(synonym for noun in (name, *others) for synonym in list_nouns(noun))
     for row in inventory.read_if_possible(endpoint)[:1]:
         if any(find_synonyms(name).intersection(map(stem, row)) for name in vocabulary.device_columns):
             return tuple(list_nouns("device"))

@@ -1,9 +1,9 @@
 """Advice for a file that does not clearly fit the schema (ADR 0106).
 
-No kind is called "kit". But if ``kit.csv`` has the columns ``Hostname`` and ``Serial``, its headers fit a device better
-than any other kind, and give its key. So ``--pair kit=DcimDevice`` is tried, and advised if it works. With the columns
-``Box`` and ``Serial``, that needs rows that match existing devices. Any text can be a name, so a command that merely
-runs proves nothing. Without such support, the user only gets the columns and the likely kinds.
+The name of ``get_ports.csv`` says that it lists physical interfaces, so only that kind is tried, and advised if it
+works. The name of ``kit.csv`` says no kind. It is advised as devices if its rows match existing ones, or if it has both
+a host name and a column such as ``Serial``. Any text can be a name, so a command that merely runs proves nothing.
+Otherwise the user gets the columns, and the kinds that the headings mention.
 """
 
 from __future__ import annotations
@@ -14,19 +14,19 @@ from dataclasses import replace
 from typing import Any
 
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
+from ledger.core.schema import Kind
 from ledger.core.text import find_close_match, with_close_match
-from producers.config.paths import KEY_COLUMN, WHOLE_ROW
-from producers.scaffold.catalog import Column, Table, load_vocabulary, stem
+from producers.config.paths import KEY_COLUMN
+from producers.scaffold.catalog import Column, Table, find_synonyms, load_vocabulary, stem
 from producers.scaffold.draft import DraftEntry, Expression, has_data
-from producers.scaffold.enrichment import list_named_kinds
 from producers.scaffold.existing import is_most
 from producers.scaffold.fits import changes_with_each_poll
+from producers.scaffold.headings import find_column, find_kind_of_file, list_named_kinds
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.likely_kinds import LikelyKind, list_fields, rank_kinds
 from producers.scaffold.naming import name_fields
 from producers.scaffold.pairing import NO_KIND
 from producers.scaffold.pipeline import Choices, Ends, NoFitError, Scaffold, build_scaffold
-from producers.scaffold.schema import Schema, is_built_in
+from producers.scaffold.schema import Schema, is_built_in, list_writable_relationships
 from producers.scaffold.tables import describe_file, list_items, list_nested_tables, list_tables
 
 _MAX_TABLES = 5
@@ -74,7 +74,7 @@ def _require_offered_tables(added: Mapping[str, str], inventory: Inventory) -> N
 
 
 def _require_known_fields(added: Mapping[str, str], schema: Schema) -> None:
-    fields = {name for kind in schema.kinds for name in list_fields(kind)}
+    fields = {name for kind in schema.kinds for name in _list_fields(kind)}
     nouns = {noun for kind in schema.kinds for noun in schema.list_kind_names(kind)}
     for column, field in added.items():
         if not field or field in fields or stem(field) in nouns:
@@ -104,9 +104,9 @@ async def advise(error: NoFitError, header: Mapping[str, Any], ends: Ends, choic
             continue
         described = describe_file(ends.inventory, table, ends.inventory.read(table.endpoint), choices.added)
         known = entries[0].kind if entries else ends.schema.parsed.node(_get_pair(choices, table))
-        likely = rank_kinds(described, ends.schema, known)
-        comparison += _compare(described, likely, entries)
-        working = await _find_choices(described, likely, entries, header, ends, working or choices) or working
+        known = known or find_kind_of_file(table, ends.schema)
+        comparison += _compare(described, [known] if known else _list_mentioned_kinds(described, ends.schema), entries)
+        working = await _find_choices(described, known, entries, header, ends, working or choices) or working
 
     if working is not None:
         advice = "check the kind and the columns in this command, and run it"
@@ -122,29 +122,52 @@ async def advise(error: NoFitError, header: Mapping[str, Any], ends: Ends, choic
     return AdvisedError(error.message, advice, comparison)
 
 
-def _compare(table: Table, likely: Sequence[LikelyKind], entries: Sequence[DraftEntry]) -> Iterator[str]:
+def _list_fields(kind: Kind) -> list[str]:
+    attributes = [name for name, attribute in kind.attributes.items() if not attribute.read_only]
+    return [*attributes, *(link.name for link in list_writable_relationships(kind))]
+
+
+def _list_mentioned_kinds(table: Table, schema: Schema) -> list[Kind]:
+    """Return the kinds that the headings mention, from left to right. A host name or a serial mentions a device."""
+    nouns = ["device"] if _has_host_name(table) or _has_device_column(table) else []
+    nouns += [column.name for column in table.columns]
+    kinds = {kind.kind: kind for noun in nouns for kind in list_named_kinds(noun, schema)[:1]}
+    return list(kinds.values())
+
+
+def _has_host_name(table: Table) -> bool:
+    return find_column(table.columns, map(stem, [KEY_COLUMN, *load_vocabulary().host_names])) is not None
+
+
+def _has_device_column(table: Table) -> bool:
+    words = [word for name in load_vocabulary().device_columns for word in find_synonyms(name)]
+    return find_column(table.columns, [*words, stem("model")]) is not None
+
+
+def _compare(table: Table, kinds: Sequence[Kind], entries: Sequence[DraftEntry]) -> Iterator[str]:
     yield f"Columns of {table.endpoint}: {', '.join(column.name for column in table.columns if not column.derived)}"
     for entry in entries:
         for column, doubt in entry.doubts.items():
             yield f"  {column} is not mapped, because {doubt}."
-    yield "Likely kinds, and their fields:" if likely else "No kind has a field for any of them."
-    for item in likely[: 1 if likely and likely[0].is_supported else _MAX_KINDS]:
-        yield f"  {item.kind.kind}: {', '.join(list_fields(item.kind))}"
+    if kinds:
+        yield "Likely kinds, and their fields:"
+    for kind in kinds[:_MAX_KINDS]:
+        yield f"  {kind.kind}: {', '.join(_list_fields(kind))}"
 
 
 async def _find_choices(
     table: Table,
-    likely: Sequence[LikelyKind],
+    known: Kind | None,
     entries: Sequence[DraftEntry],
     header: Mapping[str, Any],
     ends: Ends,
     choices: Choices,
 ) -> Choices | None:
-    """Return the first of the supported choices that maps a file."""
-    if not likely:
+    """Return the first of the supported choices that maps a file to its ``known`` kind, or else to devices."""
+    kind = known or next(iter(list_named_kinds("device", ends.schema)), None)
+    if kind is None:
         return None
-    best = likely[0]
-    paired = _pair(choices, table, best.kind.kind)
+    paired = _pair(choices, table, kind.kind)
     proposals: list[Choices] = []
     if entries and entries[0].is_update_only:
         proposals = _propose_updates(entries, ends, choices)
@@ -152,9 +175,8 @@ async def _find_choices(
         # The column that matches must stay the identifier, or ``--create`` would make each object again.
         paired = _add(paired, _name_identifiers(recognised[0], ends))
         proposals = [paired, *_propose_updates(recognised, ends, paired)]
-    elif best.is_supported:
-        keyed = _add(paired, {_format_column(table, column, ends): field for column, field in best.key.items()})
-        proposals = [keyed, replace(keyed, creates=True)]
+    elif known or (_has_host_name(table) and _has_device_column(table)):
+        proposals = [paired, replace(paired, creates=True)]
 
     for proposal in proposals:
         mapped = await _try_choices(header, ends, proposal)
@@ -182,7 +204,7 @@ def _propose_updates(entries: Sequence[DraftEntry], ends: Ends, choices: Choices
     for nested in list_nested_tables(main.table, main.rows) if len(entries) == 1 else ():
         items, _ = list_items(main.rows, nested.for_each)
         # Columns alone do not tell a host's ports from its disks, so the list or the file must be named after a kind.
-        kinds = list_named_kinds(main.table if nested.for_each == WHOLE_ROW else nested, ends.schema)
+        kinds = list_named_kinds(nested.name, ends.schema)
         if items and kinds and kinds[0].kind != main.kind.kind:
             paired = _pair(choices, main.table, kinds[0].kind)
             proposals += [paired, replace(paired, creates=True)]

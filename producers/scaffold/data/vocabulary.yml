@@ -49,6 +49,14 @@ loose_kinds:
   ip address: [ip]
   cable: [link]
 
+# What else people call a kind in the name of a file, and in the heading of the column that identifies its rows.
+sheet_kinds:
+  device: [switch, router, firewall]
+  device type: [model]
+  physical interface: [interface, port]
+  prefix: [subnet, network, network address, cidr]
+  ip address: [ip, address]
+
 # The namespaces in which a kind means what its name says, even if no relationship confirms it.
 namespaces: [dcim, ipam, infra, location, organization, interface, circuit, virtualization, cluster, routing]
 
@@ -121,11 +129,11 @@ device_columns: [rack, serial, device type, manufacturer]
 # The columns of a file that name a host, like "name" itself.
 host_names: [hostname, host, sysname, fqdn, dns name, dns, device name, node name, computer name, ci name, vm, vm name]
 
-# The columns that name the host of a port, besides those. On their own, they need not be the row's name.
-parent_names: [switch, switch name, router, router name, firewall, firewall name]
-
 # The columns of a file that name an object within its parent.
 child_names: [name, port, port name, interface, interface name, if name, if descr]
+
+# The columns of a file that have the mask or the prefix length of an address.
+masks: [mask, netmask, subnet mask, network mask, prefix length, prefix len, mask length, length, cidr]
 
 # The fields that identify hardware, although they are seldom a key.
 labels: [serial, asset tag]

@@ -1,0 +1,72 @@
+"""The values that a sheet of addresses spreads over two columns.
+
+    IP Address,Mask,Device,Interface
+    10.0.0.1,255.255.255.0,sw1,mgmt0
+
+``Mask`` becomes a part of the address, and ``Device`` and ``Interface`` together name the port. The headings decide
+both. A row whose mask is blank, or whose port does not exist, is a problem that the plan reports.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from ledger.core.schema import Relationship
+from ledger.core.text import format_count
+from producers.config.model import EntryTable
+from producers.scaffold.catalog import load_vocabulary, stem
+from producers.scaffold.draft import DraftEntry, Expression, Field, has_data
+from producers.scaffold.headings import find_column, find_host_link, list_host_words, list_key_fields
+from producers.scaffold.schema import Schema
+
+
+def build_port_link(entry: DraftEntry, link: Relationship, schema: Schema) -> Field | None:
+    """Return the field that finds a port by its device and its name, if a link takes one and the file has both."""
+    kinds = [schema.parsed.kinds[name] for name in schema.parsed.concrete_kinds(link.peer)]
+    named = schema.list_named_columns(entry.table.columns, entry.kind, link.name)
+    if not named or not kinds or link.cardinality != "one" or find_host_link(entry.kind, schema):
+        return None
+    host_link, key = find_host_link(kinds[0], schema), list_key_fields(kinds[0])
+    if host_link is None or len(key) != len(["device", "name"]):
+        return None
+    spare = []
+    for column in entry.table.columns:
+        if not any(schema.is_named_after(column, entry.kind, name) for name in entry.kind.attributes):
+            spare.append(column)
+    host, port = find_column(spare, list_host_words(host_link, schema)), named[0]
+    has_whole_keys = any("__" in str(cell) for cell in Expression.from_column(port).evaluate(entry.rows))
+    if host is None or has_whole_keys:
+        return None
+    parts = [Expression.from_column(host if name == host_link.name else port) for name in key]
+    return Field(link.name, Expression.from_parts(parts), port, reference=link.peer, fallbacks=[host])
+
+
+def add_mask(entry: DraftEntry, written: Sequence[EntryTable]) -> None:
+    """Join an address or a prefix that identifies new objects with its mask, or warn that it has none.
+
+    An entry that is ``written`` without the mask stays so, because each of its objects would be replaced.
+    """
+    for name in entry.identifiers:
+        attribute, field = entry.kind.attributes.get(name), entry.fields[name]
+        if attribute is None or attribute.kind not in ("IPHost", "IPNetwork") or field.column is None:
+            continue
+        others = [column for column in entry.table.columns if column != field.column]
+        mask = find_column(others, map(stem, load_vocabulary().masks))
+        bare = [cell for cell in entry.evaluate(name) if has_data(cell) and "/" not in str(cell)]
+        if mask is not None and not _is_written_without_mask(entry, written):
+            value = Expression(f"{field.value} | with_mask({Expression.from_column(mask)})")
+            entry.fields[name] = replace(field, value=value, fallbacks=[mask])
+        elif bare:
+            entry.warnings.append(
+                f"In {entry.row_set}, {field.column.name} has no prefix length in {format_count(len(bare), 'row')}, so "
+                "those addresses become hosts (/32 or /128). To prevent that, add a column Mask or Prefix Length, "
+                "delete the files that init has written, and run it again."
+            )
+
+
+def _is_written_without_mask(entry: DraftEntry, written: Sequence[EntryTable]) -> bool:
+    for other in written:
+        if (other.name, other.mapping) == (entry.kind.kind, entry.table.endpoint):
+            return not any("with_mask" in transform.expression for transform in other.transforms)
+    return False
