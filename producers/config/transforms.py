@@ -81,10 +81,11 @@ class _MaskError(ValueError):
     """An address and its mask do not go together. The fault is the row's, and not the expression's."""
 
 
-def _with_mask(address: Any, mask: Any) -> Any:
+def _with_mask(address: Any, mask: Any, network: bool = False) -> Any:
     """Return an address with the prefix length of a mask such as ``255.255.255.0``, ``24`` or ``/24``.
 
-    The address may have that length already. Without any, the row fails, because Infrahub would store a host.
+    The address may have that length already. Without any, the row fails, because Infrahub would store a host. So does
+    a ``network`` with host bits. A row that fails has no key, which keeps its object from being deleted.
     """
     if is_blank(address):
         return address
@@ -93,9 +94,9 @@ def _with_mask(address: Any, mask: Any) -> Any:
     lengths = set()
     for text in filter(None, [own_mask, given_mask]):
         try:
-            lengths.add(ipaddress.ip_interface(f"{host}/{text}").network.prefixlen)
+            lengths.add(ipaddress.ip_network(f"{host}/{text}", strict=network).prefixlen)
         except ValueError:
-            raise _MaskError(f"{host!r} with the mask {text!r} is not a valid address.") from None
+            raise _MaskError(f"{host!r} with the mask {text!r} is not a valid {'prefix' if network else 'address'}.") from None
     if not lengths:
         raise _MaskError(f"The address {host!r} has no mask.")
     if len(lengths) > 1:

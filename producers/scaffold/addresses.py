@@ -28,7 +28,7 @@ def build_port_link(entry: DraftEntry, link: Relationship, schema: Schema) -> Fi
     if not named or not kinds or link.cardinality != "one" or find_host_link(entry.kind, schema):
         return None
     host_link, key = find_host_link(kinds[0], schema), list_key_fields(kinds[0])
-    if host_link is None or len(key) != len(["device", "name"]):
+    if host_link is None or len(key) != 2:
         return None
     spare = []
     for column in entry.table.columns:
@@ -55,7 +55,8 @@ def add_mask(entry: DraftEntry, written: Sequence[EntryTable]) -> None:
         mask = find_column(others, map(stem, load_vocabulary().masks))
         bare = [cell for cell in entry.evaluate(name) if has_data(cell) and "/" not in str(cell)]
         if mask is not None and not _is_written_without_mask(entry, written):
-            value = Expression(f"{field.value} | with_mask({Expression.from_column(mask)})")
+            option = ", network=true" if attribute.kind == "IPNetwork" else ""
+            value = Expression(f"{field.value} | with_mask({Expression.from_column(mask)}{option})")
             entry.fields[name] = replace(field, value=value, fallbacks=[mask])
         elif bare:
             entry.warnings.append(

@@ -243,6 +243,8 @@ class EnrichmentFinder:
         is_named_after = self._schema.is_named_after(column, target.kinds[0], attribute)
         if is_label(attribute) or column.only_field:  # A serial number is the row's own, wherever it stands.
             return is_named_after
+        if target.is_address and _is_address(column) and find_kind_of_file(layout.table, self._schema) in target.kinds:
+            return True
 
         is_first = column == layout.first
         if column in layout.names:  # So is a host name, if it is compared with names.

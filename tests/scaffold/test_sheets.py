@@ -197,3 +197,27 @@ def test_choice_that_no_row_had_arrives_although_another_value_is_dropped(trial:
     (trial.folder / "devices.csv").write_text("name,status\nsw1,Maintenance\nsw2,Lent\nsw3,\n")
 
     assert list_peers(trial, "AcmeDevice", "status") == {"sw1": "maintenance", "sw2": None, "sw3": None}
+
+
+@pytest.mark.parametrize(
+    ("file_name", "content"),
+    [
+        ("device_types.csv", "manufacturer,model,slug\nAcme,X100 PoE,acme-x100-poe\n"),
+        ("device_types/x100.yaml", "manufacturer: Acme\nmodel: X100 PoE\n"),
+    ],
+    ids=["slug", "file name"],
+)
+def test_device_type_is_named_by_its_model(trial: Trial, file_name: str, content: str) -> None:
+    trial.serve_schema(load_library())
+    path = trial.folder / "inventory" / file_name
+    path.parent.mkdir(parents=True)
+    path.write_text(content)
+    devices = {
+        ".csv": "name,site,manufacturer,device_type\nsw1,AMS,Acme,X100 PoE\n",
+        ".yaml": "- {name: sw1, site: AMS, manufacturer: Acme, device_type: X100 PoE}\n",
+    }
+    (trial.folder / f"inventory/devices{path.suffix}").write_text(devices[path.suffix])
+    trial.run("init", "inventory")
+
+    assert list(trial.list_creates("DcimDeviceType")) == ["X100 PoE"]
+    assert list_peers(trial, "DcimDevice", "device_type") == {"sw1": "X100 PoE"}
