@@ -103,13 +103,12 @@ async def compare_with_existing(entry: DraftEntry, existing: ExistingObjects, re
             entry.doubts.setdefault(column.name, str(doubt))
 
 
-def refer_to_equipment(entries: Sequence[DraftEntry], existing: ExistingObjects) -> list[DraftEntry]:
+def refer_to_equipment(entries: Sequence[DraftEntry], schema: Schema, counts: Mapping[str, int]) -> list[DraftEntry]:
     """Link new objects to their ports, and return the entries without those that would make up a device or a port.
 
     Once Infrahub has devices, an unknown ``Switch`` in a sheet of ports is more likely a mistake than a new device.
     """
-    schema = existing.schema
-    present = {kind for kind, count in existing.counts.items() if count}
+    present = {kind for kind, count in counts.items() if count}
     listed = {entry.kind.kind for entry in entries if not entry.is_derived}
     kept: list[DraftEntry] = []
     referenced: set[str] = set()
@@ -136,8 +135,9 @@ async def drop_dangling_links(entries: Sequence[DraftEntry], existing: ExistingO
             column = entry.fields[name].column if name in entry.fields else None
             if entry.is_update_only or column is None or column.is_added or not link.optional or link.peer in kinds:
                 continue
-            if entry.fields[name] == build_port_link(entry, link, existing.schema):
-                continue  # The plan names each row whose port is missing.
+            value = entry.fields[name].value
+            if isinstance(value, Expression) and value.parts:  # The plan names each row whose port is missing.
+                continue
             try:
                 await _fit_link(entry, column, link, existing)
             except UnmappableError as doubt:

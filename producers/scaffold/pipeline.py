@@ -172,9 +172,10 @@ async def build_scaffold(
     tables, overrides = await asyncio.to_thread(_describe_tables, inventory, schema, choices)
     found = await _recognise_files(ends, existing, tables, overrides, choices) if inventory.has_files else []
     draft, proposed = await asyncio.to_thread(_draft, ends, tables, found, overrides, keyable, choices)
+    with_proposal = _extend(schema, proposed)
     if inventory.has_files:
-        draft = replace(draft, entries=fits.refer_to_equipment(draft.entries, existing))
-    drafted, with_proposal = draft.entries, _extend(schema, proposed)
+        draft = replace(draft, entries=fits.refer_to_equipment(draft.entries, with_proposal, counts))
+    drafted = draft.entries
     added_fields = fits.list_added_fields(choices.added, drafted) if drafted and inventory.has_files else set()
     if inventory.has_files:
         await fits.drop_dangling_links(drafted, existing)

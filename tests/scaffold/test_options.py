@@ -158,7 +158,7 @@ def test_headers_that_support_a_kind_give_a_command_that_works(trial: Trial) -> 
     serve_devices(trial)
     output = init(trial, "our kit.csv", "Host,Serial\nsw1,A\n", code=1)
 
-    assert follow_advice(trial, output) == "init second --pair 'our kit=AcmeDevice' --add Host=name"
+    assert follow_advice(trial, output) == "init second --pair 'our kit=AcmeDevice'"
     assert trial.list_creates("AcmeDevice") == {"sw1": {"serial": "A"}}
 
 
@@ -195,7 +195,7 @@ def test_advice_covers_each_file_although_they_share_a_column(trial: Trial) -> N
     (trial.folder / "second/get_devices.csv").write_text("hostname,type\nsw1,network\n")
     command = follow_advice(trial, init(trial, "get_ports.csv", "hostname,ifName\nsw1,e1\nsw1,e2\n", code=1))
 
-    assert "--add get_ports:hostname=device" in command
+    assert command == "init second --pair get_devices=DcimDevice --pair get_ports=InterfacePhysical"
     assert trial.list_creates("DcimDevice") == {"sw1": {"location": "unassigned-site"}}
     assert trial.list_creates("InterfacePhysical") == {"e1": {"device": "sw1"}, "e2": {"device": "sw1"}}
     assert_settled(trial)
@@ -231,7 +231,7 @@ def test_pair_finds_the_matching_column_although_rows_repeat(trial: Trial) -> No
 def test_short_list_of_ports_does_not_describe_their_devices(trial: Trial) -> None:
     add_inventory(trial.serve_schema(load_library()))
     sheet = "Device,Interface,Description\nsw1,e1,a\nsw1,e2,b\nsw2,e1,c\nsw3,e1,d\n"
-    follow_advice(trial, init(trial, "Port list.csv", sheet, code=1))
+    init(trial, "Port list.csv", sheet)
     assert {operation.kind for operation in trial.plan()} == {"InterfacePhysical"}
 
 
