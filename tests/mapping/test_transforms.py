@@ -57,6 +57,30 @@ def test_only_markers_are_unknown(expression: str) -> None:
     assert transforms.is_deterministic([TransformTable(field="a", expression=expression)])
 
 
+@pytest.mark.parametrize(
+    ("address", "mask", "result"),
+    [
+        ("10.0.0.1", "255.255.255.252", "10.0.0.1/30"),
+        ("10.0.0.1", 24, "10.0.0.1/24"),
+        ("10.0.0.1 ", " /24", "10.0.0.1/24"),
+        ("10.0.0.1", "10.0.0.0/24", "10.0.0.1/24"),
+        ("10.0.0.1/24", "255.255.255.0", "10.0.0.1/24"),
+        ("2001:db8::1/64", "", "2001:db8::1/64"),
+    ],
+)
+def test_mask_becomes_the_length_of_its_address(address: str, mask: Any, result: str) -> None:
+    assert _transform({"a": address, "m": mask}, ("a", "{{ a | with_mask(m) }}"))["a"] == result
+
+
+@pytest.mark.parametrize(
+    ("address", "mask"),
+    [("10.0.0.1", None), ("10.0.0.1", "/"), ("10.0.0.1", "255.0.255.0"), ("10.0.0.1", 33), ("10.0.0.1/24", 30)],
+)
+def test_blank_or_wrong_mask_fails_its_row(address: str, mask: Any) -> None:
+    with pytest.raises(InvalidRowError, match="mask"):
+        _transform({"a": address, "m": mask}, ("a", "{{ a | with_mask(m) }}"))
+
+
 def test_unknown_cell_gets_no_default() -> None:
     row = PartialRow({"name": "sw1"}, ["Serial No."])
     steps = [("a", "{{ row.get('Serial No.') or 'none' }}"), ("b", "{{ a | upper }}"), ("c", "{{ row['name'] }}")]
