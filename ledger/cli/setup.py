@@ -337,9 +337,6 @@ def _print_report(result: InitResult, options: InitOptions) -> None:
             print_line(f"  {line}")
     if not scaffold.files:  # A file seldom has more than a few of them.
         _print_empty_fields(scaffold.empty_fields)
-    for entry in scaffold.files:
-        for warning in entry.warnings:
-            print_warning(escape_text(warning))
     if report.unmatched:
         kinds = format_counts(report.unmatched)
         print_warning(
@@ -378,6 +375,8 @@ def _print_columns(scaffold: Scaffold) -> None:
             line = escape_text(f"  {column_name}{padding}  {use}")
             for part in textwrap.wrap(line, get_stdout_console().width, subsequent_indent=" " * (width + 4)):
                 print_line(part)
+        for warning in entry.warnings:
+            print_warning(escape_text(warning))
 
 
 def _describe_use(entry: DraftEntry, column: Column) -> str:

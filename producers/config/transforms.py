@@ -96,7 +96,8 @@ def _with_mask(address: Any, mask: Any, network: bool = False) -> Any:
         try:
             lengths.add(ipaddress.ip_network(f"{host}/{text}", strict=network).prefixlen)
         except ValueError:
-            raise _MaskError(f"{host!r} with the mask {text!r} is not a valid {'prefix' if network else 'address'}.") from None
+            noun = "prefix" if network else "address"
+            raise _MaskError(f"{host!r} with the mask {text!r} is not a valid {noun}.") from None
     if not lengths:
         raise _MaskError(f"The address {host!r} has no mask.")
     if len(lengths) > 1:
