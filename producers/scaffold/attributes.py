@@ -107,7 +107,7 @@ class AttributeMapper:
             return
 
         if self.inventory.has_files and not is_key:
-            if entry.has_values(attribute.name):  # A blank cell says nothing. See ``fits.omit_junk``.
+            if entry.has_values(attribute.name):  # A blank cell says nothing.
                 return
             entry.fields.pop(attribute.name, None)
             field = None

@@ -45,8 +45,9 @@ class Vocabulary(_Data):
     labels: list[str]
     poll_words: list[str]
     measurements: list[str]
-    signed_words: list[str]
+    na_values: list[str]
     markers: dict[str, list[str | int]]
+    real_markers: dict[str, list[str]]
     choices: dict[str, list[str]]
     near_choices: dict[str, list[str]]
     units: dict[str, dict[str, float]]
@@ -98,6 +99,7 @@ class Column(_Data):
         label: What people call it, if the name of its field cannot show that.
         is_added: Whether the user has asked for this column of a file.
         only_field: The only field that it may fill, whatever its own name says.
+        markers: The cells of a file that mean that the value is unknown.
     """
 
     name: str
@@ -128,6 +130,7 @@ class Column(_Data):
     label: str = ""
     is_added: bool = False
     only_field: str = ""
+    markers: tuple[str, ...] = ()
 
     def list_names(self) -> set[str]:
         """Return the stems of all names of the fields that this column can fill."""

@@ -1,8 +1,8 @@
 """Fitting the values of a column to an attribute: their choices, their unit or their type.
 
-:func:`build_field` returns a field whose Jinja expression does the conversion. If NetBox has a rack's depth in
-millimetres and the attribute is ``depth_cm``, for example, the expression divides by 10 and rounds, and a comment says
-so. Nothing here changes the entry.
+:func:`build_field` returns a field whose ``values`` or Jinja expression do the conversion. If NetBox has a rack's depth
+in millimetres and the attribute is ``depth_cm``, for example, the expression divides by 10 and rounds, and a comment
+says so. Nothing here changes the entry.
 """
 
 from __future__ import annotations
@@ -17,9 +17,10 @@ from ledger.core.attribute_kinds import ValueType
 from ledger.core.schema import Attribute
 from ledger.core.text import format_count
 from ledger.plan.values import check_value, normal_form
+from producers.config.markers import Markers, fold_cell
 from producers.config.paths import ExactDecimal
 from producers.planner.extract.cells import convert_value
-from producers.planner.extract.mapping import FieldMapping
+from producers.planner.extract.mapping import FieldMapping, Translation
 from producers.scaffold.catalog import Column, Templates, load_vocabulary
 from producers.scaffold.draft import (
     MAX_EXCEPTIONS,
@@ -27,7 +28,6 @@ from producers.scaffold.draft import (
     Expression,
     Field,
     Row,
-    Spelling,
     UnmappableError,
     has_data,
     list_spellings,
@@ -65,17 +65,9 @@ class Candidate:
         """Whether null leaves the attribute empty. If it has a default, null becomes that, which is a wrong value."""
         return self.attribute.optional and self.attribute.default is None
 
-
-@dataclass(frozen=True, slots=True)
-class _Conversion:
-    """A converted value, what the reader of the file should know about it, and the choices that it needs added."""
-
-    value: Expression
-    comments: Sequence[str] = ()
-    new_choices: Sequence[str] = ()
-    is_lossy: bool = False
-    rounding_test: Expression | None = None
-    spellings: Sequence[Spelling] = ()
+    def start_field(self, value: Expression, *comments: str) -> Field:
+        """Return the attribute's field with a converted value, and what the reader of the file should know about it."""
+        return Field(self.attribute.name, value, self.column, comments=list(comments))
 
 
 def build_field(candidate: Candidate) -> Field:
@@ -88,25 +80,14 @@ def build_field(candidate: Candidate) -> Field:
     column, attribute = candidate.column, candidate.attribute
     value = _name_peers(candidate) if column.peers else Expression.from_column(column)
     if attribute.choices is not None or attribute.enum:
-        conversion = _translate_choices(candidate, value)
+        field = _translate_choices(candidate, value)
     elif column.quantity:
-        conversion = _exclude_invalid(candidate, _convert_quantity(candidate, value))
+        field = _exclude_invalid(candidate, _convert_quantity(candidate, value))
     else:
-        conversion = _exclude_invalid(candidate, _convert_type(candidate, value, is_fractional=column.fractional))
-
-    comments = list(conversion.comments)
+        field = _exclude_invalid(candidate, _convert_type(candidate, value))
     if column.guess:
-        comments.append(f"Guess: {column.guess}.")
-    return Field(
-        attribute.name,
-        conversion.value,
-        column,
-        comments=comments,
-        new_choices=conversion.new_choices,
-        is_lossy=conversion.is_lossy,
-        rounding_test=conversion.rounding_test,
-        spellings=conversion.spellings,
-    )
+        field.comments.append(f"Guess: {column.guess}.")
+    return field
 
 
 # Links that the schema stores as text or as a choice, such as a device's role
@@ -144,10 +125,11 @@ def _read_choice_rows(inventory: Inventory, entry: DraftEntry, column: Column) -
 # Choices
 
 
-def _translate_choices(candidate: Candidate, value: Expression) -> _Conversion:
+def _translate_choices(candidate: Candidate, value: Expression) -> Field:
     """Translate each value to one of the attribute's own choices or, failing that, to a new one."""
+    choices, markers = _index_choices(candidate), Markers(candidate.column.markers)
     source_values = _list_source_values(candidate, value)
-    choices = _index_choices(candidate)
+    source_values = [item for item in source_values if item not in markers or _fold(item) in choices]
     exact = _match_own_words(source_values, choices)
     words = _respell_peers(candidate, [item for item in source_values if item not in exact])
     free_choices = {spelling: choice for spelling, choice in choices.items() if choice not in exact.values()}
@@ -162,8 +144,8 @@ def _translate_choices(candidate: Candidate, value: Expression) -> _Conversion:
         added = _name_new_choices([item for item in unmatched if item not in near], set(choices.values()))
         names = {*choices.values(), *added.values()}
         added |= {item: word for item, word in words.items() if item in added and word not in names}
-        lookup = _build_lookup(candidate, value, exact | near | added)
-        return _Conversion(lookup, _explain_near(near), list(added.values()))
+        field = candidate.start_field(value, *_explain_near(near))
+        return replace(field, values=_list_values(candidate, exact | near | added), new_choices=list(added.values()))
 
     near = _match_choices(unmatched, choices, load_vocabulary().near_choices)
     missing = [item for item in unmatched if item not in near]
@@ -173,14 +155,17 @@ def _translate_choices(candidate: Candidate, value: Expression) -> _Conversion:
     if missing:
         outcome = "The field stays empty" if candidate.can_stay_empty else "A row is invalid"
         comments.append(f"{outcome} for {', '.join(map(str, missing))}, which the schema lacks.")
-    # A value that is kept makes its row invalid, and so is at least reported.
-    drops_missing = bool(missing) and candidate.can_stay_empty
     translation = exact | near
-    in_use = set(filter(has_data, value.evaluate(candidate.entry.rows)))
+    in_use = set(value.evaluate(candidate.entry.rows)).intersection(source_values)
     arriving = {translation[item] for item in in_use if item in translation}
-    is_lossy = len(arriving) < len(set(map(_lower, in_use)))
-    lookup = _build_lookup(candidate, value, translation, drops_others=drops_missing)
-    return _Conversion(lookup, comments, is_lossy=is_lossy)
+    field = replace(candidate.start_field(value, *comments), is_lossy=len(arriving) < len(set(map(_lower, in_use))))
+    if not missing or not candidate.can_stay_empty:  # A value that is kept makes its row invalid, and so is reported.
+        return replace(field, values=_list_values(candidate, translation))
+    if candidate.inventory.has_files:
+        return replace(field, values=_list_values(candidate, translation | dict.fromkeys(missing)))
+    # Unlike ``values``, this also leaves the field empty for the choices that the server gets later.
+    table = {source: translation[source] for source in sorted(translation, key=str)}
+    return replace(field, value=Expression(f"{table!r}.get({value})"))
 
 
 def _explain_near(near: Mapping[Any, Any]) -> list[str]:
@@ -289,51 +274,42 @@ def _match_choices(
     return translation
 
 
-def _build_lookup(
-    candidate: Candidate, value: Expression, translation: Mapping[Any, Any], *, drops_others: bool = False
-) -> Expression:
-    """Return the translated value. One that is not listed is kept or, with ``drops_others``, becomes null."""
-    translation = {source: translation[source] for source in sorted(translation, key=str)}
-    changed = {source: choice for source, choice in translation.items() if source != choice}
-    if not changed and not drops_others:
-        return value
-    guard, operand = value.split_guard()  # Such as "role and " and "role.slug".
-    if drops_others and candidate.inventory.yields_text:
-        # A file does not list its choices, so tomorrow's rows may have any of the attribute's.
-        own_choices = {_lower(choice): choice for choice in sorted(_index_choices(candidate).values(), key=str)}
-        fallback = f"{own_choices!r}.get(({operand} or '') | lower)"
-        return Expression(f"{guard}{translation!r}.get({operand}, {fallback})")
-    if drops_others:
-        return Expression(f"{guard}{translation!r}.get({operand})")
-    if all(str(source).lower() == choice for source, choice in translation.items()):
-        if all(isinstance(source, str) for source in translation):
-            return Expression(f"({guard}{operand} or '') | lower")
-        return Expression(f"none if {value} is none else {value} | lower")  # "or" would drop 0 and false.
-    irregular = {source: choice for source, choice in translation.items() if str(source).lower() != choice}
-    if candidate.inventory.yields_text and changed.keys() - irregular.keys():
-        # A file does not list its choices. If it has "Active" today, it may have "Maintenance" tomorrow.
-        return Expression(f"{guard}{irregular!r}.get({operand}, {operand} and {operand} | lower)")
-    return Expression(f"{guard}{changed!r}.get({operand}, {operand})")
+def _list_values(candidate: Candidate, translation: Mapping[Any, Any]) -> dict[str, Any]:
+    """Return the ``values`` of a translation, without the items that change nothing or that another case covers."""
+    wanted = {source if isinstance(source, str) else fold_cell(source): item for source, item in translation.items()}
+    changed = {source: wanted[source] for source in sorted(wanted) if source != wanted[source]}
+    # A source that has "Active" today may have "Maintenance" tomorrow. A sheet may have other words besides.
+    are_capitalized = [choice is None or source.lower() == choice for source, choice in changed.items()]
+    if any(are_capitalized) and (all(are_capitalized) or candidate.inventory.yields_text):
+        for choice in candidate.attribute.choices or candidate.attribute.enum or ():
+            if isinstance(choice, str) and choice not in Translation(changed):
+                changed[choice.capitalize()] = choice
+
+    values: dict[str, Any] = {}
+    for source, choice in (*changed.items(), *wanted.items()):
+        if Translation(values).apply(source) != choice:
+            values[source] = choice
+    return values
 
 
 # Units and types
 
 
-def _convert_quantity(candidate: Candidate, value: Expression) -> _Conversion:
+def _convert_quantity(candidate: Candidate, value: Expression) -> Field:
     """Convert a measurement to the unit of the attribute, or raise ``UnmappableError`` if that is in doubt."""
     kind, column = candidate.entry.kind, candidate.column
     mentioned = candidate.schema.list_units(kind, candidate.attribute.name)
     fitting = mentioned.intersection(load_vocabulary().units[column.quantity])
     if fitting == {column.unit}:
-        return _convert_type(candidate, value, is_fractional=column.fractional)
+        return _convert_type(candidate, value)
     if len(fitting) == 1:
         return _convert_unit(candidate, value, fitting.pop())
     if _stores_unit(candidate):
-        return _convert_type(candidate, value, is_fractional=column.fractional)
+        return _convert_type(candidate, value)
     if column.is_usual_unit and not mentioned:
         guess = f"Guess: it is the {column.quantity} in {column.unit}. The schema states no unit."
-        conversion = _convert_type(candidate, value, is_fractional=column.fractional)
-        return replace(conversion, comments=[guess, *conversion.comments])
+        field = _convert_type(candidate, value)
+        return replace(field, comments=[guess, *field.comments])
     source_unit = f"{candidate.inventory.catalog.title} uses {column.unit or 'several units'}"
     schema_unit = f"mentions {' and '.join(sorted(mentioned))}" if mentioned else "does not state its own"
     raise UnmappableError(f"{source_unit}, and the schema {schema_unit}")
@@ -347,7 +323,7 @@ def _stores_unit(candidate: Candidate) -> bool:
     return column.unit_column.partition(".")[0] in attributes and not is_for_another
 
 
-def _convert_unit(candidate: Candidate, value: Expression, unit: str) -> _Conversion:
+def _convert_unit(candidate: Candidate, value: Expression, unit: str) -> Field:
     if candidate.attribute.traits.type is not ValueType.NUMBER:
         raise UnmappableError(f"it must be converted to {unit}, but the attribute is not a number")
     column = candidate.column
@@ -364,7 +340,7 @@ def _convert_unit(candidate: Candidate, value: Expression, unit: str) -> _Conver
     rounding_test = Expression(f"{value} and {relative_error} > {_ROUNDING_TOLERANCE}")
     is_lossy = any(rounding_test.evaluate(candidate.entry.rows))
     rounded = Expression(f"(({converted}) | round | int or none) if {value} else none")
-    return _Conversion(rounded, [comment], is_lossy=is_lossy, rounding_test=rounding_test)
+    return replace(candidate.start_field(rounded, comment), is_lossy=is_lossy, rounding_test=rounding_test)
 
 
 def _round_factor(factor: float) -> float:
@@ -372,20 +348,20 @@ def _round_factor(factor: float) -> float:
     return int(rounded) if rounded.is_integer() else rounded
 
 
-def _convert_type(candidate: Candidate, value: Expression, *, is_fractional: bool) -> _Conversion:
-    """Convert numbers to text or to whole numbers. ``is_fractional`` says that later rows may have fractions."""
+def _convert_type(candidate: Candidate, value: Expression) -> Field:
+    """Convert numbers to text or to whole numbers."""
     values = value.evaluate(candidate.entry.rows)
     types = set(map(type, values))
-    has_fractions = is_fractional or float in types or ExactDecimal in types
+    has_fractions = candidate.column.fractional or float in types or ExactDecimal in types
     traits = candidate.attribute.traits
     if traits.is_free_text and ExactDecimal in types:  # The version 17.0 keeps its zero.
-        return _Conversion(value)
+        return candidate.start_field(value)
     templates = _DECIMAL_AS_TEXT if has_fractions else candidate.column.as_text
     spellings = list_spellings(templates, value, candidate.entry.rows) if traits.is_free_text else []
     if spellings:
-        return _Conversion(spellings[0].value, spellings=spellings)
-    if traits.is_free_text and int in types:
-        return _Conversion(Expression(f"none if {value} is none else {value} | string"))
+        return replace(candidate.start_field(spellings[0].value), spellings=spellings)
+    if traits.is_free_text and int in types and not candidate.inventory.has_files:
+        return candidate.start_field(Expression(f"none if {value} is none else {value} | string"))
     if traits.type is ValueType.NUMBER and has_fractions and str not in types:  # Jinja cannot round text.
         is_lossy = any(isinstance(item, float) and not item.is_integer() for item in values)
         if candidate.can_stay_empty:
@@ -394,29 +370,29 @@ def _convert_type(candidate: Candidate, value: Expression, *, is_fractional: boo
         else:
             comment = "Infrahub's numbers are whole, so a fraction is rounded up."
             whole = Expression(f"{value} and {value} | round(0, 'ceil')")
-        return _Conversion(whole, [comment], is_lossy=is_lossy)
-    return _Conversion(value)
+        return replace(candidate.start_field(whole, comment), is_lossy=is_lossy)
+    return candidate.start_field(value)
 
 
 # Values that the schema refuses
 
 
-def _exclude_invalid(candidate: Candidate, conversion: _Conversion) -> _Conversion:
+def _exclude_invalid(candidate: Candidate, field: Field) -> Field:
     """Leave the attribute empty, if it can be, for the few values that the schema refuses."""
-    value = conversion.value
+    value = field.value
     distinct = {repr(item): item for item in value.evaluate(candidate.entry.rows) if has_data(item)}
     invalid = [
         item for _, item in sorted(distinct.items()) if check_value(candidate.attribute, normalise(candidate, item))
     ]
     if not invalid:
-        return conversion
+        return field
     if len(invalid) == len(distinct) or (candidate.attribute.optional and len(invalid) > MAX_EXCEPTIONS):
         raise UnmappableError(f"the schema refuses {format_count(len(invalid), 'value')}, such as {invalid[0]!r}")
     if not candidate.can_stay_empty:
-        return conversion  # The report shows these rows.
+        return field  # The report shows these rows.
     comment = "The field stays empty for the listed values, which the schema refuses."
     valid = Expression(f"none if {value} in {invalid!r} else {value}")
-    return replace(conversion, value=valid, comments=[*conversion.comments, comment], is_lossy=True)
+    return replace(field, value=valid, comments=[*field.comments, comment], is_lossy=True)
 
 
 def normalise(candidate: Candidate, value: Any) -> Any:

@@ -1,6 +1,6 @@
 """Counting the values and links of a source, and those that a plan delivers.
 
-A *value* is a column of a row that holds data. Ids, counts and the like do not count, nor does a flag that is not set.
+A *value* is a column of a row that holds data. Ids, counts, markers and flags that are not set do not count.
 A value that refers to other rows has a *link* for each of them. A mapping may read a value and still lose it:
 
     {{ rack or site }}                  The site of a device in a rack is read, and not used.
@@ -78,8 +78,9 @@ class _Reader:
         parts = split_path(".".join(column))
         return any(path[: len(parts)] == parts or path == column[: len(path)] for path in self.paths)
 
-    def evaluate(self, row: Row) -> Any:
-        return get_path_value(apply_transforms(self.transforms, row), self.mapped.path)
+    def evaluate(self, row: Row) -> list[Any]:
+        transformed = apply_transforms(self.transforms, row)
+        return [get_path_value(transformed, path) for path in self.mapped.paths]
 
 
 class DeliveryCounter:
@@ -143,7 +144,8 @@ class DeliveryCounter:
     def _list_values(self, endpoint: str, row: Row) -> Iterator[tuple[ColumnPath, Any]]:
         for name, value in list_columns(row, is_text=self._has_cells).items():
             path = (name,) if name in row else tuple(find_keys(row, split_path(name)) or [name])
-            if _is_set(value) and (name.startswith(CUSTOM_PREFIX) or self._is_counted(endpoint, path[0])):
+            is_set = has_data(value) and value is not False and value not in (self._mapping.markers or ())
+            if is_set and (name.startswith(CUSTOM_PREFIX) or self._is_counted(endpoint, path[0])):
                 yield path, value
 
     def _select_readers(self, entry_index: int, column: ColumnPath) -> list[_Reader]:
@@ -198,10 +200,6 @@ class DeliveryCounter:
 # The source's side
 
 
-def _is_set(value: Any) -> bool:
-    return has_data(value) and value is not False
-
-
 def _list_peers(value: Any) -> list[Row]:
     """Return the rows that a value refers to. A cable's termination wraps its peer."""
     items = value if isinstance(value, list) else [value]
@@ -241,10 +239,10 @@ def _list_readers(entry: EntryMapping, table: EntryTable) -> list[_Reader]:
 def _depends_on(reader: _Reader, row: Row, column: ColumnPath) -> bool:
     """Return whether a field that reads a column would be different without its value."""
     if not reader.transforms:
-        keys = find_keys(row, reader.mapped.path)  # The path ``site.name`` may mean a column beside ``site``.
-        return keys is None or keys[0] == column[0]
+        found = [find_keys(row, path) for path in reader.mapped.paths]  # ``site.name`` may be a column beside ``site``.
+        return any(keys is None or keys[0] == column[0] for keys in found)
     result = reader.evaluate(row)
-    if result == get_path_value(row, column):  # As for most values, which saves a second evaluation.
+    if get_path_value(row, column) in result:  # As for most values, which saves a second evaluation.
         return True
     try:
         return bool(result != reader.evaluate(_remove_value(row, column)))

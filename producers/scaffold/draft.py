@@ -17,7 +17,7 @@ from producers.config.model import FilterTable, ReferenceBy, TransformTable
 from producers.config.paths import ABSENT, get_path_value
 from producers.config.spellings import MatchRule
 from producers.config.transforms import UNAMBIGUOUS_ROW_VARIABLE, apply_transforms, compile_transform, is_variable
-from producers.planner.extract.mapping import format_row_set
+from producers.planner.extract.mapping import Translation, format_row_set
 from producers.scaffold.catalog import Column, Table, Templates
 
 Row = Mapping[str, Any]
@@ -60,13 +60,15 @@ class Expression:
         return cls(column.value or column.name, is_path=True, needs_lookup=needs_lookup)
 
     @classmethod
-    def from_parts(cls, identifiers: Sequence[Expression | Constant]) -> Expression:
-        """Return a reference by the values of the peer's identifiers, in their order. It is null if one is blank."""
-        parts: list[Expression | Constant] = []
-        for value in identifiers:
-            parts += value.parts if isinstance(value, Expression) and value.parts else [value]
-        identity = " ~ '__' ~ ".join(map(str, parts))
-        return cls(f"{identity} if {' and '.join(map(str, parts))} else none", parts=tuple(parts))
+    def from_parts(cls, identifiers: Sequence[Expression | Constant]) -> Expression | Constant:
+        """Return a reference by the values of the peer's identifiers, in their order. Blank ones are left out."""
+        parts = tuple(part for value in identifiers for part in list_parts(value))
+        if len(parts) == 1:
+            return parts[0]
+        constants = [part.value for part in parts if isinstance(part, Constant)]
+        if len(constants) == len(parts):
+            return Constant("__".join(constants))
+        return cls(f"[{', '.join(map(str, parts))}] | select | join('__')", parts=parts)
 
     def get_key(self, key: str) -> Expression:
         """Return the value at a key of this one, which is an object or null."""
@@ -76,22 +78,17 @@ class Expression:
 
     def __str__(self) -> str:
         """Return Jinja that can be a part of another expression."""
-        guard, operand = self.split_guard()
-        return f"({guard}{operand})" if guard else operand
-
-    def split_guard(self) -> tuple[str, str]:
-        """Return ``("site and ", "site.name")`` for ``site.name``. Unlike a path, Jinja fails below a null."""
         if not self.is_path:
-            return "", f"({self.text})"
+            return f"({self.text})"
         if self.needs_lookup:
-            return "", f"{UNAMBIGUOUS_ROW_VARIABLE}.get({self.text!r})"
+            return f"{UNAMBIGUOUS_ROW_VARIABLE}.get({self.text!r})"
         operand, *keys = self.text.split(".")
-        guard = ""
+        guard = ""  # Unlike a path, Jinja fails below a null, so ``site.name`` becomes ``(site and site.name)``.
         for key in keys:
             guard += f"{operand} and "
             is_dict_method = hasattr(dict, key)  # To Jinja, ``site.items`` would mean the method.
             operand += f".{key}" if key.isidentifier() and not is_dict_method else f"[{key!r}]"
-        return guard, operand
+        return f"({guard}{operand})" if guard else operand
 
     def evaluate(self, rows: Iterable[Row]) -> list[Any]:
         """Return the value for each row, as a sync would compute it.
@@ -120,6 +117,11 @@ class Constant:
     def evaluate(self, rows: Iterable[Row]) -> list[Any]:
         """Return the value for each row."""
         return [self.value for _ in rows]
+
+
+def list_parts(value: Expression | Constant) -> Sequence[Expression | Constant]:
+    """Return the values of a reference's several columns, or else only the value itself."""
+    return value.parts if isinstance(value, Expression) and value.parts else [value]
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,8 +170,7 @@ class Field:
         match: How an identifier is compared with that of existing objects, unless it must be equal.
         is_made_up: Whether its expression only stands in for a value that the source lacks, as a constant does.
         spellings: The ways to spell ``value``, or a part of it. It is drafted with the first.
-        result_column: The column that its transform replaces. By default, the result is a new column.
-        marker_test: Jinja that is true if a cell which names its peer is a marker, such as ``N/A``.
+        values: The translations of what ``value`` gives.
     """
 
     name: str
@@ -188,8 +189,12 @@ class Field:
     match: MatchRule | None = None
     is_made_up: bool = False
     spellings: Sequence[Spelling] = ()
-    result_column: str | None = None
-    marker_test: str = ""
+    values: Mapping[str, Any] = field(default_factory=dict)
+
+    def evaluate(self, rows: Iterable[Row]) -> list[Any]:
+        """Return the translated value for each row."""
+        results = self.value.evaluate(rows)
+        return list(map(Translation(self.values).apply, results)) if self.values else results
 
     def spell(self, templates: Templates, rows: Sequence[Row]) -> None:
         """Make up the value from the present one, if any of some templates fits the rows."""
@@ -272,7 +277,7 @@ class DraftEntry:
 
     def evaluate(self, name: str) -> list[Any]:
         """Return a field's value for each row."""
-        return self.fields[name].value.evaluate(self.rows)
+        return self.fields[name].evaluate(self.rows)
 
     def reads(self, column: Column) -> bool:
         """Return whether any field gets its value from a column."""

@@ -28,6 +28,7 @@ from ruamel.yaml.scalarstring import FoldedScalarString, LiteralScalarString
 from ruamel.yaml.tokens import CommentToken
 
 _FIRST_LIST = re.compile(r"^\w+:.*\n(?:\s*(?:#.*)?\n)*( *)- ", re.MULTILINE)
+_WRAPPED_LINE = re.compile(r"^(?: *[^#\s].*,\n)+.*$", re.MULTILINE)
 _LIST_INDENT = 2
 # The positions in ruamel.yaml's list of the comments of a key or an index.
 _ABOVE, _AFTER_ITEM, _AFTER_VALUE = 1, 0, 2
@@ -46,13 +47,17 @@ class YamlFile:
         self._yaml.explicit_start = re.search(r"^---", text, re.MULTILINE) is not None
         self._yaml.indent(mapping=2, sequence=offset + 2, offset=offset)
         self._lines = text.splitlines()
+        self._wrapped_lines = _WRAPPED_LINE.findall(text)
         self.root: Any = self._yaml.load(text)
 
     def render(self) -> str:
         """Return the text of the content."""
         stream = io.StringIO()
         self._yaml.dump(self.root, stream)
-        return stream.getvalue()
+        text = stream.getvalue()
+        for lines in self._wrapped_lines:  # ruamel.yaml joins the lines of a list in brackets.
+            text = text.replace(re.sub(r"\n *", " ", lines), lines)
+        return text
 
     def append(self, target: CommentedSeq, item: Any) -> None:
         """Append an item of this file to a list of another one."""

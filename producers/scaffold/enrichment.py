@@ -422,9 +422,8 @@ def _spell_as_existing(field: Field, match: Match, rows: Sequence[Row]) -> Field
     if match.rule is None:
         return field
     cells = field.value.evaluate(rows)
-    names = {cells[index]: node.attributes[match.target.attribute.name] for index, node in match.nodes.items()}
-    value = Expression(f"{names!r}.get({field.value}, {field.value})")
-    return replace(field, value=value, match=None, comments=["Existing objects keep the names that they have."])
+    names = {str(cells[index]): node.attributes[match.target.attribute.name] for index, node in match.nodes.items()}
+    return replace(field, values=names, match=None, comments=["Existing objects keep the names that they have."])
 
 
 def _count_rows(entries: Iterable[DraftEntry]) -> int:

@@ -14,8 +14,6 @@ Column        Example    Result
 ============  =========  ===========================================================
 
 A column that the user names with ``--add`` is mapped despite any doubt, and gets a new field if it needs one.
-
-Any later poll may have ``N/A`` for a serial number, so each field gets a transform that omits such a marker.
 """
 
 from __future__ import annotations
@@ -35,17 +33,17 @@ from ledger.core.text import format_count, with_close_match
 from ledger.infrahub.nodes import FieldSelection
 from ledger.plan.describe import looks_secret
 from ledger.plan.values import check_value, normal_form
-from producers.config.paths import KEY_COLUMN, PARENT_COLUMN, is_nested_name
+from producers.config.paths import KEY_COLUMN, PARENT_COLUMN
 from producers.config.secret_names import is_secret
 from producers.config.spellings import MatchRule, read_spelling
-from producers.config.transforms import UNKNOWN_MARKERS, is_unknown
 from producers.planner.extract.cells import parse_list_cell
 from producers.scaffold.attributes import AttributeMapper
-from producers.scaffold.catalog import Column, Templates, find_synonyms, load_vocabulary, stem
+from producers.scaffold.catalog import Column, find_synonyms, load_vocabulary, stem
 from producers.scaffold.conversions import Candidate, build_field, normalise
-from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, Row, UnmappableError, has_data
+from producers.scaffold.draft import DraftEntry, Expression, Field, Row, UnmappableError, has_data
 from producers.scaffold.existing import ExistingObjects, is_most, read_text
-from producers.scaffold.naming import make_plural, name_fields, split_words
+from producers.scaffold.markers import find_real_values, list_filled_rows
+from producers.scaffold.naming import has_words, make_plural, name_fields
 from producers.scaffold.schema import Schema, list_writable_relationships
 
 ReadOwners = Callable[[Collection[str]], Awaitable[Mapping[str, Mapping[str, str]]]]
@@ -59,7 +57,6 @@ _MAX_TEXT_LENGTH = 100
 
 _MAX_EXAMPLE_LENGTH = 50
 _SAMPLE_SIZE = 200
-_NEGATIVE_NUMBER = re.compile(r"-\d+([.,]\d+)?")
 _URL_WITH_SECRET = re.compile(r":\S*@|://\S+[/?]\S")  # A login, or a path that may be the key of a webhook.
 
 
@@ -117,8 +114,9 @@ async def drop_dangling_links(entries: Sequence[DraftEntry], existing: ExistingO
 async def _fit_link(entry: DraftEntry, column: Column, link: Relationship, existing: ExistingObjects) -> Field:
     """Return the field that fills a relationship with existing peers, or raise ``UnmappableError`` with the doubt."""
     cell = Expression.from_column(column)
+    rows = _list_filled_rows(entry, column)
     names = []
-    for value in cell.evaluate(_list_filled_rows(entry, column, [])):
+    for value in cell.evaluate(rows):
         items = parse_list_cell(value.strip()) if link.cardinality == "many" and isinstance(value, str) else value
         names += items if link.cardinality == "many" and isinstance(items, list) else [items]
     keys = {index: (str(name).strip(),) for index, name in enumerate(names)}
@@ -127,7 +125,7 @@ async def _fit_link(entry: DraftEntry, column: Column, link: Relationship, exist
         raise UnmappableError(f"not all of its values name an existing {link.peer}")
     if not column.is_added:
         peer_ids = {str(names[index]): peer.id for index, peer in peers.nodes.items()}
-        _require_agreement(entry, link.name, cell, lambda value: peer_ids.get(str(value)))
+        _require_agreement(entry, Field(link.name, cell), rows, lambda value: peer_ids.get(str(value)))
     return peers.build_link(link)
 
 
@@ -161,11 +159,10 @@ def _list_candidates(schema: Schema, entry: DraftEntry, fields: Sequence[str]) -
     return sorted(candidates, key=lambda pair: (not pair[0].is_added, stem(pair[0].homes[0]) != stem(pair[1])))
 
 
-def _list_filled_rows(entry: DraftEntry, column: Column, kept: Sequence[str]) -> list[Row]:
+def _list_filled_rows(entry: DraftEntry, column: Column, field: str = "", kept: Sequence[str] = ()) -> list[Row]:
     """Return the rows that would write a value of a column, or raise ``UnmappableError`` if none would."""
     rows = list(entry.rows_by_node.values()) if entry.is_update_only else entry.rows
-    cells = Expression.from_column(column).evaluate(rows)
-    filled = [row for row, cell in zip(rows, cells, strict=True) if has_data(cell) and not is_unknown(cell, kept)]
+    filled = list_filled_rows(column, rows, field, kept)
     if not filled and not column.is_added:
         raise UnmappableError("it has no value to write")
     return filled
@@ -176,8 +173,8 @@ def _fit_attribute(candidate: Candidate) -> Field:
     entry, column, attribute = candidate.entry, candidate.column, candidate.attribute
     if _is_count(column, attribute) and not column.only_field:
         raise UnmappableError(f"it looks like a count, and {attribute.name} is a size")
-    kept = _list_kept_markers(candidate.schema, entry, column, attribute)
-    rows = _list_filled_rows(entry, column, kept)
+    kept = find_real_values(candidate.schema, entry, column, attribute.name)
+    rows = _list_filled_rows(entry, column, attribute.name, list(kept))
     try:
         mapped = _convert_without_loss(candidate, rows)
     except (UnmappableError, ApplyLedgerError):
@@ -190,13 +187,12 @@ def _fit_attribute(candidate: Candidate) -> Field:
         raise UnmappableError("it changes with each poll")
     if _is_child(entry) and _repeats_name(entry, column):
         raise UnmappableError("it only repeats the name")  # As SNMP's description of a port does.
-    known = _omit_markers(mapped, column, kept).value
-    agreeing = _require_agreement(entry, attribute.name, known, lambda value: normalise(candidate, value))
-    is_long = any(isinstance(text, str) and len(text) > _MAX_TEXT_LENGTH for text in mapped.value.evaluate(rows))
+    agreeing = _require_agreement(entry, mapped, rows, lambda value: normalise(candidate, value))
+    is_long = any(isinstance(text, str) and len(text) > _MAX_TEXT_LENGTH for text in mapped.evaluate(rows))
     if (is_long or column.type == "longtext") and not agreeing:
         raise UnmappableError("it is long free text")
     units = [unit.lower() for unit in candidate.schema.list_units(entry.kind, attribute.name)]
-    if _is_measurement(attribute) and not agreeing and not _has_words(column.name, units):
+    if _is_measurement(attribute) and not agreeing and not has_words(column.name, units):
         raise UnmappableError(f"nothing shows that it has the unit of {attribute.name}")
     return mapped
 
@@ -213,7 +209,7 @@ def _convert_without_loss(candidate: Candidate, rows: Sequence[Row]) -> Field:
     is_choice = attribute.choices is not None or bool(attribute.enum)
     cells = Expression.from_column(column).evaluate(rows)
     suitable = []
-    for row, cell, value in zip(rows, cells, mapped.value.evaluate(rows), strict=True):
+    for row, cell, value in zip(rows, cells, mapped.evaluate(rows), strict=True):
         is_reworded = is_choice and stem(str(cell)) not in (stem(str(value)), stem(labels.get(value, "")))
         if not is_reworded and not check_value(attribute, normalise(candidate, value)):
             suitable.append(row)
@@ -229,10 +225,12 @@ def _would_get_default(entry: DraftEntry, attribute: Attribute) -> bool:
     return attribute.default is not None and not entry.is_update_only
 
 
-def _require_agreement(entry: DraftEntry, name: str, value: Expression | Constant, read: Callable[[Any], Any]) -> int:
-    """Return how many of a field's present values a column repeats, or raise ``UnmappableError`` if most differ."""
+def _require_agreement(entry: DraftEntry, mapped: Field, rows: Sequence[Row], read: Callable[[Any], Any]) -> int:
+    """Return how many of a field's present values some rows repeat, or raise ``UnmappableError`` if most differ."""
+    name, cells = mapped.name, dict(zip(map(id, rows), mapped.evaluate(rows), strict=True))
     given = compared = differing = 0
-    for node_id, cell in zip(entry.rows_by_node, value.evaluate(entry.rows_by_node.values()), strict=True):
+    for node_id, row in entry.rows_by_node.items():
+        cell = cells.get(id(row))
         if not has_data(cell) or read(cell) is None:
             continue
         given += 1
@@ -246,86 +244,21 @@ def _require_agreement(entry: DraftEntry, name: str, value: Expression | Constan
     return compared - differing
 
 
-# Markers for an unknown value
-
-
-def list_real_markers(name: str) -> list[str]:
-    """Return the markers that are real values for a column, field or table of some name, as the floor -1 is."""
-    return ["-1"] if _has_words(name, load_vocabulary().signed_words) else []
-
-
-def has_only_markers(entry: DraftEntry, column: Column) -> bool:
-    """Return whether a column has markers and no value, as if the tool did not know such a thing."""
-    kept = list_real_markers(column.name)
-    cells = list(filter(has_data, Expression.from_column(column).evaluate(entry.rows)))
-    return bool(cells) and all(is_unknown(cell, kept) for cell in cells)
-
-
-def format_marker_test(column: Column) -> str:
-    """Return Jinja that is true if a column of names has a marker."""
-    cell, kept = replace(Expression.from_column(column), needs_lookup=True), list_real_markers(column.name)
-    return f"{cell} is unknown(keep={kept!r})" if kept else f"{cell} is unknown"
-
-
-def _list_kept_markers(schema: Schema, entry: DraftEntry, column: Column, attribute: Attribute) -> list[str]:
-    """Return the markers that are real values of an attribute, as the status "unknown" and the floor -1 are."""
-    labels = schema.list_choice_labels(entry.kind, attribute.name)
-    real_values = set(list_real_markers(attribute.name))
-    for choice in (*(attribute.choices or attribute.enum or ()), *labels.values()):
-        real_values.add(str(choice).lower().replace("_", " "))
-
-    cells = Expression.from_column(column).evaluate(entry.rows)
-    has_other_negatives = any(_NEGATIVE_NUMBER.fullmatch(str(cell)) and not is_unknown(cell) for cell in cells)
-    if has_other_negatives:
-        real_values.add("-1")
-    return sorted(real_values & UNKNOWN_MARKERS)
-
-
-def _omit_markers(mapped: Field, column: Column, kept: Sequence[str], attribute: Attribute | None = None) -> Field:
-    """Return a field that is left alone in each row whose cell is a marker, unless that is ``kept``."""
-    cell = replace(Expression.from_column(column), needs_lookup=True)
-    options = [f"keep={list(kept)!r}"] if kept else []
-    for name, markers in load_vocabulary().markers.items():
-        if stem(mapped.name) in find_synonyms(name) or mapped.name.endswith(f"_{name}"):
-            options.append(f"also={markers!r}")
-    arguments = f"({', '.join(options)})" if options else ""
-    trim = " | trim_text" if attribute and attribute.traits.type is ValueType.TEXT else ""
-    if mapped.value in (cell, Expression.from_column(column)):
-        text = f"{cell}{trim} | omit_unknown{arguments}"
-    else:  # The cell is tested first, because a conversion may turn a marker into null, or fail for it.
-        text = f"omit if {cell} is unknown{arguments} else {mapped.value}{trim}"
-    return replace(mapped, value=Expression(text))
-
-
-def _can_replace_column(mapped: Field, column: Column, entry: DraftEntry) -> bool:
-    """Return whether a field maps a column of the row itself as it is, and no other field reads that column."""
-    if isinstance(mapped.value, Constant) or mapped.value.text != column.name or is_nested_name(column.name):
-        return False
-    if any(other.name != mapped.name and other.reads(column) for other in entry.fields.values()):
-        return False
-    return any(column.name in row for row in entry.rows)
-
-
 # What the name of a column says
 
 
-def _has_words(name: str, phrases: Sequence[str]) -> bool:
-    words = " ".join(split_words(re.sub(r"(?<=[a-z])(?=[A-Z])", " ", name)))
-    return any(f" {phrase} " in f" {words} " for phrase in phrases)
-
-
 def _is_measurement(attribute: Attribute) -> bool:
-    return attribute.traits.type is ValueType.NUMBER and _has_words(attribute.name, load_vocabulary().measurements)
+    return attribute.traits.type is ValueType.NUMBER and has_words(attribute.name, load_vocabulary().measurements)
 
 
 def _is_count(column: Column, attribute: Attribute) -> bool:
     plurals = [make_plural(word) for word in load_vocabulary().measurements]
-    return _is_measurement(attribute) and _has_words(column.name, plurals)
+    return _is_measurement(attribute) and has_words(column.name, plurals)
 
 
 def changes_with_each_poll(column: Column) -> bool:
     """Return whether a column is named like a counter, or like the time of a poll."""
-    return _has_words(column.name, load_vocabulary().poll_words)
+    return has_words(column.name, load_vocabulary().poll_words)
 
 
 def _is_child(entry: DraftEntry) -> bool:
@@ -416,40 +349,6 @@ def drop_idle(entries: Sequence[DraftEntry]) -> list[DraftEntry]:
 
 def _refers_to_parent(entry: DraftEntry) -> bool:
     return any(part.value == Expression(PARENT_COLUMN, is_path=True) for part in entry.fields.values())
-
-
-def omit_junk(entry: DraftEntry, schema: Schema) -> None:
-    """Let the fields omit markers, spaces and the blanks of mandatory fields, whether or not today's rows have any."""
-    for name, mapped in entry.fields.items():
-        attribute = entry.kind.attributes.get(name)
-        if mapped.column is None:
-            continue
-        if _can_replace_column(mapped, mapped.column, entry):  # Then the field still names the user's column.
-            mapped.result_column = mapped.column.name
-        if mapped.marker_test:
-            peer = f"{mapped.value} or omit" if _needs_value(entry, name) else mapped.value
-            entry.fields[name] = replace(mapped, value=Expression(f"omit if {mapped.marker_test} else {peer}"))
-        elif name not in entry.identifiers:
-            kept = _list_kept_markers(schema, entry, mapped.column, attribute) if attribute else []
-            known = entry.fields[name] = _omit_markers(mapped, mapped.column, kept, attribute)
-            if _needs_value(entry, name):
-                cell = replace(Expression.from_column(mapped.column), needs_lookup=True)
-                known.value = Expression(f"omit if {cell} | trim_text in [none, ''] else {known.value}")
-        elif attribute and attribute.traits.is_free_text and not entry.is_update_only and not mapped.spellings:
-            kept = list_real_markers(entry.table.name)
-            cleaned = "$name | trim_text | omit_unknown" + (f"(keep={kept!r})" if kept else "")
-            # If Infrahub has a name with a stray space, its removal would make a second object.
-            mapped.spell(Templates(current=(cleaned,), former=("$name",)), entry.rows)
-
-
-def _needs_value(entry: DraftEntry, name: str) -> bool:
-    """Return whether a field cannot be cleared, so that a blank cell must leave it alone."""
-    if name in entry.identifiers:
-        return False
-    if name in entry.kind.relationships:
-        return not entry.kind.relationships[name].optional
-    attribute = entry.kind.attributes[name]
-    return not attribute.optional and attribute.default is None and not entry.is_update_only
 
 
 def finish_entry(entry: DraftEntry, nested_paths: Collection[str]) -> None:

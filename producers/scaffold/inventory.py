@@ -8,6 +8,7 @@ from contextlib import suppress
 from functools import cache, cached_property
 
 from ledger.core.errors import ConfigurationError
+from producers.config.markers import trim_cells
 from producers.errors import SourceUnreadableError
 from producers.planner.extract.references import format_row_id
 from producers.scaffold.catalog import Catalog
@@ -22,7 +23,8 @@ class Inventory:
     """A source whose endpoints are counted at once, and read when they are first needed. Both block.
 
     ``on_row`` is called for each row that is read. An endpoint that the catalog maps only on request is neither counted
-    nor read, unless it is among the ``requested`` ones, in any spelling.
+    nor read, unless it is among the ``requested`` ones, in any spelling. With ``markers``, which are the cells of a
+    file that mean "unknown", texts are trimmed.
 
     Attributes:
         counts: The number of objects in each endpoint that the source lists, or 0 if the source cannot tell.
@@ -35,8 +37,14 @@ class Inventory:
     """
 
     def __init__(
-        self, source: Source, catalog: Catalog, on_row: Callable[[], None] = lambda: None, requested: Iterable[str] = ()
+        self,
+        source: Source,
+        catalog: Catalog,
+        on_row: Callable[[], None] = lambda: None,
+        requested: Iterable[str] = (),
+        markers: Iterable[str] = (),
     ) -> None:
+        self.markers = tuple(markers)
         self.catalog = catalog
         self.counts: dict[str, int] = {}
         self.unreadable: dict[str, SourceUnreadableError] = {}
@@ -87,7 +95,7 @@ class Inventory:
         if endpoint not in self._rows:
             rows = []
             for row in self._source.rows(endpoint):
-                rows.append(row)
+                rows.append(trim_cells(row) if self.markers else row)
                 self._on_row()
             self._rows[endpoint] = rows
         return self._rows[endpoint]

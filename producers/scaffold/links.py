@@ -38,7 +38,7 @@ from producers.scaffold.draft import (
     list_peer_urls,
     list_spellings,
 )
-from producers.scaffold.fits import has_only_markers
+from producers.scaffold.markers import has_only_markers
 from producers.scaffold.naming import name_content_type, name_field_for_peer
 from producers.scaffold.schema import Schema, list_writable_relationships
 from producers.scaffold.sheets import Sheet, holds_plain_names
@@ -342,7 +342,7 @@ class LinkMapper:
             return []
 
         if self._by_name and relationship.name in entry.fields:
-            if entry.has_values(relationship.name):  # A blank cell says nothing. See ``fits.omit_junk``.
+            if entry.has_values(relationship.name):  # A blank cell says nothing.
                 return []
             del entry.fields[relationship.name]
 

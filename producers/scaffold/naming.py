@@ -10,6 +10,7 @@ import keyword
 import re
 import unicodedata
 import zlib
+from collections.abc import Iterable
 
 from producers.scaffold.catalog import KNOWN_SOURCES, MAX_NAME_LENGTH, Table
 
@@ -51,6 +52,12 @@ def split_words(name: str) -> list[str]:
 def split_camel_case(name: str) -> list[str]:
     """Return the words of a kind's name in lower case: ``IpamVLANGroup`` gives ipam, vlan and group."""
     return [word.lower() for word in re.findall("[A-Z]+(?![a-z])[0-9]*|[A-Z][a-z0-9]*", name)]
+
+
+def has_words(name: str, phrases: Iterable[str]) -> bool:
+    """Return whether a name has any of some phrases as whole words, as ``rxPower_dbm`` has "rx power"."""
+    words = " ".join(split_words(re.sub(r"(?<=[a-z])(?=[A-Z])", " ", name)))
+    return any(f" {phrase} " in f" {words} " for phrase in phrases)
 
 
 def make_singular(noun: str) -> str:

@@ -25,6 +25,7 @@ from ledger.infrahub.nodes import FieldSelection, ObservedObject
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
 from producers.config.generated import KnownColumns
+from producers.config.markers import MARKERS_SETTING
 from producers.config.model import EntryTable, SyncConfiguration
 from producers.config.secret_names import may_be_secret
 from producers.config.yaml_loader import parse_yaml
@@ -47,6 +48,7 @@ from producers.scaffold.extension import (
     propose_kinds,
 )
 from producers.scaffold.inventory import Inventory
+from producers.scaffold.markers import handle_markers, list_filled_rows
 from producers.scaffold.naming import name_fields, name_object
 from producers.scaffold.pairing import NEW_KIND, Overrides, Pair
 from producers.scaffold.render import render_configuration, render_extension
@@ -173,7 +175,8 @@ async def build_scaffold(
     added_fields = fits.list_added_fields(choices.added, drafted) if drafted and inventory.has_files else set()
     if inventory.has_files:
         await fits.drop_dangling_links(drafted, existing)
-        draft = await asyncio.to_thread(_finish_files, draft, with_proposal, choices)
+        header = await asyncio.to_thread(_settle_markers, header, drafted, with_proposal)
+        draft = await asyncio.to_thread(_finish_files, draft, choices)
     mapped = {entry.table.endpoint for entry in draft.entries}
     unpaired = "no kind has that name (see --pair)" if inventory.has_files else "the schema has no kind for them"
     reasons = {name: unpaired for name in inventory.counts if name not in mapped} | _join_reasons(draft)
@@ -288,7 +291,7 @@ def _require_added_values(entry: DraftEntry, report: MappingReport, added_fields
         column = mapped.column
         if column is None or (kind, name) not in added_fields or filled is None or name in filled:
             continue
-        if report.has_invalid_rows and not entry.is_empty(column) and not fits.has_only_markers(entry, column):
+        if report.has_invalid_rows and list_filled_rows(column, entry.rows):
             option = shlex.quote(f"{column.name}={name_fields(column.name, 'source')[-1]}")
             raise ConfigurationError(
                 f"No value of the column {column.name!r} fits {name} of {kind}.",
@@ -390,12 +393,21 @@ async def _recognise_files(
     return pairs
 
 
-def _finish_files(draft: MappingDraft, schema: Schema, choices: Choices) -> MappingDraft:
+def _settle_markers(header: Mapping[str, Any], entries: Sequence[DraftEntry], schema: Schema) -> Mapping[str, Any]:
+    """Prepare the entries for markers, and return the header without those that must be real in the whole file."""
+    settings = dict(header["source"].get("settings", {}))
+    for entry in entries:
+        exempt = handle_markers(entry, schema, has_setting=MARKERS_SETTING in settings)
+        if exempt and MARKERS_SETTING in settings:
+            settings[MARKERS_SETTING] = [marker for marker in settings[MARKERS_SETTING] if marker not in exempt]
+    return {**header, "source": {**header["source"], "settings": settings}}
+
+
+def _finish_files(draft: MappingDraft, choices: Choices) -> MappingDraft:
     """Return a draft without the entries that would write nothing, and with comments for the other columns."""
     entries = fits.drop_idle(draft.entries) or [entry for entry in draft.entries if choices.mapped.get(entry.row_set)]
     for entry in draft.entries:
         paths = [other.table.for_each for other in entries if other.table.endpoint == entry.table.endpoint]
-        fits.omit_junk(entry, schema)
         if not entry.is_derived:
             fits.finish_entry(entry, paths)
         if not paths:

@@ -13,7 +13,8 @@ import yaml
 
 from ledger.core.attribute_kinds import ValueType
 from ledger.core.text import escape_text
-from producers.scaffold.draft import Constant, DraftEntry, Expression, Field
+from producers.config.markers import MARKERS_SETTING
+from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, list_parts
 from producers.scaffold.editing import YamlFile
 from producers.scaffold.extension import Addition, Extension, is_new
 from producers.scaffold.schema import get_kind
@@ -27,7 +28,8 @@ def render_configuration(header: Mapping[str, Any], entries: Sequence[DraftEntry
     lines = [
         '# Written by `apply-ledger init`. Review it, above all the comments that start with "Guess".',
         "# `apply-ledger doctor --config-file FILE` reports what it leaves out. Tokens come from the environment.",
-        yaml.safe_dump(dict(header), sort_keys=False, allow_unicode=True),
+        *_render_header(header, indent=0),
+        "",
         "# Ignore the objects that only Infrahub has, unless this source had them before.",
         "ignore_unclaimed: true",
         "",
@@ -38,9 +40,25 @@ def render_configuration(header: Mapping[str, Any], entries: Sequence[DraftEntry
     return "\n".join(lines)
 
 
+def _render_header(header: Mapping[str, Any], *, indent: int) -> Iterator[str]:
+    margin = " " * indent
+    for name, value in header.items():
+        if name == MARKERS_SETTING:
+            yield f"{margin}# Cells are trimmed. One that has any of these texts is unknown, and changes nothing."
+        if isinstance(value, Mapping) and value:
+            yield from (f"{margin}{name}:", *_render_header(value, indent=indent + 2))
+        elif isinstance(value, list):
+            yield _wrap(f"{margin}{name}: {_render_inline(value)}")
+        else:
+            yield margin + yaml.safe_dump({name: value}, allow_unicode=True, width=math.inf).rstrip()
+
+
 def _render_entry(entry: DraftEntry) -> Iterator[str]:
-    yield from _render_comments(entry.comments, indent=2)
-    yield f"  - name: {entry.kind.kind}"
+    is_brief = entry.is_derived and len(" ".join(entry.comments)) < _WIDTH / 2  # A sheet has many of these.
+    if is_brief:
+        yield f"  - name: {entry.kind.kind}  # {escape_text(' '.join(entry.comments))}"
+    else:
+        yield from (*_render_comments(entry.comments, indent=2), f"  - name: {entry.kind.kind}")
     yield f"    mapping: {_render_scalar(entry.table.endpoint)}"
     if entry.table.for_each:
         yield f"    for_each: {_render_scalar(entry.table.for_each)}"
@@ -51,10 +69,11 @@ def _render_entry(entry: DraftEntry) -> Iterator[str]:
     yield f"    identifiers: {_render_inline(list(entry.identifiers))}"
     if entry.merges_duplicates:
         yield "    merge_duplicates: true  # An address that several rows have arrives once."
-    if entry.filters:
-        yield "    filters:"
-    for condition in entry.filters:
-        yield f"      - {_render_inline(condition.model_dump(exclude_none=True))}"
+    filters = [condition.model_dump(exclude_none=True) for condition in entry.filters]
+    if filters and is_brief:
+        yield _wrap(f"    filters: {_render_inline(filters)}")
+    elif filters:
+        yield from ("    filters:", *(f"      - {_render_inline(condition)}" for condition in filters))
     yield from _render_fields(entry)
 
 
@@ -69,7 +88,7 @@ def _render_fields(entry: DraftEntry) -> Iterator[str]:
     for field in fields:
         if not _needs_transform(field):
             yield from _render_comments(field.comments, indent=6)
-        yield f"      - {_render_inline(_describe_field(field, entry))}"
+        yield _wrap(f"      - {_render_inline(_describe_field(field, entry))}")
     if entry.unmapped:
         yield _UNMAPPED_HEADING
     for column, example in entry.unmapped.items():
@@ -91,15 +110,14 @@ def remove_comments(configuration: str, columns: Iterable[str]) -> str:
 
 def _name_inputs(field: Field) -> list[tuple[str, str | None]]:
     """Return each column that a field maps, with the Jinja that computes it unless the rows have it."""
-    if isinstance(field.value, Constant):
-        return []
     inputs: list[tuple[str, str | None]] = []
-    for number, part in enumerate(field.value.parts or [field.value], start=1):
-        result = f"infrahub_{field.name}_{number}" if field.value.parts else _get_result_column(field)
-        if isinstance(part, Constant):
-            inputs.append((result, str(part)))
-        else:
+    parts = list_parts(field.value)
+    for number, part in enumerate(parts, start=1):
+        result = f"infrahub_{field.name}_{number}" if len(parts) > 1 else f"infrahub_{field.name}"
+        if isinstance(part, Expression):
             inputs.append((part.text, None) if part.is_path else (result, part.text))
+        elif len(parts) > 1:
+            inputs.append((result, str(part)))
     return inputs
 
 
@@ -115,8 +133,7 @@ def _render_transforms(field: Field) -> Iterator[str]:
             yield f"      - field: {_render_scalar(column)}"
             yield _render_expression(f"{{{{ {jinja} }}}}")
     if isinstance(field.qualify, Expression):
-        yield from _render_comments([f"Qualified, for a row that shares its {field.name} with another one."], indent=6)
-        yield f"      - field: qualified_{field.name}"
+        yield f"      - field: qualified_{field.name}  # For a row that shares its {field.name} with another one."
         yield _render_expression(f"{{{{ {field.qualify.text} }}}}")
 
 
@@ -129,11 +146,6 @@ def _render_expression(expression: str) -> str:
     return f"        expression: {first}\n{textwrap.indent(others, ' ' * 8)}".rstrip()
 
 
-def _get_result_column(field: Field) -> str:
-    """Return the column for a transform's result. Most are new, because later transforms read the original."""
-    return field.result_column or f"infrahub_{field.name}"
-
-
 def _describe_field(field: Field, entry: DraftEntry) -> dict[str, Any]:
     description: dict[str, Any] = {"name": field.name}
     if isinstance(field.value, Constant):
@@ -141,6 +153,8 @@ def _describe_field(field: Field, entry: DraftEntry) -> dict[str, Any]:
     else:
         columns = [column for column, _ in _name_inputs(field)]
         description["mapping"] = columns if field.value.parts else columns[0]
+    if field.values:
+        description["values"] = dict(field.values)
     if field.match is not None:
         description["match"] = field.match
     if field.qualify:
@@ -215,6 +229,18 @@ def _render_comments(comments: Iterable[str], *, indent: int) -> Iterator[str]:
     prefix = " " * indent + "# "
     for comment in comments:
         yield from textwrap.wrap(escape_text(comment), _WIDTH, initial_indent=prefix, subsequent_indent=prefix)
+
+
+def _wrap(line: str) -> str:
+    """Break a line with a long list or map after some of its commas."""
+    first, *pieces = re.split(r"(?<=,) (?=\S)", line)
+    margin = " " * (len(line) - len(line.lstrip()) + 3)
+    lines = [first]
+    for piece in pieces:
+        if len(lines[-1]) + len(piece) >= _WIDTH:
+            lines.append(margin)
+        lines[-1] += f" {piece}"
+    return "\n".join(lines)
 
 
 def _render_inline(value: Mapping[str, Any] | list[Any]) -> str:

@@ -13,23 +13,24 @@ type needs a manufacturer. The only file has these rows::
 3. Such an object gets its *parent* from the row in the same way: a rack its site, and a type its manufacturer. The
    other columns describe the device, so a rack does not get the row's tenant.
 
-The location of sw1 is then ``AMS__R1``, and that of sw2 is ``FRA``. A marker such as ``N/A`` is not blank like
-sw2's rack, but unknown: it makes no object, and the link that needs it is omitted. So is a mandatory link whose
-cells are blank. Only if no row names such a peer do new objects get a placeholder.
+The location is then ``[Site, Rack]``, which names the rack of sw1 and the site of sw2. A marker such as ``N/A`` makes
+no object. Only if no row names a mandatory peer do new objects get a placeholder.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import zip_longest
 
 from ledger.core.schema import Attribute, Kind, Relationship
 from ledger.plan.keys import get_candidate_keys
 from producers.config.generated import PLACEHOLDER_PREFIX
 from producers.config.model import FilterTable
+from producers.config.transforms import UNKNOWN_MARKERS
 from producers.scaffold.catalog import Column, Table, find_synonyms, list_nouns, load_vocabulary, stem
-from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, has_data
-from producers.scaffold.fits import format_marker_test, has_only_markers, list_real_markers
+from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, has_data, list_parts
+from producers.scaffold.markers import has_only_markers, list_filled_rows, list_real_markers
 from producers.scaffold.schema import Schema, list_writable_relationships
 
 _Value = Expression | Constant
@@ -40,11 +41,10 @@ class _Peers:
     """The objects of one kind that the rows name.
 
     Attributes:
-        identity: The text by which a row refers to its object.
+        identity: The values by which a row refers to its object.
         columns: The column that a row must fill to have one, and then those of its parents. A constant has none.
         entries: The entries that make the objects, after those of their parents.
-        key_columns: The columns without which it is unknown which object a row means.
-        parent_columns: Those of them that name a parent in the key, and so must not be blank either.
+        parent_columns: Those of the columns that name a parent in the key, and so must not be blank either.
     """
 
     kind: str
@@ -52,7 +52,6 @@ class _Peers:
     columns: Sequence[Column] = ()
     entries: Sequence[DraftEntry] = ()
     is_placeholder: bool = False
-    key_columns: Sequence[Column] = ()
     parent_columns: Sequence[Column] = ()
 
 
@@ -77,13 +76,13 @@ class Sheet:
         own = origin.fields.get(relationship.name)
         has_names = origin.has_values(relationship.name)
         if options:
-            has_names = any(map(has_data, self._choose(options).evaluate(origin.rows)))
+            has_names = any(not origin.is_empty(option.columns[0]) for option in options)
         # With a made-up part in its key, a row would be another object.
         if not has_names and not relationship.optional and relationship.name not in origin.key_fields:
             options = self._list_placeholders(options[-1].kind if options else relationship.peer, [origin.kind])
         if not options:  # If it has a column, those names must exist in Infrahub.
             return []
-        field = origin.fields[relationship.name] = self._build_link(relationship, options)
+        field = origin.fields[relationship.name] = _build_link(relationship, options)
         field.comments += own.comments if own else []
         field.fallbacks = [column for option in options for column in option.columns]
         return [entry for option in options for entry in option.entries]
@@ -96,7 +95,7 @@ class Sheet:
         for kind, column in self._match_columns(relationship, path[-1]):
             if kind in path[1:] or not holds_plain_names(self.origin, column) or self.holds_ids(relationship, column):
                 continue
-            peers = self._derive([*path, kind], self._read(column), column)
+            peers = self._derive([*path, kind], Expression.from_column(column), column)
             if peers and not has_only_markers(self.origin, column):
                 options.append(peers)
         return options
@@ -182,7 +181,7 @@ class Sheet:
         if len(key_attributes) != 1 or not _is_text(key_attributes[0]):
             return None
         name_field = key_attributes[0].name
-        is_placeholder = column is None or name != self._read(column)
+        is_placeholder = column is None or name != Expression.from_column(column)
         has_file = not is_placeholder and self._has_file(kind)
 
         entry = self._start_entry(kind, column, is_placeholder=is_placeholder)
@@ -193,15 +192,13 @@ class Sheet:
             return None
 
         columns = [column] if column else []
-        key_columns = list(filter(None, [column, column and self._find_site_around(kind)]))
         parent_columns: list[Column] = []
         for link, parent in parents.items():
             columns += parent.columns
             if link in identifiers:
-                key_columns += parent.key_columns
                 parent_columns += [*parent.columns[:1], *parent.parent_columns]
         parent_columns = [other for other in dict.fromkeys(parent_columns) if other != column]
-        peers = _Peers(kind.kind, _join_identity(entry), columns, (), is_placeholder, key_columns, parent_columns)
+        peers = _Peers(kind.kind, _join_identity(entry), columns, (), is_placeholder, parent_columns)
         if has_file:
             return peers
 
@@ -220,7 +217,7 @@ class Sheet:
     ) -> list[DraftEntry]:
         """Return an entry without the rows that lack a part of the key, and split by its other parents."""
         for parent_column in parent_columns:
-            entry.add_filter(self._select_rows(parent_column, is_filled=True))
+            entry = _select_rows(entry, parent_column, is_filled=True)
         entries = [entry]
         for link, parent in parents.items():
             if link not in entry.identifiers and parent.columns:
@@ -247,9 +244,7 @@ class Sheet:
             entry.comments.append("Guess: a placeholder, because the schema needs a peer that no row names.")
         else:
             entry.comments.append(f"One for each {column.name}.")
-        if column is not None:
-            entry.add_filter(self._select_rows(column, is_filled=True))
-        return entry
+        return _select_rows(entry, column, is_filled=True) if column else entry
 
     def _link_parents(
         self, entry: DraftEntry, path: Sequence[Kind], column: Column | None, *, has_file: bool
@@ -267,7 +262,7 @@ class Sheet:
                 options = self._list_placeholders(relationship.peer, path, is_constant=column is None)
             if options:
                 parents[relationship.name] = options[0]
-                entry.fields[relationship.name] = self._build_link(relationship, options)
+                entry.fields[relationship.name] = _build_link(relationship, options)
             elif is_needed:
                 return None
         return parents
@@ -294,7 +289,7 @@ class Sheet:
         best, best_count = [], 0
         for option in self._list_options(relationship, path):
             is_shared = all(self._find_column(table, self.schema.parsed.kinds[option.kind]) for table in others)
-            count = sum(map(has_data, self._read(option.columns[0]).evaluate(entry.rows)))
+            count = len(list_filled_rows(option.columns[0], entry.rows))
             if count > best_count and (is_shared or relationship.name in entry.identifiers):
                 best, best_count = [option], count
         return best
@@ -309,8 +304,8 @@ class Sheet:
             return []
         name = f"{PLACEHOLDER_PREFIX}{kind.kind.removeprefix(self.schema.get_namespace(kind)).lower()}"
         site = None if is_constant else self._find_site_around(kind)
-        if site is not None and any(self._read(site).evaluate(self.origin.rows)):
-            placeholders = self._derive([*path, kind], Expression(f"{self._read(site)} ~ '/{name}'"), site)
+        if site is not None and any(Expression.from_column(site).evaluate(self.origin.rows)):
+            placeholders = self._derive([*path, kind], Expression(f"{Expression.from_column(site)} ~ '/{name}'"), site)
         else:
             placeholders = self._derive([*path, kind], Constant(name), None)
         return [placeholders] if placeholders else []
@@ -324,14 +319,14 @@ class Sheet:
     def _prepare_for_twins(self, entry: DraftEntry, column: Column, parents: Sequence[Column]) -> None:
         """Offer the name "AMS/R1" for a rack, if the schema does not allow an R1 in each site."""
         scopes = dict.fromkeys(filter(None, [self._find_site_around(entry.kind), *parents]))
-        name = self._read(column)
+        name = Expression.from_column(column)
         if not scopes or not self._can_repeat(entry.kind):
             return
-        parts = ", ".join(str(self._read(part)) for part in (*scopes, column))
+        parts = ", ".join(str(Expression.from_column(part)) for part in (*scopes, column))
         separator = "/" if self._rank_place(entry.kind) else " "
         for field in entry.fields.values():
             if field.value == name and self._is_unique(entry.kind, field.name):
-                field.qualify = Expression(f"[{parts}] | select | reject('unknown', '-1') | join({separator!r})")
+                field.qualify = Expression(f"[{parts}] | select | join({separator!r})")
 
     def _can_repeat(self, kind: Kind) -> bool:
         """Return whether one name with two parents means two objects. A site in two regions is a mistake."""
@@ -356,8 +351,8 @@ class Sheet:
             return list(entries)
         result = []
         for entry in entries:
-            linked = _narrow(entry, self._select_rows(parent.columns[0], is_filled=True))
-            linked.fields[relationship.name] = replace(self._build_link(relationship, [parent]), value=parent.identity)
+            linked = _select_rows(entry, parent.columns[0], is_filled=True)
+            linked.fields[relationship.name] = replace(_build_link(relationship, [parent]), value=parent.identity)
             result.append(linked)
 
             identity = _join_identity(entry)
@@ -368,7 +363,7 @@ class Sheet:
             names = sorted(set(unmade), key=str)  # A filter would never find a number by its text.
             if not names:
                 continue
-            orphans = _narrow(entry, self._select_rows(parent.columns[0], is_filled=False))
+            orphans = _select_rows(entry, parent.columns[0], is_filled=False)
             orphans.add_filter(FilterTable(field=column.name, operation="in", value=names))
             orphans.comments = [f"One for each {column.name} that has no {parent.columns[0].name} in any row."]
             if relationship.optional:
@@ -376,44 +371,31 @@ class Sheet:
             result.append(orphans)
         return result
 
-    # Cells
 
-    def _read(self, column: Column) -> Expression:
-        """Return the name in a column. A stray space must not make a second site."""
-        return Expression(f"{Expression.from_column(column)} | trim_text")
+def _build_link(relationship: Relationship, options: Sequence[_Peers]) -> Field:
+    kinds = {option.kind for option in options}
+    reference = kinds.pop() if len(kinds) == 1 else relationship.peer
+    first = options[0]
+    value = first.identity if len(options) == 1 and not relationship.optional else _choose(options)
+    column = next(iter(first.columns), None)
+    return Field(relationship.name, value, column, reference=reference, is_made_up=first.is_placeholder)
 
-    def _select_rows(self, column: Column, *, is_filled: bool) -> FilterTable:
-        kept = list_real_markers(column.name) or None
-        return FilterTable(field=column.name, operation="has_value" if is_filled else "has_no_value", value=kept)
 
-    def _test_markers(self, options: Sequence[_Peers]) -> str:
-        """Return Jinja that is true if the option which a row chooses has a marker or a gap in its key."""
-        first, *others = options
-        columns = dict.fromkeys(first.key_columns)
-        tests = [format_marker_test(column) for column in columns]
-        tests += [f"({self._read(first.columns[0])} and not {self._read(parent)})" for parent in first.parent_columns]
-        untested = [option for option in others if option.parent_columns or not set(option.key_columns) <= set(columns)]
-        if untested:
-            tests.append(f"(not {self._read(first.columns[0])} and ({self._test_markers(others)}))")
-        return " or ".join(tests)
-
-    def _choose(self, options: Sequence[_Peers]) -> _Value:
-        """Return the identity of the first option whose column a row fills."""
-        first, *others = options
-        if not first.columns:
-            return first.identity
-        cell = self._read(first.columns[0])
-        otherwise = self._choose(others) if others else "none"
-        if first.identity != cell:
-            return Expression(f"{first.identity} if {cell} else {otherwise}")
-        return Expression(f"{cell} or {otherwise}") if others else cell
-
-    def _build_link(self, relationship: Relationship, options: Sequence[_Peers]) -> Field:
-        kinds = {option.kind for option in options}
-        reference = kinds.pop() if len(kinds) == 1 else relationship.peer
-        column = next(iter(options[0].columns), None)
-        link = Field(relationship.name, self._choose(options), column, reference=reference)
-        return replace(link, is_made_up=options[0].is_placeholder, marker_test=self._test_markers(options))
+def _choose(options: Sequence[_Peers]) -> _Value:
+    """Return the identity of the first option whose column a row fills. If it fills none, all parts are blank."""
+    first, *others = options
+    if not first.columns:
+        return first.identity
+    cell = Expression.from_column(first.columns[0])
+    parts = []
+    for own, other in zip_longest(list_parts(first.identity), list_parts(_choose(others)) if others else ()):
+        if own == other or (own == cell and other is None):
+            parts.append(own)
+        elif own == cell:
+            parts.append(Expression(f"{cell} or {other}"))
+        else:
+            parts.append(Expression(f"{own or 'none'} if {cell} else {other or 'none'}"))
+    return Expression.from_parts(parts)
 
 
 def holds_plain_names(entry: DraftEntry, column: Column) -> bool:
@@ -427,11 +409,7 @@ def _find_site_column(table: Table) -> Column | None:
 
 
 def _join_identity(entry: DraftEntry) -> _Value:
-    parts = [entry.fields[name].value for name in entry.identifiers]
-    constants = [part.value for part in parts if isinstance(part, Constant)]
-    if len(constants) == len(parts):
-        return Constant("__".join(constants))
-    return parts[0] if len(parts) == 1 else Expression(" ~ '__' ~ ".join(map(str, parts)))
+    return Expression.from_parts([entry.fields[name].value for name in entry.identifiers])
 
 
 def _is_text(attribute: Attribute) -> bool:
@@ -456,7 +434,10 @@ def _fill_attributes(entry: DraftEntry, name: _Value) -> bool:
     return True
 
 
-def _narrow(entry: DraftEntry, condition: FilterTable) -> DraftEntry:
-    narrowed = replace(entry, filters=list(entry.filters), fields=dict(entry.fields))
-    narrowed.add_filter(condition)
-    return narrowed
+def _select_rows(entry: DraftEntry, column: Column, *, is_filled: bool) -> DraftEntry:
+    """Return a copy of an entry with the rows that have a name in a column, or with those that have none."""
+    kept = sorted(UNKNOWN_MARKERS.intersection(list_real_markers(column.name))) or None
+    condition = FilterTable(field=column.name, operation="has_value" if is_filled else "has_no_value", value=kept)
+    filled = set(map(id, list_filled_rows(column, entry.rows)))
+    rows = [row for row in entry.rows if (id(row) in filled) == is_filled]
+    return replace(entry, rows=rows, filters=[*entry.filters, condition], fields=dict(entry.fields))

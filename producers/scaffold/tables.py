@@ -260,6 +260,7 @@ def _list_nested_columns(inventory: Inventory, rows: Sequence[Row], holder: str,
             columns += _list_nested_columns(inventory, found, name, (*path, name))
         elif not _holds_secret(name, column.type, values, holder) and not is_secret(full_name):
             changes: dict[str, Any] = {"name": full_name, "sparse": column.sparse or bool(path)}
+            changes["markers"] = inventory.markers
             if column.value or name in wrapped:
                 changes["value"] = f"{full_name}.value"
             if full_name.endswith(".name"):  # ``site.name`` is the site.

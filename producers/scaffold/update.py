@@ -17,7 +17,8 @@ Only filters and transforms, which serve other parts, are removed. Without a bas
 
 The source may show fewer rows than before, as in a pilot of one site. So ``retain_known`` first gives the generated
 file what the base has learnt from other rows: ``{'A': 'a'}.get(tier)`` and today's ``{'B': 'b'}.get(tier)`` give a
-table of both. If the two cannot be joined, and the new one lacks a part of the old one, the old one stays.
+table of both. An expression is only replaced by one that has all of its parts and more. So the lookups and the tests
+for markers that earlier releases wrote stay, and their fields get ``values`` only for what they do not translate.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ from typing import Any
 
 from ruamel.yaml.comments import CommentedMap, CommentedSeq
 
+from producers.config.markers import fold_cell
 from producers.scaffold.editing import YamlFile, remove_item, set_value
 from producers.sources.object_types import normalize_endpoint
 
@@ -49,6 +51,7 @@ _TABLE = re.compile(rf"\{{{_SCALAR}: {_SCALAR}(?:, {_SCALAR}: {_SCALAR})*\}}|(?<
 """A dictionary or a list of constants in an expression, as ``init`` writes it."""
 
 _JINJA_WORDS = {"if", "else", "and", "or", "not", "in", "is", "none", "get", "list", "length", "selectattr", "_row"}
+_CLEANING = re.compile(r"\b(omit_unknown|is unknown)(\((keep|also)=.*?\]\))?|\b(omit|trim_text)\b|'__'")
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,6 +187,13 @@ class _ConfigurationMerge(_Merge):
             elif name not in before or (new["name"], name) in self._added:
                 self._append(current, "fields", field)
         self._merge_transforms(place, current, base, new)
+        for field in new["fields"]:
+            name = field["name"]
+            unseen = _subtract_values(field, before.get(name, {}), ours.get(name, field))
+            if unseen and _spell_value(current, ours[name]) == _spell_value(new, field):
+                _add_values(ours[name], unseen)
+            elif unseen:  # They translate something else than the user maps.
+                self._conflicts.append(f"{name} of {place} stays as it is. init would add the values {unseen}.")
 
     def _merge_filters(self, place: str, current: CommentedMap, base: _Item, new: _Item) -> None:
         ours, before, theirs = (
@@ -242,10 +252,38 @@ def _name_rows(entry: _Item) -> tuple[str, ...]:
 
 
 def _is_read(entry: _Item, column: str) -> bool:
-    paths = [str(field.get(key)) for field in entry["fields"] for key in ("mapping", "qualify")]
+    paths = [path for field in entry["fields"] for key in ("mapping", "qualify") for path in _list_paths(field, key)]
     if any(column in (path, path.partition(".")[0]) for path in paths):  # The name of a column can have a dot.
         return True
     return any(column in item["expression"] for item in entry.get("transforms") or () if item["field"] != column)
+
+
+def _list_paths(field: _Item, key: str = "mapping") -> list[str]:
+    paths = field.get(key)
+    return [path for path in (paths if isinstance(paths, list) else [paths]) if isinstance(path, str)]
+
+
+def _find_transforms(entry: _Item, field: _Item, key: str = "mapping") -> list[Any]:
+    return [item for item in entry.get("transforms") or () if item["field"] in _list_paths(field, key)]
+
+
+def _spell_value(entry: _Item, field: _Item, key: str = "mapping") -> str:
+    """Return the columns that a field maps, with the expression in place of each that is computed."""
+    expressions = {item["field"]: item["expression"] for item in _find_transforms(entry, field, key)}
+    return " ".join(expressions.get(path, path) for path in _list_paths(field, key))
+
+
+def _subtract_values(field: _Item, *others: _Item) -> dict[Any, Any]:
+    """Return the ``values`` of a field whose keys none of some others has, in any case."""
+    known = {fold_cell(key) for other in others for key in other.get("values") or ()}
+    return {key: value for key, value in (field.get("values") or {}).items() if fold_cell(key) not in known}
+
+
+def _add_values(field: CommentedMap, values: _Item) -> None:
+    if not field.get("values"):
+        set_value(field, "values", CommentedMap())
+    for key, value in values.items():
+        set_value(field["values"], key, value)
 
 
 def _remove_items(parent: CommentedMap, section: str, items: Sequence[_Item]) -> None:
@@ -313,11 +351,12 @@ def _retain_filter_values(old: _Item, new: _Item) -> None:
 
 def _widen_field(old: _Item, old_field: _Item, new: _Item, field: CommentedMap, generics: Container[str]) -> None:
     """Give a field the translations, the peers and the twins that it had."""
-    old_transform, transform = _find_transform(old, old_field), _find_transform(new, field)
-    if old_transform and transform:
+    for old_transform, transform in zip(_find_transforms(old, old_field), _find_transforms(new, field), strict=False):
         joined = _join_tables(old_transform["expression"], transform["expression"])
         if joined != transform["expression"]:
             transform["expression"] = joined
+    if _list_terms(_spell_value(new, field, "qualify")) < _list_terms(_spell_value(old, old_field, "qualify")):
+        _restore_transforms(_find_transforms(old, old_field, "qualify"), new)
     if old_field.get("qualify") and not field.get("qualify"):
         field["qualify"] = old_field["qualify"]
     if old_field.get("reference") in generics and field.get("reference") not in generics:
@@ -326,32 +365,46 @@ def _widen_field(old: _Item, old_field: _Item, new: _Item, field: CommentedMap, 
 
 def _restore_field(old: _Item, old_field: _Item, new: _Item, field: CommentedMap) -> list[str]:
     """Restore a field that would lose a part. Return a sentence if that keeps something new out."""
-    old_transform, transform = _find_transform(old, old_field), _find_transform(new, field)
-    old_value = old_transform["expression"] if old_transform else old_field.get("mapping", "")
-    value = transform["expression"] if transform else field.get("mapping", "")
+    old_value, value = _spell_value(old, old_field), _spell_value(new, field)
     old_terms, terms = _list_terms(old_value), _list_terms(value)
-    if old_terms <= terms:
+    if old_terms < terms or not (old_value or value):
         return []
-    for key in _VALUE_KEYS:
+    for key in ["mapping"] if old_terms == terms else _VALUE_KEYS:
         if key in old_field:
             field[key] = old_field[key]
         elif key in field:
             del field[key]
-    if transform and old_transform and transform["field"] == old_transform["field"]:
-        transform["expression"] = old_transform["expression"]
+    _restore_transforms(_find_transforms(old, old_field), new)
+    for key, result in list(field.get("values", {}).items()):
+        if _is_translated(old_value, key, result):
+            del field["values"][key]
     if terms <= old_terms:
         return []
     place = f"{field['name']} of {new['name']} ({new['mapping']})"
     return [f"{place} stays as it is, because it maps more than today's rows show. For those, init would write {value}"]
 
 
-def _find_transform(entry: _Item, field: _Item) -> Any:
-    return _index(entry, "transforms", lambda item: item["field"]).get(field.get("mapping"))
+def _restore_transforms(transforms: Sequence[_Item], new: Any) -> None:
+    present = _index(new, "transforms", lambda item: item["field"])
+    for item in transforms:
+        if item["field"] in present:
+            present[item["field"]]["expression"] = item["expression"]
+        else:
+            new.setdefault("transforms", []).append(dict(item))
+
+
+def _is_translated(expression: str, key: str, result: Any) -> bool:
+    """Return whether an expression leaves nothing to do for an item of ``values``, or would be undone by it."""
+    for table in map(ast.literal_eval, _TABLE.findall(expression)):
+        for source, choice in table.items() if isinstance(table, dict) else ():
+            if fold_cell(key) == fold_cell(source) or (fold_cell(key) == fold_cell(choice) and result != choice):
+                return True
+    return "| lower" in expression and result in (None, key.lower())
 
 
 def _list_terms(expression: str) -> set[str]:
-    """Return the words of an expression or a path that name columns, values and functions."""
-    return set(re.findall(r"\w+", expression)) - _JINJA_WORDS
+    """Return the words of an expression or a path that name columns, values and functions, except cleaning ones."""
+    return set(re.findall(r"\w+", _CLEANING.sub("", expression))) - _JINJA_WORDS
 
 
 def _join_tables(old: str, new: str) -> str:

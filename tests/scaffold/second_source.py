@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import json
-import re
 from typing import Any
 
 import yaml
 
 from tests.scaffold.conftest import Trial
 from tests.support.servers.sandbox import RunningSandbox
-
-_PLAIN_CELL = r"{{ _row.get\('(.*)'\)( \| trim_text)? \| omit_unknown(\(also=.*\))? }}"
 
 
 def add_inventory(sandbox: RunningSandbox) -> RunningSandbox:
@@ -47,10 +44,6 @@ def list_updating_entries(trial: Trial) -> list[str]:
 
 
 def list_fields(trial: Trial, position: int = 0) -> dict[str, str]:
-    """Return what each field of an entry maps. A transform that only omits unknown values counts as its column."""
+    """Return what each field of an entry maps."""
     entry = yaml.safe_load(trial.read())["schema_mapping"][position]
-    columns = {}
-    for transform in entry.get("transforms", ()):
-        if plain := re.fullmatch(_PLAIN_CELL, transform["expression"]):
-            columns[transform["field"]] = plain[1]
-    return {item["name"]: columns.get(item["mapping"], item["mapping"]) for item in entry["fields"]}
+    return {item["name"]: item["mapping"] for item in entry["fields"]}

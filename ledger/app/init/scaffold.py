@@ -28,12 +28,13 @@ from ledger.infrahub.server import SandboxFiles, check_schema_file, read_sandbox
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.files import translate_write_errors
 from producers.config.generated import EXTENSION_FILE, InitLock, get_lock_path
+from producers.config.markers import MARKERS_SETTING
 from producers.config.model import LoadedConfiguration
 from producers.config.settings import find_secret_settings
 from producers.config.yaml_loader import parse_yaml
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.report.mapping_warnings import ColumnWatch, advise_updating
-from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog
+from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog, load_vocabulary
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pipeline import Choices, Ends, NoFitError, Scaffold, build_scaffold
 from producers.scaffold.report import MappingReport, build_report, read_objects
@@ -151,8 +152,9 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
         options.can_extend, options.pairs, options.creates, added=options.added, maps_empty_columns=is_server
     )
     requested = [*options.added, *options.pairs]
-    async with open_both_ends(source, options.source, requested, infrahub, owners, report_progress) as ends:
-        header = {"name": name, **_describe_ends(options, source, binding, config_file)}
+    markers = [] if is_server else load_vocabulary().na_values
+    async with open_both_ends(source, options.source, requested, markers, infrahub, owners, report_progress) as ends:
+        header = {"name": name, **_describe_ends(options, source, binding, config_file, markers)}
         check_added(options.added, ends)
         try:
             scaffold = await build_scaffold(header, ends, choices, config_file)
@@ -243,13 +245,15 @@ async def open_both_ends(
     source: Source,
     source_name: str,
     requested: Collection[str],
+    markers: Collection[str],
     infrahub: InfrahubSettings,
     owners: OtherOwners,
     report_progress: ProgressCallback,
 ) -> AsyncIterator[Ends]:
     """Yield the source and the destination as scaffolding reads them, and close both on exit.
 
-    Of the endpoints that are only mapped on request, the source then has the ``requested`` ones.
+    Of the endpoints that are only mapped on request, the source then has the ``requested`` ones. ``markers`` are
+    the cells of a file that mean "unknown".
 
     Raises:
         ApplyLedgerError: The source or the destination cannot be read.
@@ -262,7 +266,8 @@ async def open_both_ends(
     try:
         async with open_gateway(infrahub, timeout=infrahub.read_timeout) as gateway:
             schema = Schema(await gateway.fetch_schema_document())
-            inventory = await asyncio.to_thread(Inventory, source, load_catalog(source_name), count_row, requested)
+            catalog = load_catalog(source_name)
+            inventory = await asyncio.to_thread(Inventory, source, catalog, count_row, requested, markers)
             yield Ends(inventory, schema, gateway, owners.read)
     finally:
         close_source(source)
@@ -309,9 +314,11 @@ def _open_source(options: InitOptions) -> Source:
 
 
 def _describe_ends(
-    options: InitOptions, source: Source, binding: DestinationBinding, config_file: Path
+    options: InitOptions, source: Source, binding: DestinationBinding, config_file: Path, markers: list[str]
 ) -> dict[str, Any]:
-    settings = dict(options.settings)
+    settings: dict[str, Any] = dict(options.settings)
+    if markers:
+        settings[MARKERS_SETTING] = markers
     if options.source in KNOWN_SOURCES:
         settings["url"] = str(get_location(source)).removesuffix("/api")
     for name in settings.keys() & {"directory", *FILE_SETTINGS}:  # In the file, a path starts at the file's folder.

@@ -30,8 +30,10 @@ from producers.config.generated import (
     get_lock_path,
     read_lock,
 )
+from producers.config.markers import MARKERS_SETTING
 from producers.config.model import EntryTable, LoadedConfiguration, SyncConfiguration
 from producers.config.settings import expand_variables, list_secrets, redact_secrets, resolve_file_token
+from producers.config.transforms import UNKNOWN_MARKERS
 from producers.config.yaml_loader import parse_yaml
 from producers.config_loader import load_configuration, read_yaml_document
 from producers.scaffold.catalog import KNOWN_SOURCES
@@ -108,7 +110,8 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
     source = _open_source(loaded, lock)
     mapped = [entry.mapping for entry in loaded.config.schema_mapping if entry.mapping]
     requested = [*mapped, *lock.added, *lock.pairs]
-    async with open_both_ends(source, loaded.config.source.name, requested, infrahub, owners, report_progress) as ends:
+    source_name, markers = loaded.config.source.name, _list_markers(loaded.config)
+    async with open_both_ends(source, source_name, requested, markers, infrahub, owners, report_progress) as ends:
         lock = _forget_removed_tables(lock, ends.inventory, mapped, options)
         scaffold, omissions = await _scaffold_again(ends, loaded.config, lock, options)
         generics = {name for kind in ends.schema.kinds for name in kind.inherit_from}
@@ -163,6 +166,15 @@ def _require_valid_extension(path: Path) -> None:
         )
 
 
+def _list_markers(config: SyncConfiguration) -> list[str]:
+    """Return the ``na_values`` of a file source or, without that setting, the markers that its transforms know."""
+    if config.source.name in KNOWN_SOURCES:
+        return []
+    if config.markers is None:
+        return sorted(UNKNOWN_MARKERS)
+    return list(map(str, config.source.settings[MARKERS_SETTING]))
+
+
 def _open_source(loaded: LoadedConfiguration, lock: InitLock) -> Source:
     # A server would send only the columns that the entries read. A file source needs them to find the same rows.
     entries = () if loaded.config.source.name in KNOWN_SOURCES else loaded.config.schema_mapping
@@ -200,7 +212,9 @@ async def _scaffold_again(
     chosen = await asyncio.to_thread(_choose_pairs, ends.inventory, config, lock, options.pairs)
     pairs = {table: _fit_to_schema(kind, ends.schema, can_extend=can_extend) for table, kind in chosen.items()}
     pairs |= options.pairs  # As they are, so that a misspelt one is reported.
-    header = {"name": config.name, "source": {"name": config.source.name}, "destination": {"name": "infrahub"}}
+    settings = {} if config.markers is None else {MARKERS_SETTING: _list_markers(config)}
+    source = {"name": config.source.name, "settings": settings}
+    header = {"name": config.name, "source": source, "destination": {"name": "infrahub"}}
     creates = options.creates or lock.creates
     # An edit stays in any case, so the lock tells best which spellings init has chosen.
     written = SyncConfiguration.model_validate(parse_yaml(lock.configuration)) if lock.configuration else config

@@ -428,6 +428,8 @@ class _RecordBuilder:
                 side.cleared[entry.index, column] += 1
         transformed = omit_unknown_results(transforms, columns, transformed)
         self._extract_fields(row, transformed, unknown, record)
+        if self._mapping.markers is not None and not entry.update_only:
+            _forget_mandatory_blanks(record)
         return record
 
     def _extract_fields(
@@ -548,6 +550,18 @@ class _RecordBuilder:
         if references and isinstance(references[0], RowId) and not mapped.is_static and not isinstance(value, list):
             return (_add_peer_type(references[0], columns, mapped.path),)
         return references
+
+
+def _forget_mandatory_blanks(record: SourceRecord) -> None:
+    """Let a blank cell say nothing about a field that cannot be empty. A new object then lacks it, and is a problem."""
+    for mapped in record.entry.fields:
+        attribute, relationship = mapped.attribute, mapped.relationship
+        if mapped.name in record.entry.identifiers or mapped.is_static:
+            continue
+        if relationship is not None and not relationship.optional:
+            record.null_references -= {mapped.name}
+        elif attribute is not None and not attribute.optional and is_blank(record.values.get(mapped.name)):
+            record.values.pop(mapped.name, None)
 
 
 def _has_input(mapped: FieldMapping, columns: Mapping[str, Any]) -> bool:

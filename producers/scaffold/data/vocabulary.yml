@@ -138,16 +138,23 @@ poll_words: [uptime, up time, timestamp, polled, last poll, last seen, last ping
 # The numbers that mean nothing without a unit.
 measurements: [disk, storage, memory, ram, size, capacity, speed, bandwidth, rate, length, depth, weight, power]
 
-# What firmware and tools report for an unknown value, only in these fields. As a region, "NA" is real.
+# What people and tools write for a value that they do not know. A new mapping of files has these as its na_values.
+na_values: [N/A, "#N/A", NA, "-", "--", "\u2013", "\u2014", None, "Null", TBD, unknown, not applicable, not available,
+            not specified, "-1", Default string, To Be Filled By O.E.M., System Serial Number, Chassis Serial Number,
+            No Asset Tag, "0123456789"]
+
+# The markers of some fields, for a mapping whose na_values lack them. In any other field, 0 is a value.
 markers:
   serial: [NA, None, "Null", 0, Default string, To Be Filled By O.E.M., System Serial Number, Chassis Serial Number,
            Not Applicable, "0123456789"]
   asset tag: [NA, None, "Null", 0, Default string, To Be Filled By O.E.M., No Asset Tag]
   mtu: [0]
 
-# The fields in which -1 is a value. In others, it is a tool's way to say "unknown".
-signed_words: [floor, storey, level, altitude, elevation, latitude, longitude, lat, lon, lng, offset, timezone, utc,
-               delta, priority, temperature, temp, voltage, gain, signal, threshold, db, dbm, rx power, tx power]
+# The words for the columns and fields in which a marker is a real value.
+real_markers:
+  "-1": [floor, storey, level, altitude, elevation, latitude, longitude, lat, lon, lng, offset, timezone, utc, delta,
+         priority, temperature, temp, voltage, gain, signal, threshold, db, dbm, rx power, tx power]
+  NA: [region, continent, country, area, zone, geo, geography, theater, theatre, market, territory]
 
 # Other names for a choice. They mean the same, so a dropdown that has one gets no new choice for the value.
 choices:

@@ -1,0 +1,123 @@
+"""Telling the cells of a file that mean "unknown" from real values.
+
+The ``na_values`` of a mapping apply to all columns. Where one of them is real, as the floor -1 and the status "unknown"
+are, the field lists it in its ``values``.
+
+An update never adds ``na_values``, because that would change what the other fields write. In a mapping without them, a
+new field gets a transform such as ``{{ Notes | trim_text | omit_unknown }}`` instead.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from ledger.core.attribute_kinds import ValueType
+from producers.config.markers import Markers
+from producers.config.model import TransformTable
+from producers.config.transforms import UNKNOWN_MARKERS, find_column_paths
+from producers.planner.extract.mapping import Translation
+from producers.scaffold.catalog import Column, find_synonyms, load_vocabulary, stem
+from producers.scaffold.draft import Constant, DraftEntry, Expression, Row, has_data, list_parts
+from producers.scaffold.naming import has_words
+from producers.scaffold.schema import Schema
+
+_OTHER_NEGATIVE_NUMBER = re.compile(r"-(?!1(\.0)?$)\d+([.,]\d+)?")
+
+
+def list_real_markers(name: str) -> list[str]:
+    """Return the markers that are real values for a column, field or table of some name."""
+    return [marker for marker, words in load_vocabulary().real_markers.items() if has_words(name, words)]
+
+
+def list_filled_rows(column: Column, rows: Sequence[Row], field: str = "", kept: Sequence[str] = ()) -> list[Row]:
+    """Return the rows whose cell is neither blank nor a marker of the column or of a field, unless that is ``kept``."""
+    markers = Markers([*column.markers, *_list_unlisted_markers(column, field)])
+    real = Markers([*kept, *list_real_markers(column.name)])
+    pairs = zip(rows, Expression.from_column(column).evaluate(rows), strict=True)
+    return [row for row, cell in pairs if has_data(cell) and (cell in real or cell not in markers)]
+
+
+def has_only_markers(entry: DraftEntry, column: Column) -> bool:
+    """Return whether a column has markers and no value, as if the tool did not know such a thing."""
+    return not entry.is_empty(column) and not list_filled_rows(column, entry.rows)
+
+
+def find_real_values(schema: Schema, entry: DraftEntry, column: Column, field: str) -> dict[str, Any]:
+    """Return the markers of a column that are real for a field, each with the value that it stands for."""
+    names = [column.name, field, entry.table.name if field in entry.identifiers and not entry.is_derived else ""]
+    real: dict[str, Any] = {marker: marker for marker in list_real_markers(" ".join(names))}
+    if attribute := entry.kind.attributes.get(field):
+        labels = schema.list_choice_labels(entry.kind, field)
+        for choice in attribute.choices or attribute.enum or ():
+            real |= {str(word).lower().replace("_", " "): choice for word in (choice, labels.get(choice, choice))}
+        cells = Expression.from_column(column).evaluate(entry.rows)
+        if any(_OTHER_NEGATIVE_NUMBER.fullmatch(str(cell)) for cell in cells):
+            real["-1"] = "-1"
+    return {marker: value for marker, value in real.items() if marker in Markers(column.markers)}
+
+
+def _list_unlisted_markers(column: Column, field: str) -> list[str | int]:
+    for name, markers in load_vocabulary().markers.items():
+        if stem(field) in find_synonyms(name) or field.endswith(f"_{name}"):
+            return [marker for marker in markers if marker not in Markers(column.markers)]
+    return []
+
+
+def handle_markers(entry: DraftEntry, schema: Schema, *, has_setting: bool) -> set[str]:
+    """Let the fields keep their real values, and omit the markers that ``na_values`` do not cover.
+
+    Returns:
+        The real values that name a peer by way of a transform. They must be no markers, or it would not see them.
+    """
+    exempt: set[str] = set()
+    for name, mapped in entry.fields.items():
+        parts, values = list(list_parts(mapped.value)), dict(mapped.values)
+        for position, part in enumerate(parts):
+            if isinstance(part, Constant) or not (columns := _list_columns(entry, part)):
+                continue
+            real: dict[str, Any] = {}
+            for column in columns:
+                real |= find_real_values(schema, entry, column, name)
+            is_search_key = entry.is_update_only and name in entry.identifiers  # A marker finds no object anyway.
+            if not is_search_key and (not has_setting or _has_unlisted_markers(entry, columns[0], name)):
+                parts[position] = _omit_unknown(entry, name, part, columns, sorted(real.keys() & UNKNOWN_MARKERS))
+            elif part.is_path and has_setting:
+                values |= {marker: value for marker, value in real.items() if marker not in Translation(values)}
+            elif mapped.reference:
+                exempt.update(real)
+        entry.fields[name] = replace(mapped, value=Expression.from_parts(parts), values=values)
+    return exempt
+
+
+def _list_columns(entry: DraftEntry, value: Expression) -> list[Column]:
+    paths = set(map(".".join, find_column_paths(TransformTable(field="result", expression=f"{{{{ {value} }}}}"))))
+    return [column for column in entry.table.columns if Expression.from_column(column).text in paths]
+
+
+def _has_unlisted_markers(entry: DraftEntry, column: Column, field: str) -> bool:
+    """Return whether a field needs a transform for a 0: an MTU always does, and a serial number if a row has one."""
+    unlisted = _list_unlisted_markers(column, field)
+    if not unlisted or field not in entry.kind.attributes:
+        return False
+    markers = Markers(unlisted)
+    is_seen = any(cell in markers for cell in Expression.from_column(column).evaluate(entry.rows))
+    return is_seen or entry.kind.attributes[field].traits.type is ValueType.NUMBER
+
+
+def _omit_unknown(
+    entry: DraftEntry, field: str, value: Expression, columns: list[Column], kept: list[str]
+) -> Expression:
+    also = _list_unlisted_markers(columns[0], field)
+    attribute = entry.kind.attributes.get(field)
+    if attribute and not attribute.optional and attribute.default is None and field not in entry.identifiers:
+        also.append("")  # It cannot be cleared.
+    options = ", ".join(f"{name}={markers!r}" for name, markers in (("keep", kept), ("also", also)) if markers)
+    arguments = f"({options})" if options else ""
+    cells = [replace(Expression.from_column(column), needs_lookup=True) for column in columns]
+    if value.is_path:
+        return Expression(f"{cells[0]} | trim_text | omit_unknown{arguments}")
+    test = " or ".join(f"{cell} is unknown{arguments}" for cell in cells)
+    return Expression(f"omit if {test} else {value} | trim_text")
