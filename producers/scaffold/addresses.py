@@ -10,14 +10,18 @@ both. A row whose mask is blank, or whose port does not exist, is a problem that
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
+from typing import Any
 
 from ledger.core.schema import Relationship
 from ledger.core.text import format_count
 from producers.config.model import EntryTable
+from producers.errors import InvalidRowError
 from producers.scaffold.catalog import load_vocabulary, stem
-from producers.scaffold.draft import DraftEntry, Expression, Field, has_data
+from producers.scaffold.draft import DraftEntry, Expression, Field
 from producers.scaffold.headings import find_column, find_host_link, list_host_words, list_key_fields
+from producers.scaffold.markers import list_filled_rows
 from producers.scaffold.schema import Schema
 
 
@@ -53,17 +57,29 @@ def add_mask(entry: DraftEntry, written: Sequence[EntryTable]) -> None:
             continue
         others = [column for column in entry.table.columns if column != field.column]
         mask = find_column(others, map(stem, load_vocabulary().masks))
-        bare = [cell for cell in entry.evaluate(name) if has_data(cell) and "/" not in str(cell)]
+        cells = field.value.evaluate(list_filled_rows(field.column, entry.rows))
+        bare = [cell for cell in cells if "/" not in str(field.values.get(str(cell), cell))]
         if mask is not None and not _is_written_without_mask(entry, written):
             option = ", network=true" if attribute.kind == "IPNetwork" else ""
             value = Expression(f"{field.value} | with_mask({Expression.from_column(mask)}{option})")
-            entry.fields[name] = replace(field, value=value, fallbacks=[mask])
+            entry.fields[name] = replace(field, value=value, values=_translate_joined(entry, field, value), fallbacks=[mask])
         elif bare:
             entry.warnings.append(
                 f"In {entry.row_set}, {field.column.name} has no prefix length in {format_count(len(bare), 'row')}, so "
                 "those addresses become hosts (/32 or /128). To prevent that, add a column Mask or Prefix Length, "
                 "delete the files that init has written, and run it again."
             )
+
+
+def _translate_joined(entry: DraftEntry, field: Field, joined: Expression) -> dict[Any, Any]:
+    """Return the ``values`` by which an address that exists with another length is not created again."""
+    values = {}
+    for row, cell in zip(entry.rows, entry.evaluate(field.name), strict=True):
+        with suppress(InvalidRowError):  # The plan reports it.
+            (address,) = joined.evaluate([row])
+            if field.values.get(str(cell), address) != address:
+                values[address] = field.values[str(cell)]
+    return values
 
 
 def _is_written_without_mask(entry: DraftEntry, written: Sequence[EntryTable]) -> bool:

@@ -65,20 +65,28 @@ def test_existing_addresses_get_their_ports(trial: Trial) -> None:
     assert list(list_planned_ports(trial).values()) == ["Loopback0"] * 2
 
 
+@pytest.mark.usefixtures("sandbox")
+def test_address_that_exists_with_another_length_is_not_created_again(trial: Trial) -> None:
+    init(trial, "ips.csv", "IP Address,Mask\n10.0.0.1,24\n10.0.0.2,30\n10.9.0.1,30\n", "--create")
+    assert list(list_planned_ports(trial)) == ["10.9.0.1/30"]
+
+
 def test_folder_of_three_sheets_arrives_linked_and_names_the_rows_that_do_not_fit(trial: Trial) -> None:
     trial.serve_schema(load_library())
     (trial.folder / "second").mkdir()
     (trial.folder / "second/switches.csv").write_text("Switch,Site\nsw1,Leeds\nsw2,Leeds\n")
     ports = "Switch,Port Name,Port Description\nsw1,GigabitEthernet0/1,a\nsw2,GigabitEthernet0/1,b\nsw2,Loopback0,c\n"
-    (trial.folder / "second/ports.csv").write_text(ports)
+    (trial.folder / "second/ports.csv").write_text(ports + "sw1,e9,WAN, ref 7\n")
     output = init(trial, "ip_addresses.csv", ADDRESSES + "10.9.3.1,24,SW2,Loopback0,\n10.9.3.2,24,sw1,,\n")
 
     assert "'10.9.3.1/24' (ip_addresses row 4)" in output
     assert "ip_addresses row 5" in output
+    assert "ports row 4" in output
     entries = {entry["name"]: entry for entry in yaml.safe_load(trial.read())["schema_mapping"]}
     link = {"name": "interface", "mapping": ["Device", "Interface"], "reference": "InterfaceLayer3"}
     assert link in entries["IpamIPAddress"]["fields"]
 
+    (trial.folder / "second/ports.csv").write_text(ports)
     (trial.folder / "second/ip_addresses.csv").write_text(ADDRESSES)
     operations = trial.plan()
     assert sum(link.field == "interface" for item in operations for link in item.relationships or ()) == 3
