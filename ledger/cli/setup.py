@@ -42,6 +42,7 @@ from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text, format_count
+from ledger.plan.report import Problem
 from producers.config.generated import DEFAULT_CONFIG_FILE, get_lock_path
 from producers.planner.report.mapping_warnings import build_load_command, build_restart_command
 from producers.scaffold.catalog import KNOWN_SOURCES, Column
@@ -55,6 +56,7 @@ _NOT_CHECKED = "Infrahub did not check the extension, because it has no schema c
 _LABELS = {"ok": ("ok    ", "green"), "warning": ("warn  ", "yellow"), "failed": ("FAIL  ", "bold red")}
 _PAIRS_WIDTH = 120
 _MAX_COLUMN_WIDTH = 30
+_MAX_PROBLEM_ROWS = 20
 
 
 def init(
@@ -330,7 +332,7 @@ def _print_report(result: InitResult, options: InitOptions) -> None:
         print_line(f"  {sentence}")
     _print_offer(report.offered, _build_update_command(result.config_file, result.binding, options), indent="  ")
     for problem in report.problems:
-        print_problem(problem, console=get_stdout_console())
+        _print_problem_rows(problem, limit=_MAX_PROBLEM_ROWS if scaffold.files else 0)
     for heading, lines in report.list_lost_values().items():
         print_line(f"{heading}:", "bold")
         for line in lines:
@@ -343,6 +345,13 @@ def _print_report(result: InitResult, options: InitOptions) -> None:
             f"Infrahub has objects that match no row: {kinds}. If the source has them under another name, "
             "rename them on one side first. Otherwise the sync creates them again."
         )
+
+
+def _print_problem_rows(problem: Problem, *, limit: int) -> None:
+    """Print a problem, and the rows up to a limit that are not among its examples."""
+    print_problem(problem, console=get_stdout_console())
+    for finding in problem.occurrences[len(problem.examples) : limit] if problem.count > 1 else ():
+        print_line(f"  Also: {finding.message}")
 
 
 def _print_offer(offered: Mapping[str, int], update_command: Sequence[str], indent: str = "") -> None:

@@ -62,7 +62,9 @@ def add_mask(entry: DraftEntry, written: Sequence[EntryTable]) -> None:
         if mask is not None and not _is_written_without_mask(entry, written):
             option = ", network=true" if attribute.kind == "IPNetwork" else ""
             value = Expression(f"{field.value} | with_mask({Expression.from_column(mask)}{option})")
-            entry.fields[name] = replace(field, value=value, values=_translate_joined(entry, field, value), fallbacks=[mask])
+            entry.fields[name] = replace(
+                field, value=value, values=_translate_joined(entry, field, value), fallbacks=[mask]
+            )
         elif bare:
             entry.warnings.append(
                 f"In {entry.row_set}, {field.column.name} has no prefix length in {format_count(len(bare), 'row')}, so "

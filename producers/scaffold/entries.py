@@ -271,7 +271,8 @@ def _start_entry(inventory: Inventory, schema: Schema, pair: Pair, pairs: Sequen
     for condition in _build_filters(pair, pairs):
         entry.add_filter(condition)
     if pair.guess:
-        entry.comments.append(f"Guess: this kind, because {pair.guess}.")
+        reason = "the file's name or its headings suggest it" if inventory.has_files else pair.guess
+        entry.comments.append(f"Guess: this kind, because {reason}.")
     return entry
 
 

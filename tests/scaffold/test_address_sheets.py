@@ -81,7 +81,7 @@ def test_folder_of_three_sheets_arrives_linked_and_names_the_rows_that_do_not_fi
 
     assert "'10.9.3.1/24' (ip_addresses row 4)" in output
     assert "ip_addresses row 5" in output
-    assert "ports row 4" in output
+    assert "ports.csv line 5" in output
     entries = {entry["name"]: entry for entry in yaml.safe_load(trial.read())["schema_mapping"]}
     link = {"name": "interface", "mapping": ["Device", "Interface"], "reference": "InterfaceLayer3"}
     assert link in entries["IpamIPAddress"]["fields"]
@@ -138,8 +138,8 @@ def test_sheet_of_addresses_is_never_taken_for_ports(trial: Trial, file_name: st
 
 @pytest.mark.usefixtures("sandbox")
 def test_port_of_an_unknown_switch_is_a_problem_and_makes_no_device(trial: Trial) -> None:
-    output = init(trial, "ports.csv", "Switch,Port,Description\nsw1,e1,a\nsw2,e1,b\nsw9,e1,c\n")
-    assert "'sw9'" in output
+    output = init(trial, "ports.csv", "\n".join(["Switch,Port", *(f"sw{number},e1" for number in range(4, 10))]))
+    assert all(f"ports row {number}" in output for number in range(2, 7))
     assert [entry["name"] for entry in yaml.safe_load(trial.read())["schema_mapping"]] == ["InterfacePhysical"]
 
 
