@@ -62,9 +62,8 @@ def add_mask(entry: DraftEntry, written: Sequence[EntryTable]) -> None:
         if mask is not None and not _is_written_without_mask(entry, written):
             option = ", network=true" if attribute.kind == "IPNetwork" else ""
             value = Expression(f"{field.value} | with_mask({Expression.from_column(mask)}{option})")
-            entry.fields[name] = replace(
-                field, value=value, values=_translate_joined(entry, field, value), fallbacks=[mask]
-            )
+            existing = _translate_joined(entry, field, value)
+            entry.fields[name] = replace(field, value=value, values=existing, fallbacks=[mask])
         elif bare:
             entry.warnings.append(
                 f"In {entry.row_set}, {field.column.name} has no prefix length in {format_count(len(bare), 'row')}, so "
@@ -75,8 +74,10 @@ def add_mask(entry: DraftEntry, written: Sequence[EntryTable]) -> None:
 
 def _translate_joined(entry: DraftEntry, field: Field, joined: Expression) -> dict[Any, Any]:
     """Return the ``values`` by which an address that exists with another length is not created again."""
-    values = {}
-    for row, cell in zip(entry.rows, entry.evaluate(field.name), strict=True):
+    values: dict[Any, Any] = {}
+    if not field.values:
+        return values
+    for row, cell in zip(entry.rows, field.value.evaluate(entry.rows), strict=True):
         with suppress(InvalidRowError):  # The plan reports it.
             (address,) = joined.evaluate([row])
             if field.values.get(str(cell), address) != address:
