@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import json
-import math
 import re
 import textwrap
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from math import inf
 from typing import Any
 
 import yaml
@@ -21,6 +21,15 @@ from producers.scaffold.schema import get_kind
 
 _WIDTH = 120
 _UNMAPPED_HEADING = "      # Not mapped. To take one: apply-ledger init --update --config-file FILE --add COLUMN"
+_MARKERS_HEADING = f"    # Cells are trimmed. One with any of these texts changes nothing.\n    {MARKERS_SETTING}:"
+
+
+class _Dumper(yaml.SafeDumper):
+    """Writes lists in brackets, and quotes what YAML 1.2 would read as a number, such as the colour 009688."""
+
+
+_Dumper.add_representer(list, lambda dumper, items: dumper.represent_sequence("tag:yaml.org,2002:seq", items, True))
+_Dumper.add_implicit_resolver("tag:yaml.org,2002:int", re.compile(r"\d+(e\d+)?$"), list("0123456789"))
 
 
 def render_configuration(header: Mapping[str, Any], entries: Sequence[DraftEntry]) -> str:
@@ -28,8 +37,7 @@ def render_configuration(header: Mapping[str, Any], entries: Sequence[DraftEntry
     lines = [
         '# Written by `apply-ledger init`. Review it, above all the comments that start with "Guess".',
         "# `apply-ledger doctor --config-file FILE` reports what it leaves out. Tokens come from the environment.",
-        *_render_header(header, indent=0),
-        "",
+        *map(_wrap, _dump(dict(header)).replace(f"    {MARKERS_SETTING}:", _MARKERS_HEADING).split("\n")),
         "# Ignore the objects that only Infrahub has, unless this source had them before.",
         "ignore_unclaimed: true",
         "",
@@ -38,19 +46,6 @@ def render_configuration(header: Mapping[str, Any], entries: Sequence[DraftEntry
     for entry in entries:
         lines += [*_render_entry(entry), ""]
     return "\n".join(lines)
-
-
-def _render_header(header: Mapping[str, Any], *, indent: int) -> Iterator[str]:
-    margin = " " * indent
-    for name, value in header.items():
-        if name == MARKERS_SETTING:
-            yield f"{margin}# Cells are trimmed. One that has any of these texts is unknown, and changes nothing."
-        if isinstance(value, Mapping) and value:
-            yield from (f"{margin}{name}:", *_render_header(value, indent=indent + 2))
-        elif isinstance(value, list):
-            yield _wrap(f"{margin}{name}: {_render_inline(value)}")
-        else:
-            yield margin + yaml.safe_dump({name: value}, allow_unicode=True, width=math.inf).rstrip()
 
 
 def _render_entry(entry: DraftEntry) -> Iterator[str]:
@@ -243,8 +238,12 @@ def _wrap(line: str) -> str:
     return "\n".join(lines)
 
 
+def _dump(value: Any, *, is_inline: bool = False) -> str:
+    return yaml.dump(value, None, _Dumper, default_flow_style=is_inline, sort_keys=False, allow_unicode=True, width=inf)
+
+
 def _render_inline(value: Mapping[str, Any] | list[Any]) -> str:
-    return yaml.safe_dump(value, default_flow_style=True, sort_keys=False, allow_unicode=True, width=math.inf).strip()
+    return _dump(value, is_inline=True).strip()
 
 
 def _render_scalar(value: Any) -> str:

@@ -34,6 +34,7 @@ from typing import Any
 from ruamel.yaml.comments import CommentedMap, CommentedSeq
 
 from producers.config.markers import fold_cell
+from producers.config.paths import ABSENT
 from producers.scaffold.editing import YamlFile, remove_item, set_value
 from producers.sources.object_types import normalize_endpoint
 
@@ -189,11 +190,14 @@ class _ConfigurationMerge(_Merge):
         self._merge_transforms(place, current, base, new)
         for field in new["fields"]:
             name = field["name"]
-            unseen = _subtract_values(field, before.get(name, {}), ours.get(name, field))
-            if unseen and _spell_value(current, ours[name]) == _spell_value(new, field):
-                _add_values(ours[name], unseen)
-            elif unseen:  # They translate something else than the user maps.
-                self._conflicts.append(f"{name} of {place} stays as it is. init would add the values {unseen}.")
+            values = _list_new_values(ours[name], before.get(name, {}), field) if name in ours else {}
+            if values and _spell_value(current, ours[name]) == _spell_value(new, field):
+                if not ours[name].get("values"):
+                    set_value(ours[name], "values", CommentedMap())
+                for key, value in values.items():
+                    set_value(ours[name]["values"], key, value)
+            elif values:  # They translate something else than the user maps.
+                self._conflicts.append(f"{name} of {place} stays as it is. init would add {_format(values)} to values.")
 
     def _merge_filters(self, place: str, current: CommentedMap, base: _Item, new: _Item) -> None:
         ours, before, theirs = (
@@ -273,17 +277,17 @@ def _spell_value(entry: _Item, field: _Item, key: str = "mapping") -> str:
     return " ".join(expressions.get(path, path) for path in _list_paths(field, key))
 
 
-def _subtract_values(field: _Item, *others: _Item) -> dict[Any, Any]:
-    """Return the ``values`` of a field whose keys none of some others has, in any case."""
-    known = {fold_cell(key) for other in others for key in other.get("values") or ()}
-    return {key: value for key, value in (field.get("values") or {}).items() if fold_cell(key) not in known}
-
-
-def _add_values(field: CommentedMap, values: _Item) -> None:
-    if not field.get("values"):
-        set_value(field, "values", CommentedMap())
-    for key, value in values.items():
-        set_value(field["values"], key, value)
+def _list_new_values(current: _Item, base: _Item, new: _Item) -> dict[str, Any]:
+    """Return the translations of a field that differ from the base, unless the user has written or removed that key."""
+    ours, before = (
+        {fold_cell(key): item for key, item in (field.get("values") or {}).items()} for field in (current, base)
+    )
+    values = {}
+    for key, value in new.get("values", {}).items():
+        former = before.get(fold_cell(key), ABSENT)
+        if value != former and ours.get(fold_cell(key), ABSENT) == former:
+            values[key] = value
+    return values
 
 
 def _remove_items(parent: CommentedMap, section: str, items: Sequence[_Item]) -> None:
