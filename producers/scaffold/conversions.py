@@ -281,14 +281,16 @@ def _list_values(candidate: Candidate, translation: Mapping[Any, Any]) -> dict[s
     # A source that has "Active" today may have "Maintenance" tomorrow. A sheet may have other words besides.
     are_capitalized = [choice is None or source.lower() == choice for source, choice in changed.items()]
     if any(are_capitalized) and (all(are_capitalized) or candidate.inventory.yields_text):
+        known = Translation(changed)
         for choice in candidate.attribute.choices or candidate.attribute.enum or ():
-            if isinstance(choice, str) and choice not in Translation(changed):
+            if isinstance(choice, str) and choice not in known:
                 changed[choice.capitalize()] = choice
 
     values: dict[str, Any] = {}
+    in_any_case: dict[str, Any] = {}
     for source, choice in (*changed.items(), *wanted.items()):
-        if Translation(values).apply(source) != choice:
-            values[source] = choice
+        if source not in values and in_any_case.get(fold_cell(source), source) != choice:
+            values[source] = in_any_case[fold_cell(source)] = choice
     return values
 
 

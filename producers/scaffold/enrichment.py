@@ -423,7 +423,8 @@ def _spell_as_existing(field: Field, match: Match, rows: Sequence[Row]) -> Field
         return field
     cells = field.value.evaluate(rows)
     names = {str(cells[index]): node.attributes[match.target.attribute.name] for index, node in match.nodes.items()}
-    return replace(field, values=names, match=None, comments=["Existing objects keep the names that they have."])
+    values = {cell: name for cell, name in names.items() if cell != name}
+    return replace(field, values=values, match=None, comments=["Existing objects keep the names that they have."])
 
 
 def _count_rows(entries: Iterable[DraftEntry]) -> int:

@@ -190,14 +190,23 @@ class _ConfigurationMerge(_Merge):
         self._merge_transforms(place, current, base, new)
         for field in new["fields"]:
             name = field["name"]
-            values = _list_new_values(ours[name], before.get(name, {}), field) if name in ours else {}
-            if values and _spell_value(current, ours[name]) == _spell_value(new, field):
-                if not ours[name].get("values"):
-                    set_value(ours[name], "values", CommentedMap())
-                for key, value in values.items():
-                    set_value(ours[name]["values"], key, value)
-            elif values:  # They translate something else than the user maps.
-                self._conflicts.append(f"{name} of {place} stays as it is. init would add {_format(values)} to values.")
+            if name in ours:
+                is_same = _spell_value(current, ours[name]) == _spell_value(new, field)
+                self._add_values(f"{name} of {place}", ours[name], before.get(name, {}), field, is_same=is_same)
+
+    def _add_values(self, place: str, current: CommentedMap, base: _Item, new: _Item, *, is_same: bool) -> None:
+        """Merge ``values`` key by key. They only apply if the field still maps the same as the generated one."""
+        ours, before = _fold_values(current), _fold_values(base)
+        for key, value in new.get("values", {}).items():
+            former = before.get(fold_cell(key), ABSENT)
+            if value == former or ours.get(fold_cell(key), ABSENT) != former:
+                continue
+            if not is_same:
+                self._conflicts.append(f"{place} stays as it is. init would translate {_format({key: value})}.")
+            elif current.get("values"):
+                set_value(current["values"], key, value)
+            else:
+                set_value(current, "values", CommentedMap({key: value}))
 
     def _merge_filters(self, place: str, current: CommentedMap, base: _Item, new: _Item) -> None:
         ours, before, theirs = (
@@ -277,17 +286,8 @@ def _spell_value(entry: _Item, field: _Item, key: str = "mapping") -> str:
     return " ".join(expressions.get(path, path) for path in _list_paths(field, key))
 
 
-def _list_new_values(current: _Item, base: _Item, new: _Item) -> dict[str, Any]:
-    """Return the translations of a field that differ from the base, unless the user has written or removed that key."""
-    ours, before = (
-        {fold_cell(key): item for key, item in (field.get("values") or {}).items()} for field in (current, base)
-    )
-    values = {}
-    for key, value in new.get("values", {}).items():
-        former = before.get(fold_cell(key), ABSENT)
-        if value != former and ours.get(fold_cell(key), ABSENT) == former:
-            values[key] = value
-    return values
+def _fold_values(field: _Item) -> dict[str, Any]:
+    return {fold_cell(key): value for key, value in (field.get("values") or {}).items()}
 
 
 def _remove_items(parent: CommentedMap, section: str, items: Sequence[_Item]) -> None:
@@ -371,7 +371,8 @@ def _restore_field(old: _Item, old_field: _Item, new: _Item, field: CommentedMap
     """Restore a field that would lose a part. Return a sentence if that keeps something new out."""
     old_value, value = _spell_value(old, old_field), _spell_value(new, field)
     old_terms, terms = _list_terms(old_value), _list_terms(value)
-    if old_terms < terms or not (old_value or value):
+    # A custom field may get a safer spelling, which survives its deletion.
+    if old_terms < terms or (old_terms == terms and (not terms or "custom_fields" in terms)):
         return []
     for key in ["mapping"] if old_terms == terms else _VALUE_KEYS:
         if key in old_field:
@@ -379,9 +380,7 @@ def _restore_field(old: _Item, old_field: _Item, new: _Item, field: CommentedMap
         elif key in field:
             del field[key]
     _restore_transforms(_find_transforms(old, old_field), new)
-    for key, result in list(field.get("values", {}).items()):
-        if _is_translated(old_value, key, result):
-            del field["values"][key]
+    _remove_translated(field.get("values", {}), old_value)
     if terms <= old_terms:
         return []
     place = f"{field['name']} of {new['name']} ({new['mapping']})"
@@ -397,13 +396,15 @@ def _restore_transforms(transforms: Sequence[_Item], new: Any) -> None:
             new.setdefault("transforms", []).append(dict(item))
 
 
-def _is_translated(expression: str, key: str, result: Any) -> bool:
-    """Return whether an expression leaves nothing to do for an item of ``values``, or would be undone by it."""
-    for table in map(ast.literal_eval, _TABLE.findall(expression)):
-        for source, choice in table.items() if isinstance(table, dict) else ():
-            if fold_cell(key) == fold_cell(source) or (fold_cell(key) == fold_cell(choice) and result != choice):
-                return True
-    return "| lower" in expression and result in (None, key.lower())
+def _remove_translated(values: dict[str, Any], expression: str) -> None:
+    """Remove the ``values`` for which an expression leaves nothing to do, and those that would undo its work."""
+    tables = [ast.literal_eval(text) for text in _TABLE.findall(expression) if text.startswith("{")]
+    sources = {fold_cell(source) for table in tables for source in table}
+    choices = {fold_cell(choice): choice for table in tables for choice in table.values()}
+    for key, result in list(values.items()):
+        is_lowered = "| lower" in expression and result in (None, key.lower())
+        if is_lowered or fold_cell(key) in sources or choices.get(fold_cell(key), result) != result:
+            del values[key]
 
 
 def _list_terms(expression: str) -> set[str]:

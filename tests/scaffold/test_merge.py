@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import yaml
 
 from producers.scaffold.update import merge_configuration, merge_extension, retain_known
@@ -123,6 +125,35 @@ def test_folded_expression_fits_into_a_transform_on_one_line() -> None:
     generated = BASE.replace(old, "- field: infrahub_tier\n        expression: >-\n          {{ a\n          or b }}")
     (site, _) = yaml.safe_load(merge_configuration(current, BASE, generated).text)["schema_mapping"]
     assert site["transforms"][0]["expression"] == "{{ a or b }}"
+
+
+def translate(text: str, values: str) -> str:
+    return text.replace("role, mapping: role}", f"role, mapping: role, values: {{{values}}}}}")
+
+
+def test_values_are_merged_key_by_key() -> None:
+    base = translate(BASE, "A: a, B: b, C: c, D: null")
+    current = translate(BASE, "A: mine, C: c, D: null, e: mine")
+    generated = translate(BASE, "A: x, B: b, D: d, E: e, F: f")
+    merged = merge_configuration(current, base, retain_known(base, generated, (), ()).text)
+    assert merged.text == translate(BASE, "A: mine, C: c, D: d, e: mine, F: f")
+
+
+def test_lookup_of_an_earlier_release_stays_and_gets_values_only_for_what_it_lacks() -> None:
+    lookup = BASE.replace("{'A': 'a'}.get(tier)", "{'A': 'b', 'b': 'c'}.get(tier, tier)")
+    plain = re.sub(r"    transforms:\n.*\n.*\n", "", BASE)
+
+    def generate(values: str) -> str:
+        return plain.replace("mapping: infrahub_tier}", f"mapping: tier, values: {{{values}}}}}")
+
+    assert update(lookup, generate("A: b, b: c")) == lookup
+    grown = update(lookup, generate("A: b, b: c, New: n"))
+    assert grown == lookup.replace("infrahub_tier}", "infrahub_tier, values: {New: n}}")
+
+
+def test_list_of_several_lines_keeps_its_form() -> None:
+    header = "na_values: [N/A, '-',\n    TBD]\n"
+    assert merge_configuration(header + BASE, BASE, GROWN).text == header + GROWN
 
 
 EXTENSION = """\

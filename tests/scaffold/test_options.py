@@ -367,6 +367,5 @@ def test_advice_for_an_unknown_choice_names_only_columns(trial: Trial, cli_datab
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     trial.serve_kinds(kind("Device", dropdown("status", "active", "planned") | {"default_value": "active"}))
     init(trial, "devices.csv", "Name,Status\nsw1,Active\nsw2,Planned\nsw3,Planned\nsw4,Lent\nsw5,N/A\n")
-    assert "omit if _row.get('Status')" in trial.read()
     output = " ".join(trial.run("plan", "--continue-on-error").split())
     assert "--config-file config.yml --add Status`" in output

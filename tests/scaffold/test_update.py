@@ -144,15 +144,16 @@ def test_update_remembers_the_options_and_needs_no_address_in_the_environment(tr
     assert not (trial.folder / "schema-extension.yml").exists()
 
 
-def test_without_the_lock_an_expression_stays_and_the_new_one_is_shown(trial: Trial) -> None:
+def test_without_the_lock_a_field_stays_and_the_new_one_is_shown(trial: Trial) -> None:
     rows = start(trial)
     (trial.folder / "config.init.lock").unlink()
+    edit(trial, "mapping: role.slug", "mapping: role.name")
     add_device(rows, "Spine-Switch")
     add_custom_field(rows, "owner")
     output = " ".join(trial.run(*UPDATE).split())
 
     assert "custom_fields.owner" in trial.read()
-    assert "'spine-switch': 'spine_switch'" in output
+    assert 'spine-switch: "spine_switch"' in output
     assert "spine_switch" not in trial.read()
 
 

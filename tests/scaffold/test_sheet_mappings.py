@@ -1,0 +1,139 @@
+"""The mapping of a sheet is short enough to correct by hand, and an update keeps what it says."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scripts.paths import ROOT
+from tests.scaffold.conftest import Trial, dropdown, kind, load_library, read_values
+from tests.support.harness.cli import SCHEMA
+from tests.support.plans.lab_schema import attribute, relationship
+
+pytestmark = pytest.mark.slow
+
+DEVICES = (ROOT / "tests/data/sheets/devices.csv").read_text(encoding="utf-8")
+
+
+def load_example_schema() -> Any:
+    return json.loads(SCHEMA.read_bytes())
+
+
+def write_sheet(trial: Trial, text: str) -> None:
+    (trial.folder / "devices.csv").write_text(text, encoding="utf-8")
+
+
+def init(trial: Trial, text: str) -> str:
+    write_sheet(trial, text)
+    return trial.run("init", "devices.csv")
+
+
+def edit(trial: Trial, old: str, new: str) -> None:
+    assert old in trial.read()
+    (trial.folder / "config.yml").write_text(trial.read().replace(old, new), encoding="utf-8")
+
+
+@pytest.mark.parametrize("load_schema", [load_example_schema, load_library])
+def test_ten_columns_give_at_most_80_lines_and_two_short_expressions(
+    trial: Trial, load_schema: Callable[[], Any]
+) -> None:
+    trial.serve_schema(load_schema())
+    assert "does not deliver" not in init(trial, DEVICES)
+
+    lines = trial.read().splitlines()
+    expressions = [line for line in lines if "expression:" in line]
+    assert len(lines) <= 80
+    assert max(map(len, lines)) <= 120
+    assert len(expressions) <= 2
+    assert all(line.endswith('}}"') for line in expressions)
+    assert "mapping: [Site, Rack]" in trial.read()
+    assert "__" not in trial.read()
+    assert "Nothing is new." in trial.run("init", "--update")
+
+
+def test_marker_for_a_rack_puts_a_new_device_in_its_site_and_moves_no_other(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    sandbox = trial.serve_schema(load_library())
+    cells = ["", "-", "N/A", "\u2014", "\u2013", "None", "tbd "]
+    sheet = "Name,Site,Rack\nsw1,Amsterdam,R1\nsw2,Berlin,R2\nsw3,Berlin,R2\n"
+    sheet += "".join(f"ap{number},Berlin,{cell}\n" for number, cell in enumerate(cells))
+    init(trial, sheet)
+
+    locations = {name: fields["location"] for name, fields in trial.list_creates("DcimDevice").items()}
+    assert locations == {"sw1": "R1", "sw2": "R2", "sw3": "R2"} | {f"ap{number}": "Berlin" for number in range(7)}
+    trial.run("sync", "--yes")
+    assert read_values(sandbox, "LocationRack", "name").keys() == {"R1", "R2"}
+
+    write_sheet(trial, sheet.replace("sw3,Berlin,R2", "sw3,Berlin,\u2014"))
+    assert not trial.plan()
+    write_sheet(trial, sheet.replace("sw3,Berlin,R2", "sw3,Berlin,"))
+    assert [operation.identity for operation in trial.plan()] == [{"name": "sw3"}]
+
+
+def test_site_without_a_rack_is_no_incomplete_link(trial: Trial) -> None:
+    site = relationship("site", "AcmeSite", optional=False)
+    rack = kind("Rack", site, key=("site__name__value", "name__value"))
+    trial.serve_kinds(kind("Site"), rack, kind("Device", site, relationship("rack", "AcmeRack")))
+    init(trial, "name,site,rack\nsw1,AMS,R1\nsw2,AMS,\nsw3,AMS,TBD\n")
+
+    racks = {name: fields.get("rack") for name, fields in trial.list_creates("AcmeDevice").items()}
+    assert racks == {"sw1": "R1", "sw2": None, "sw3": None}
+
+
+def test_markers_that_are_real_names_make_their_peers(trial: Trial) -> None:
+    floor = kind(
+        "Floor", relationship("parent", "AcmeSite", optional=False), key=("parent__name__value", "name__value")
+    )
+    site = kind("Site", relationship("parent", "AcmeRegion"))
+    trial.serve_kinds(kind("Region"), site, floor, kind("Device", relationship("floor", "AcmeFloor")))
+    init(trial, "name,region,site,floor\nsw1,NA,NYC,-1\nsw2,EU,AMS,2\n")
+
+    assert trial.list_creates("AcmeSite") == {"NYC": {"parent": "NA"}, "AMS": {"parent": "EU"}}
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"floor": "-1"}, "sw2": {"floor": "2"}}
+
+
+def test_update_keeps_translations_and_markers_that_were_written_by_hand(trial: Trial) -> None:
+    status = dropdown("status", "active", "decommissioning")
+    trial.serve_kinds(kind("Device", status, attribute("comments", optional=True)))
+    init(trial, "Name,Status,Extra\nsw1,Active,new\n")
+    edit(trial, "values: {", "values: {Decom: decommissioning, ")
+    edit(trial, "TBD, ", "'?', ")
+    before = trial.read().partition("      # Not mapped")[0]
+    write_sheet(trial, "Name,Status,Extra\nsw1,Active,TBD\nsw2,Decom,?\n")
+    trial.run("init", "--update", "--add", "Extra=comments")
+
+    assert trial.read() == f"{before}      - {{name: comments, mapping: Extra}}\n"
+    devices = trial.list_creates("AcmeDevice")
+    assert devices == {"sw1": {"status": "active", "comments": "TBD"}, "sw2": {"status": "decommissioning"}}
+
+
+def test_mapping_of_0_8_0_stays_and_its_new_column_still_omits_markers(trial: Trial) -> None:
+    sandbox = trial.serve_schema(load_example_schema())
+    shutil.copytree(ROOT / "tests/data/init-0.8.0", trial.folder, dirs_exist_ok=True)
+    edit(trial, "https://infrahub.example.com", sandbox.url)
+    write_sheet(trial, DEVICES)
+    before = trial.read()
+    assert "Nothing is new." in trial.run("init", "--update")
+
+    header, first, *others = DEVICES.splitlines()
+    rows = [
+        f"{header},Asset tag,Tenant",
+        f"{first}, A1 , Retail ",
+        *(f"{row},N/A,-" for row in others if row[0] != ","),
+    ]
+    write_sheet(trial, "\n".join(rows))
+    output = trial.run("init", "--update")
+
+    assert not re.search(r"^-(?!--)|stays as it is", output, re.MULTILINE)
+    assert set(before.splitlines()) < set(trial.read().splitlines())
+    assert "na_values" not in trial.read()
+    devices = trial.list_creates("DcimDevice")
+    assert (devices["lon1-core-01"]["asset_tag"], devices["lon1-core-01"]["tenant"]) == ("A1", "Retail")
+    assert devices["lon1-core-02"].keys().isdisjoint(["asset_tag", "tenant"])
+    assert devices["lon1-leaf-03"]["serial"] == "TBD"
