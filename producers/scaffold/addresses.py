@@ -10,14 +10,10 @@ both. A row whose mask is blank, or whose port does not exist, is a problem that
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
-from dataclasses import replace
-from typing import Any
 
 from ledger.core.schema import Relationship
 from ledger.core.text import format_count
 from producers.config.model import EntryTable
-from producers.errors import InvalidRowError
 from producers.scaffold.catalog import load_vocabulary, stem
 from producers.scaffold.draft import DraftEntry, Expression, Field
 from producers.scaffold.headings import find_column, find_host_link, list_host_words, list_key_fields
@@ -51,6 +47,8 @@ def add_mask(entry: DraftEntry, written: Sequence[EntryTable]) -> None:
 
     An entry that is ``written`` without the mask stays so, because each of its objects would be replaced.
     """
+    earlier = [other for other in written if (other.name, other.mapping) == (entry.kind.kind, entry.table.endpoint)]
+    may_join = not earlier or any("with_mask" in transform.expression for transform in earlier[0].transforms)
     for name in entry.identifiers:
         attribute, field = entry.kind.attributes.get(name), entry.fields[name]
         if attribute is None or attribute.kind not in ("IPHost", "IPNetwork") or field.column is None:
@@ -59,34 +57,13 @@ def add_mask(entry: DraftEntry, written: Sequence[EntryTable]) -> None:
         mask = find_column(others, map(stem, load_vocabulary().masks))
         cells = field.value.evaluate(list_filled_rows(field.column, entry.rows))
         bare = [cell for cell in cells if "/" not in str(field.values.get(str(cell), cell))]
-        if mask is not None and not _is_written_without_mask(entry, written):
+        if mask is not None and may_join:
             option = ", network=true" if attribute.kind == "IPNetwork" else ""
             value = Expression(f"{field.value} | with_mask({Expression.from_column(mask)}{option})")
-            existing = _translate_joined(entry, field, value)
-            entry.fields[name] = replace(field, value=value, values=existing, fallbacks=[mask])
+            entry.fields[name] = Field(name, value, field.column, fallbacks=[mask])
         elif bare:
             entry.warnings.append(
                 f"In {entry.row_set}, {field.column.name} has no prefix length in {format_count(len(bare), 'row')}, so "
                 "those addresses become hosts (/32 or /128). To prevent that, add a column Mask or Prefix Length, "
                 "delete the files that init has written, and run it again."
             )
-
-
-def _translate_joined(entry: DraftEntry, field: Field, joined: Expression) -> dict[Any, Any]:
-    """Return the ``values`` by which an address that exists with another length is not created again."""
-    values: dict[Any, Any] = {}
-    if not field.values:
-        return values
-    for row, cell in zip(entry.rows, field.value.evaluate(entry.rows), strict=True):
-        with suppress(InvalidRowError):  # The plan reports it.
-            (address,) = joined.evaluate([row])
-            if field.values.get(str(cell), address) != address:
-                values[address] = field.values[str(cell)]
-    return values
-
-
-def _is_written_without_mask(entry: DraftEntry, written: Sequence[EntryTable]) -> bool:
-    for other in written:
-        if (other.name, other.mapping) == (entry.kind.kind, entry.table.endpoint):
-            return not any("with_mask" in transform.expression for transform in other.transforms)
-    return False

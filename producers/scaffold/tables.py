@@ -138,13 +138,12 @@ def _list_id_column(inventory: Inventory, table: Table) -> list[Column]:
 
 
 def _mark_name_column(table: Table, columns: Sequence[Column]) -> list[Column]:
-    """Return the columns of a file. Without ``name``, the name is ``_key``, ``Device`` or an item's ``ifName``."""
+    """Return the columns of a file. Without ``name``, the name is ``_key`` or an item's ``ifName``."""
     marked = list(columns)
     for position, column in enumerate(columns):
         noun = " ".join(split_words(column.name)).removesuffix(" name")
-        is_device = noun == "device" and stem(noun) in table.guesses
         is_item_name = bool(table.for_each) and stem(noun) in map(stem, load_vocabulary().child_names)
-        if (is_device or is_item_name or column.name == KEY_COLUMN) and not any(item.is_name for item in marked):
+        if (is_item_name or column.name == KEY_COLUMN) and not any(item.is_name for item in marked):
             marked[position] = column.model_copy(update={"fields": ("name",)})
     return marked
 

@@ -66,9 +66,10 @@ def test_existing_addresses_get_their_ports(trial: Trial) -> None:
 
 
 @pytest.mark.usefixtures("sandbox")
-def test_address_that_exists_with_another_length_is_not_created_again(trial: Trial) -> None:
-    init(trial, "ips.csv", "IP Address,Mask\n10.0.0.1,24\n10.0.0.2,30\n10.9.0.1,30\n", "--create")
-    assert list(list_planned_ports(trial)) == ["10.9.0.1/30"]
+def test_address_that_exists_with_another_length_gets_a_warning(trial: Trial) -> None:
+    output = init(trial, "ips.csv", "IP Address,Mask\n10.0.0.1,24\n10.0.0.2,30\n", "--create")
+    assert "objects that match no row: IpamIPAddress (3)" in output
+    assert list(list_planned_ports(trial)) == ["10.0.0.2/30"]
 
 
 def test_folder_of_three_sheets_arrives_linked_and_names_the_rows_that_do_not_fit(trial: Trial) -> None:
