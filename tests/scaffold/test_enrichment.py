@@ -198,7 +198,7 @@ def test_list_with_an_unknown_peer_gets_a_field_of_text(trial: Trial, sandbox: R
 def test_long_name_of_a_port_does_not_become_its_description(trial: Trial) -> None:
     rows = [f"sw1.corp.example,Gi0/{n},GigabitEthernet0/{n},1500" for n in (1, 2)]
     init(trial, "device_port.csv", "\n".join(["dns,port,descr,mtu", *rows]))  # As Netdisco exports them.
-    assert list_fields(trial) == {"device": "dns", "name": "port", "mtu": "mtu"}
+    assert list_fields(trial) == {"device": "dns", "name": "port", "mtu": "infrahub_mtu"}
 
 
 @pytest.mark.usefixtures("sandbox")
