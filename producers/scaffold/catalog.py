@@ -32,6 +32,7 @@ class Vocabulary(_Data):
 
     kinds: dict[str, list[str]]
     loose_kinds: dict[str, list[str]]
+    sheet_kinds: dict[str, list[str]]
     namespaces: list[str]
     keys: dict[str, list[str]]
     fields: list[list[str]]
@@ -40,13 +41,14 @@ class Vocabulary(_Data):
     file_words: list[str]
     device_columns: list[str]
     host_names: list[str]
-    parent_names: list[str]
     child_names: list[str]
+    masks: list[str]
     labels: list[str]
     poll_words: list[str]
     measurements: list[str]
-    signed_words: list[str]
+    na_values: list[str]
     markers: dict[str, list[str | int]]
+    real_markers: dict[str, list[str]]
     choices: dict[str, list[str]]
     near_choices: dict[str, list[str]]
     units: dict[str, dict[str, float]]
@@ -98,6 +100,7 @@ class Column(_Data):
         label: What people call it, if the name of its field cannot show that.
         is_added: Whether the user has asked for this column of a file.
         only_field: The only field that it may fill, whatever its own name says.
+        markers: The cells of a file that mean that the value is unknown.
     """
 
     name: str
@@ -128,6 +131,7 @@ class Column(_Data):
     label: str = ""
     is_added: bool = False
     only_field: str = ""
+    markers: tuple[str, ...] = ()
 
     def list_names(self) -> set[str]:
         """Return the stems of all names of the fields that this column can fill."""

@@ -69,7 +69,9 @@ def _guess_nouns(inventory: Inventory, endpoint: str) -> tuple[str, ...]:
     vocabulary = load_vocabulary()
     words = [word for word in split_words(endpoint) if word not in vocabulary.file_words and not word.isdigit()]
     if words:
-        return tuple(list_nouns(" ".join(words)))
+        name = " ".join(words)
+        others = [noun for noun, synonyms in vocabulary.sheet_kinds.items() if stem(name) in map(stem, synonyms)]
+        return tuple(synonym for noun in (name, *others) for synonym in list_nouns(noun))
     for row in inventory.read_if_possible(endpoint)[:1]:
         if any(find_synonyms(name).intersection(map(stem, row)) for name in vocabulary.device_columns):
             return tuple(list_nouns("device"))
@@ -136,13 +138,12 @@ def _list_id_column(inventory: Inventory, table: Table) -> list[Column]:
 
 
 def _mark_name_column(table: Table, columns: Sequence[Column]) -> list[Column]:
-    """Return the columns of a file. Without ``name``, the name is ``_key``, ``Device`` or an item's ``ifName``."""
+    """Return the columns of a file. Without ``name``, the name is ``_key`` or an item's ``ifName``."""
     marked = list(columns)
     for position, column in enumerate(columns):
         noun = " ".join(split_words(column.name)).removesuffix(" name")
-        is_device = noun == "device" and stem(noun) in table.guesses
         is_item_name = bool(table.for_each) and stem(noun) in map(stem, load_vocabulary().child_names)
-        if (is_device or is_item_name or column.name == KEY_COLUMN) and not any(item.is_name for item in marked):
+        if (is_item_name or column.name == KEY_COLUMN) and not any(item.is_name for item in marked):
             marked[position] = column.model_copy(update={"fields": ("name",)})
     return marked
 
@@ -260,6 +261,7 @@ def _list_nested_columns(inventory: Inventory, rows: Sequence[Row], holder: str,
             columns += _list_nested_columns(inventory, found, name, (*path, name))
         elif not _holds_secret(name, column.type, values, holder) and not is_secret(full_name):
             changes: dict[str, Any] = {"name": full_name, "sparse": column.sparse or bool(path)}
+            changes["markers"] = inventory.markers
             if column.value or name in wrapped:
                 changes["value"] = f"{full_name}.value"
             if full_name.endswith(".name"):  # ``site.name`` is the site.

@@ -49,6 +49,14 @@ loose_kinds:
   ip address: [ip]
   cable: [link]
 
+# What else people call a kind in the name of a file, and in the heading of the column that identifies its rows.
+sheet_kinds:
+  device: [switch, router, firewall]
+  device type: [model]
+  physical interface: [interface, port]
+  prefix: [subnet, network, network address, cidr]
+  ip address: [ip, address]
+
 # The namespaces in which a kind means what its name says, even if no relationship confirms it.
 namespaces: [dcim, ipam, infra, location, organization, interface, circuit, virtualization, cluster, routing]
 
@@ -121,11 +129,11 @@ device_columns: [rack, serial, device type, manufacturer]
 # The columns of a file that name a host, like "name" itself.
 host_names: [hostname, host, sysname, fqdn, dns name, dns, device name, node name, computer name, ci name, vm, vm name]
 
-# The columns that name the host of a port, besides those. On their own, they need not be the row's name.
-parent_names: [switch, switch name, router, router name, firewall, firewall name]
-
 # The columns of a file that name an object within its parent.
 child_names: [name, port, port name, interface, interface name, if name, if descr]
+
+# The columns of a file that have the mask or the prefix length of an address.
+masks: [mask, netmask, subnet mask, network mask, prefix length, prefix len, mask length, length, cidr]
 
 # The fields that identify hardware, although they are seldom a key.
 labels: [serial, asset tag]
@@ -138,16 +146,23 @@ poll_words: [uptime, up time, timestamp, polled, last poll, last seen, last ping
 # The numbers that mean nothing without a unit.
 measurements: [disk, storage, memory, ram, size, capacity, speed, bandwidth, rate, length, depth, weight, power]
 
-# What firmware and tools report for an unknown value, only in these fields. As a region, "NA" is real.
+# What people and tools write for a value that they do not know. A new mapping of files has these as its na_values.
+na_values: [N/A, "#N/A", NA, "-", "--", "\u2013", "\u2014", None, "Null", TBD, unknown, not applicable, not available,
+            not specified, "-1", Default string, To Be Filled By O.E.M., System Serial Number, Chassis Serial Number,
+            No Asset Tag, "0123456789"]
+
+# The markers of some fields, for a mapping whose na_values lack them. In any other field, 0 is a value.
 markers:
   serial: [NA, None, "Null", 0, Default string, To Be Filled By O.E.M., System Serial Number, Chassis Serial Number,
            Not Applicable, "0123456789"]
   asset tag: [NA, None, "Null", 0, Default string, To Be Filled By O.E.M., No Asset Tag]
   mtu: [0]
 
-# The fields in which -1 is a value. In others, it is a tool's way to say "unknown".
-signed_words: [floor, storey, level, altitude, elevation, latitude, longitude, lat, lon, lng, offset, timezone, utc,
-               delta, priority, temperature, temp, voltage, gain, signal, threshold, db, dbm, rx power, tx power]
+# The words for the columns and fields in which a marker is a real value.
+real_markers:
+  "-1": [floor, storey, level, altitude, elevation, latitude, longitude, lat, lon, lng, offset, timezone, utc, delta,
+         priority, temperature, temp, voltage, gain, signal, threshold, db, dbm, rx power, tx power]
+  NA: [region, continent, country, area, zone, geo, geography, theater, theatre, market, territory]
 
 # Other names for a choice. They mean the same, so a dropdown that has one gets no new choice for the value.
 choices:
