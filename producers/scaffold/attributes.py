@@ -177,7 +177,7 @@ def _add_stand_in(entry: DraftEntry, attribute: Attribute, stand_in: Constant) -
     field = entry.fields.get(attribute.name)
     if field is None:
         field = entry.fields[attribute.name] = Field(attribute.name, stand_in)
-    elif attribute.traits.type is ValueType.ANY:  # The only kind that can hold 0 or false and gets another stand-in.
+    elif attribute.traits.type is ValueType.ANY or field.values.keys() & {"0", "false"}:  # "or" would replace those.
         field.value = Expression(f"{stand_in} if {field.value} in [none, ''] else {field.value}")
     else:
         field.add_fallback(stand_in)
