@@ -276,10 +276,9 @@ def _match_choices(
 
 def _list_values(candidate: Candidate, translation: Mapping[Any, Any]) -> dict[str, Any]:
     """Return the ``values`` of a translation, without the items that change nothing or that another case covers."""
-    wanted = {source if isinstance(source, str) else fold_cell(source): item for source, item in translation.items()}
-    changed = {source: wanted[source] for source in sorted(wanted) if source != wanted[source]}
+    changed = {source: translation[source] for source in sorted(translation, key=str) if source != translation[source]}
     # A source that has "Active" today may have "Maintenance" tomorrow. A sheet may have other words besides.
-    are_capitalized = [choice is None or source.lower() == choice for source, choice in changed.items()]
+    are_capitalized = [choice is None or str(source).lower() == choice for source, choice in changed.items()]
     if any(are_capitalized) and (all(are_capitalized) or candidate.inventory.yields_text):
         known = Translation(changed)
         for choice in candidate.attribute.choices or candidate.attribute.enum or ():
@@ -288,9 +287,10 @@ def _list_values(candidate: Candidate, translation: Mapping[Any, Any]) -> dict[s
 
     values: dict[str, Any] = {}
     in_any_case: dict[str, Any] = {}
-    for source, choice in (*changed.items(), *wanted.items()):
-        if source not in values and in_any_case.get(fold_cell(source), source) != choice:
-            values[source] = in_any_case[fold_cell(source)] = choice
+    for source, choice in (*changed.items(), *translation.items()):
+        key = source if isinstance(source, str) else fold_cell(source)
+        if key not in values and in_any_case.get(fold_cell(source), source) != choice:
+            values[key] = in_any_case[fold_cell(source)] = choice
     return values
 
 

@@ -229,7 +229,8 @@ class _ConfigurationMerge(_Merge):
             if column in ours:
                 label = f"The transform {column} of {place}"
                 self._merge_values(label, ours[column], before.get(column, {}), transform, ["expression"])
-            elif _is_read(current, column):
+            # An earlier release gave a result the name of its column. The field also works without that transform.
+            elif _is_read(current, column) and column.startswith(("infrahub_", "qualified_")):
                 self._append(current, "transforms", transform, before="fields")
         unused = [item for column, item in before.items() if column not in theirs and not _is_read(current, column)]
         _remove_items(current, "transforms", unused)

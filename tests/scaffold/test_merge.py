@@ -151,6 +151,12 @@ def test_lookup_of_an_earlier_release_stays_and_gets_values_only_for_what_it_lac
     assert grown == lookup.replace("infrahub_tier}", "infrahub_tier, values: {New: n}}")
 
 
+def test_removed_transform_that_replaced_its_column_stays_away() -> None:
+    base = BASE.replace("infrahub_tier", "tier")
+    current = re.sub(r"    transforms:\n.*\n.*\n", "", base)
+    assert merge_configuration(current, base, retain_known(base, current, (), ()).text).text == current
+
+
 def test_list_of_several_lines_keeps_its_form() -> None:
     header = "na_values: [N/A, '-',\n    TBD]\n"
     assert merge_configuration(header + BASE, BASE, GROWN).text == header + GROWN
