@@ -316,16 +316,16 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
         deletion=entries.get(state.deletion.order) if state.deletion else None,
         recorded_delete=entries.get(Order(state.recorded_delete)) if state.recorded_delete else None,
     )
-    return _add_kept_edits(blame, await ledger.list_kept_edits(node.binding_id, at))
+    return await _add_kept_edits(ledger, blame, at)
 
 
-def _add_kept_edits(blame: Blame, repairs: Sequence[HeldChange]) -> Blame:
+async def _add_kept_edits(ledger: Ledger, blame: Blame, at: int) -> Blame:
     """Add the edits that a person has kept, unless a run has overwritten them since they were seen."""
     node = blame.node
     create_id = TargetId(canonical_operation_id("create", node.kind, node.identity))
     written_at = {item.field: item.last_change.position for item in blame.fields if item.last_change}
     edits, deletion = {}, None
-    for repair in repairs:
+    for repair in await ledger.find_kept_edits(node.binding_id, [node.key, create_id], at):
         seen_at = repair.approval.requested_position
         if repair.target == node.node_id:
             for name in repair.kept_fields:

@@ -14,7 +14,8 @@ from ledger.database.connections import PAGE_SIZE, Session
 from ledger.database.errors import StoreError
 from ledger.plan.canonical import object_key
 from ledger.plan.files import CLAIMS_FILE, COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE, split_lines
-from ledger.plan.manifest import CoverageRecord, encode_checksum_body
+from ledger.plan.manifest import CoverageRecord, encode_checksum_body, parse_manifest
+from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact
 
 
@@ -228,6 +229,24 @@ class PlanQueries:
         if manifest.get("claims"):
             files[CLAIMS_FILE] = b"".join([line async for line in self.iter_claim_lines(stored.checksum)])
         return await asyncio.to_thread(parse_artifact, RawPlanArtifact(Path(run_id), files))
+
+    async def read_repairs(self, binding_id: int, run_id: str, targets: Sequence[str]) -> PlanArtifact:
+        """Return the part of a run's plan that undoes manual edits of some targets, without steps and claims.
+
+        Raises:
+            StoreError: The plan has not been stored.
+        """
+        stored = await self.get_artifact(binding_id, run_id)
+        if stored is None:
+            raise _not_stored_error(run_id)
+        rows = await self._session.fetch_all("repair_lines", bytes.fromhex(stored.checksum), targets)
+        document = json.loads(stored.manifest)
+        return PlanArtifact(
+            manifest=parse_manifest(document),
+            manifest_document=document,
+            operations=tuple(PlannedOperation.model_validate_json(row["operation"]) for row in rows),
+            raw=RawPlanArtifact(Path(run_id), {COVERAGE_FILE: "".join(row["coverage"] for row in rows).encode()}),
+        )
 
     async def store_detail(self, data: bytes) -> str:
         """Store what an event has only the digest of, and return its SHA-256 in hex."""

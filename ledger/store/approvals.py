@@ -105,12 +105,21 @@ class ApprovalQueries(SourceQueries, PlanQueries):
                 rejections.append(approval)
         return rejections
 
-    async def list_kept_edits(self, binding_id: int, at: int | None = None) -> list[HeldChange]:
-        """Return the rejected repairs of manual edits, oldest first. Their rejection holds now, or at a position."""
-        run_ids = await self._session.fetch_value("rejected_runs", binding_id, None)
-        approvals = await self._read_approvals(binding_id, run_ids, until=at)
-        rejections = [item for item in approvals if item.state == "rejected" and "manual_edit" in item.causes]
+    async def list_kept_edits(self, binding_id: int) -> list[HeldChange]:
+        """Return the rejected repairs of manual edits, oldest first."""
+        rejections = await self._read_rejected_repairs(binding_id)
         return [held for held in await self.list_changes(binding_id, rejections) if held.keeps_edit]
+
+    async def find_kept_edits(self, binding_id: int, targets: Sequence[str], at: int) -> list[HeldChange]:
+        """Return what :meth:`list_kept_edits` had for some targets at a position. Only their main writes are read."""
+        rejections = await self._read_rejected_repairs(binding_id, until=at)
+        new_ids = await self._read_new_ids(binding_id) if rejections else {}
+        former_ids = [former_id for former_id, node_id in new_ids.items() if node_id in targets]
+        repairs = []
+        for approval in rejections:
+            part = await self.read_repairs(binding_id, approval.run_id, [*targets, *former_ids])
+            repairs += await self._select_remaining(binding_id, approval, list_held_changes(approval, part))
+        return [held for held in await self._follow_recreated_nodes(binding_id, repairs) if held.keeps_edit]
 
     async def list_rival_lifts(self, binding_id: int, source: str) -> list[Approval]:
         """Return the plans of all sources but one whose rejection was lifted after their source last planned.
@@ -265,6 +274,11 @@ class ApprovalQueries(SourceQueries, PlanQueries):
     async def _read_rejections(self, binding_id: int, sources: list[str] | None) -> list[Approval]:
         run_ids = await self._session.fetch_value("rejected_runs", binding_id, sources)
         return [item for item in await self._read_approvals(binding_id, run_ids) if item.state == "rejected"]
+
+    async def _read_rejected_repairs(self, binding_id: int, until: int | None = None) -> list[Approval]:
+        run_ids = await self._session.fetch_value("rejected_runs", binding_id, None)
+        approvals = await self._read_approvals(binding_id, run_ids, until)
+        return [item for item in approvals if item.state == "rejected" and "manual_edit" in item.causes]
 
     async def _read_approvals(self, binding_id: int, run_ids: list[str], until: int | None = None) -> list[Approval]:
         rows = await self._session.fetch_all("approval_events", binding_id, run_ids) if run_ids else []

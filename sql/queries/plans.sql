@@ -28,6 +28,15 @@ select line from ledger.plan_coverage
 where plan_checksum = $1 and starts_with(line, '{"action":"update","') and line::json ->> 'destination_id' = $2
 order by ordinal limit 1;
 
+-- name: repair_lines
+-- The main operations of plan $1 that undo a manual edit and have one of the targets $2, with their coverage lines.
+-- The condition on the line is that of the index plan_coverage_with_edits.
+select p.line as operation, c.line as coverage
+from ledger.plan_coverage c join ledger.plan_operation p using (plan_checksum, operation_id)
+where c.plan_checksum = $1 and strpos(c.line, '"undone_edits":["') > 0
+  and coalesce(c.line::json ->> 'destination_id', c.operation_id) = any($2::text[])
+order by c.ordinal;
+
 -- name: store_artifact
 -- action: store the manifest
 select ledger.store_artifact($1, $2, $3, $4, $5, $6, $7);

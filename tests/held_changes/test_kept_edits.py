@@ -88,10 +88,20 @@ async def test_blame_shows_a_kept_edit_for_as_long_as_it_is_kept(net: Network, p
         assert (blame.get_field("note").kept_edit is not None) == is_kept
 
 
-async def test_blame_shows_a_kept_deletion(net: Network) -> None:
+async def test_blame_shows_kept_edits_and_deletions_without_reading_their_whole_plan(
+    net: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    net.rows["sw1"]["note"] = "theirs"
+    await net.sync()
     net.cli.sandbox.store.delete(net.find("spare"), branch="main")
+    edit(net, "sw1", note="mine")
     await net.reject(await net.sync())
     assert "This object was deleted in Infrahub" in net.cli.expect(ExitCode.DONE, "blame", "LabTag", "spare")
+
+    monkeypatch.delattr("ledger.database.plans.PlanQueries.iter_plan_lines")
+    for name, is_kept in (("sw1", True), ("sw2", False)):
+        [blame] = await net.app.blame("LabDevice", name)
+        assert any(item.kept_edit for item in blame.fields) == is_kept
 
 
 @pytest.mark.parametrize("policy", ["hold", "keep"])
