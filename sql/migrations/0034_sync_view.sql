@@ -48,8 +48,10 @@ language sql stable as $$
     select r.run_id, r.state, r.running, r.committed_at, r.ended_at, r.error, r.message, r.details,
            (select a.is_partial from ledger.artifact a where (a.binding_id, a.run_id) = (p_binding_id, r.run_id))
                is true,
-           -- A request for approval counts. This is the condition of the index run_completed.
-           r.state in ('applied', 'proposed') or r.details -> 'approval' <> 'null',
+           -- A request for approval counts. The first line is the condition of the index run_completed.
+           (r.state in ('applied', 'proposed') or r.details -> 'approval' <> 'null')
+               -- A revert and the rest of a narrowed request are made without reading the source.
+               and r.reverts is null and r.details #>> '{approval,request,narrows}' is null,
            -- A run that was resumed has failed until it gets past what ended it.
            r.state in ('failed', 'interrupted', 'refused', 'stopped') and r.status not in ('deferred', 'merged')
                and not (r.running and (r.state in ('refused', 'stopped')

@@ -192,6 +192,24 @@ async def test_applied_plan_ends_the_failure_of_a_pass(site: Installation, analy
     assert (await fail_pass()).failing_since not in (None, first.failing_since)
 
 
+async def test_runs_that_have_not_read_the_source_do_not_end_its_outage(site: Installation, analyst: Analyst) -> None:
+    site.write("abcdefgh")
+    await site.sync()
+    site.write("abcdef", "new")
+    await site.sync()
+    (site.cli.folder / "data/tags.jsonl").unlink()
+    down = await analyst.sync()
+    assert down.failing_since is not None
+
+    token = SecretStr((await create_token(site.context, "grace", Role.APPROVER)).text)
+    await site.app.reject(str(down.waiting_run), reason="still in use", token=token, only=["g"])
+    narrowed = await analyst.look()
+    assert narrowed.waiting_run not in (None, down.waiting_run)
+    await site.app.apply((await site.app.revert(str(down.last_change_run))).run, expected_checksum=None)
+    for status in (narrowed, await analyst.look()):
+        assert (status.failing_since, status.last_success) == (down.failing_since, down.last_success)
+
+
 async def test_sync_whose_configuration_cannot_be_read_has_a_row(site: Installation, analyst: Analyst) -> None:
     (site.cli.folder / "config.yml").write_text("{")
     first = await analyst.sync()
