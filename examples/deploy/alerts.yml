@@ -45,7 +45,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The sync {{ $labels.sync }} has been failing for 15 minutes.
-          description: "`apply-ledger status {{ $labels.sync }}` shows the error, and what to do."
+          description: "`apply-ledger status NAME` shows the error, and what to do."
 
       # A sync that has never succeeded has the timestamp 0, so `for` is the time allowed for its first pass.
       # Give daily syncs a rule of their own, and exclude configurations that you run by hand with {sync!~"..."}.

@@ -84,5 +84,5 @@ tests:
           - exp_labels: {severity: warning, url: u, branch: main, sync: netbox}
             exp_annotations:
               summary: The sync netbox has been failing for 15 minutes.
-              description: "`apply-ledger status netbox` shows the error, and what to do."
+              description: "`apply-ledger status NAME` shows the error, and what to do."
       - {alertname: ApplyLedgerSyncFailing, eval_time: 21m, exp_alerts: []}
