@@ -26,7 +26,7 @@ class AppendTimer:
     async def claim(cls, writer: WriterStore, dsns: Dsns, binding: DestinationBinding, count: int) -> AppendTimer:
         """Claim the binding."""
         async with await Ledger.open(dsns.writer) as ledger:
-            binding_id = await ledger.register_binding(binding)
+            binding_id = await ledger.bindings.register(binding)
         lease = await writer.claim(binding_id, owner="bench", ttl=3600, settle=0, host="host")
         return cls(writer, lease, count)
 

@@ -85,11 +85,11 @@ async def record_inventory(dsns: Dsns, binding: DestinationBinding, *, makers: i
         await WriterStore.open(dsns.writer) as writer,
         open_connection(dsns.admin) as admin,
     ):
-        binding_id = await ledger.register_binding(binding)
+        binding_id = await ledger.bindings.register(binding)
         lease = await writer.claim(binding_id, owner="bench", ttl=3600, settle=0, host="host")
         for maker in range(makers):
             await _record_run(ledger, writer, admin, lease, _build_plan(binding, maker, size))
-            await ledger.update_projections(binding_id)
+            await ledger.projections.update(binding_id)
         if passes > 1:
             await _copy_runs(admin, copies=passes - 1)
         await writer.release(lease)
@@ -110,14 +110,14 @@ async def record_request(dsns: Dsns, binding: DestinationBinding, *, maker: int,
         created_at=_TIME,
     )
     async with await Ledger.open(dsns.writer) as ledger, await WriterStore.open(dsns.writer) as writer:
-        binding_id = await ledger.register_binding(binding)
+        binding_id = await ledger.bindings.register(binding)
         lease = await writer.claim(binding_id, owner="bench", ttl=3600, settle=0, host="host")
-        command = await ledger.submit_commit(binding_id, plan.commit)
+        command = await ledger.inbox.submit_commit(binding_id, plan.commit)
         await _store_plan(ledger, binding_id, plan)
         event = new_event(request, url=lease.url, branch=lease.branch, run_id=plan.commit.run_id, key=0)
         await writer.append(lease, [event], close_commands=[(command.inbox_id, "done")])
         await writer.release(lease)
-        await ledger.update_projections(binding_id)
+        await ledger.projections.update(binding_id)
 
 
 async def _copy_runs(admin: Any, copies: int) -> None:
@@ -241,7 +241,7 @@ def _encode_claims(operations: Sequence[PlannedOperation]) -> list[bytes]:
 
 async def _store_plan(ledger: Ledger, binding_id: int, plan: _Plan) -> None:
     commit = plan.commit
-    await ledger.store_plan_content(
+    await ledger.plans.store_content(
         checksum=commit.plan_checksum,
         body=plan.body,
         lines=plan.lines,
@@ -249,7 +249,7 @@ async def _store_plan(ledger: Ledger, binding_id: int, plan: _Plan) -> None:
         coverage=plan.coverage,
         claims=plan.claims,
     )
-    await ledger.store_artifact(
+    await ledger.plans.store_artifact(
         binding_id=binding_id,
         run_id=commit.run_id,
         checksum=commit.plan_checksum,
@@ -261,7 +261,7 @@ async def _store_plan(ledger: Ledger, binding_id: int, plan: _Plan) -> None:
 
 async def _record_run(ledger: Ledger, writer: WriterStore, admin: Any, lease: Lease, plan: _Plan) -> None:
     commit = plan.commit
-    command = await ledger.submit_commit(lease.binding_id, commit)
+    command = await ledger.inbox.submit_commit(lease.binding_id, commit)
     await _store_plan(ledger, lease.binding_id, plan)
     run_event = partial(new_event, url=lease.url, branch=lease.branch, run_id=commit.run_id, key=0)
     count = commit.operations_count

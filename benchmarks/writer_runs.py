@@ -61,20 +61,22 @@ class WriterRuns:
         self._rounds += 1
         run_id = f"{self._prefix}-{self._rounds}"
         run_dir = save(self._root, run_id, build_operations(run_id, self._count), binding=self._binding)
-        row = await self._ledger.get_binding(self._binding)
+        row = await self._ledger.bindings.get(self._binding)
         position = 0 if row is None else row.head_position
         commit = commit_of(self._root, run_dir, binding=self._binding, ledger_position=position)
-        await self._ledger.submit_commit(await self._ledger.register_binding(self._binding), commit)
+        await self._ledger.inbox.submit_commit(await self._ledger.bindings.register(self._binding), commit)
         return run_id
 
     async def has_queued_run(self) -> bool:
         """Return whether a committed run has not ended yet."""
-        return bool(await self._ledger.list_open_commands(await self._ledger.register_binding(self._binding)))
+        return bool(await self._ledger.inbox.list_open_commands(await self._ledger.bindings.register(self._binding)))
 
     async def read_event_times(self, run_id: str) -> Mapping[str, datetime]:
         """Return the time of a run's last event of each kind."""
-        binding_id = await self._ledger.register_binding(self._binding)
-        return {event.kind: event.recorded_at async for event in self._ledger.iter_events(binding_id, run_id=run_id)}
+        binding_id = await self._ledger.bindings.register(self._binding)
+        return {
+            event.kind: event.recorded_at async for event in self._ledger.events.iter_all(binding_id, run_id=run_id)
+        }
 
     async def _apply(self, run_id: str) -> None:
         settings = WriterSettings(artifact_root=self._root, request_timeout=REQUEST_TIMEOUT)

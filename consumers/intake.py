@@ -99,15 +99,15 @@ class Intake:
             )
         with span("intake", parent=commit.traceparent, attributes={"apply_ledger.run_id": commit.run_id}):
             commit = await self._match_upload(commit)
-            binding_id = await self._ledger.register_binding(commit.binding)
-            await self._ledger.submit_commit(binding_id, commit, record_if_frozen=True)
+            binding_id = await self._ledger.bindings.register(commit.binding)
+            await self._ledger.inbox.submit_commit(binding_id, commit, record_if_frozen=True)
 
     async def _match_upload(self, commit: PlanCommit) -> PlanCommit:
         """Return a commit in its uploader's name, or unchanged if its plan was not uploaded."""
-        if uploaded := await self._ledger.find_uploaded_commit(commit):
+        if uploaded := await self._ledger.uploads.find_commit(commit):
             is_same_claim = uploaded.principal == Principal(name=commit.actor)
             return commit if is_same_claim else uploaded  # A claim keeps the location of its message.
-        if await self._ledger.names_upload(commit):  # In the inbox, it would use up the uploader's run ID.
+        if await self._ledger.uploads.names_upload(commit):  # In the inbox, it would use up the uploader's run ID.
             raise RefusalError(
                 f"The commit of run {commit.run_id} names an uploaded plan, but was not uploaded with a valid token.",
                 checked="the commit of an uploaded plan",
@@ -130,9 +130,11 @@ class Intake:
             }
             findings.append(finding.model_copy(update=details))
 
-        declared = [row for row in await self._ledger.list_bindings() if self._is_declared(row.binding)]
+        declared = [row for row in await self._ledger.bindings.list_all() if self._is_declared(row.binding)]
         binding = next((row for row in declared if encode_key(row.binding) == message.key), None)
-        is_new = await self._ledger.refuse_message(location, digest=digest.digest(), findings=findings, binding=binding)
+        is_new = await self._ledger.inbox.refuse_message(
+            location, digest=digest.digest(), findings=findings, binding=binding
+        )
         if is_new:
             _log.warning("message refused", location=str(location), error=error.message)
 

@@ -94,7 +94,7 @@ class Relay:
         self, producer: AIOKafkaProducer, topic_id: str, topic_end: _TopicEnd, cursors: dict[int, bytes]
     ) -> bool:
         """Publish one batch of each binding that is behind, and return whether there was one."""
-        rows = await self._ledger.list_bindings()
+        rows = await self._ledger.bindings.list_all()
         behind = [row for row in rows if row.head_position and cursors.get(row.id) != row.head_hash]
         if behind:
             await topic_end.read()
@@ -117,12 +117,14 @@ class Relay:
         self, producer: AIOKafkaProducer, topic_id: str, topic_end: _TopicEnd, row: BindingRow
     ) -> bytes:
         """Publish the events that follow a binding's cursor, and return the hash of the event at its new position."""
-        claim = await self._ledger.claim_relay(row.id, self._topic, owner=uuid.uuid4().hex, ttl=self._claim_seconds)
+        claim = await self._ledger.workers.claim_relay(
+            row.id, self._topic, owner=uuid.uuid4().hex, ttl=self._claim_seconds
+        )
         try:
             position = claim.position
             if topic_id:  # Brokers before Kafka 2.8 have none. A new id returns the cursor to the first event.
-                position = await self._ledger.set_relay_topic(claim, topic_id)
-            batch = self._ledger.iter_events(row.id, after=position, until=position + _BATCH_SIZE)
+                position = await self._ledger.workers.set_relay_topic(claim, topic_id)
+            batch = self._ledger.events.iter_all(row.id, after=position, until=position + _BATCH_SIZE)
             events = [event async for event in batch]
             # This follows the read, so that it also notices a failover just before it.
             await self._witness.check(self._ledger, row.binding, topic_end.get_heads(row.binding))
@@ -144,11 +146,11 @@ class Relay:
         await self._send(producer, [encode_event(event) for event in events])
 
     async def _advance(self, claim: RelayClaim, position: int, hash_: bytes) -> None:
-        await self._ledger.advance_relay(claim, position=position, hash_=hash_, ttl=self._claim_seconds)
+        await self._ledger.workers.advance_relay(claim, position=position, hash_=hash_, ttl=self._claim_seconds)
 
     async def _release(self, claim: RelayClaim) -> None:
         """Release a claim even during a shutdown, because the next relay would wait for it to expire."""
-        outcome = await run_shielded(self._ledger.release_relay(claim))
+        outcome = await run_shielded(self._ledger.workers.release_relay(claim))
         if outcome.cancelled is not None:
             raise outcome.cancelled
         outcome.result()

@@ -150,8 +150,8 @@ MUTANTS = (
     Mutant(
         "the shortcut ignores a restored ledger",
         "ledger/app/sync/shortcut.py",
-        "if position > 0 and not await ledger.has_event(",
-        "if False and not await ledger.has_event(",
+        "if position > 0 and not await ledger.sources.has_event(",
+        "if False and not await ledger.sources.has_event(",
         "tests/incremental/test_shortcut.py::test_restored_ledger_ends_the_shortcut",
     ),
     Mutant(
@@ -667,8 +667,8 @@ MUTANTS = (
     ),
     Mutant(
         "a schedule's approve_deletes binds every commit of its source",
-        "ledger/store/ledger.py",
-        "sources = set(await self.list_approve_deletes(binding_id))",
+        "ledger/store/policies.py",
+        "sources = set(await self._schedules.list_approve_deletes(binding_id))",
         "sources: set[str] = set()",
         "tests/schedules/test_passes.py::test_schedule_makes_the_deletes_of_a_manual_sync_wait",
     ),
@@ -1053,7 +1053,7 @@ MUTANTS = (
     Mutant(
         "G9 the writer waits for the projections",
         "consumers/writer/admission/ownership.py",
-        "await ledger.wait_for_ownership(binding_id)",
+        "await ledger.ownership.wait_until_current(binding_id)",
         "pass",
         "tests/writer/test_ownership.py::test_writer_never_decides_on_projections_that_are_behind",
     ),

@@ -78,7 +78,7 @@ def _add_up_run_directories(installation: Installation) -> int:
 async def _count_events(installation: Installation) -> int:
     dsns = await EmbeddedPostgres(installation.folder / "ledger").ensure_running()
     async with await Ledger.open(dsns.reader) as ledger:
-        return sum(row.head_position for row in await ledger.list_bindings())
+        return sum(row.head_position for row in await ledger.bindings.list_all())
 
 
 CASES = (

@@ -51,7 +51,7 @@ async def _time_pages(dsns: Dsns, folder: Path) -> dict[str, float]:
     (pid_file,) = await asyncio.to_thread(list, folder.glob("ledger/**/postmaster.pid"))
     database = psutil.Process(int(pid_file.read_text().split()[0]))
     async with served(asdict(dsns), local=True, tokens={}) as site, site.client(None) as client:
-        waiting, applied = [f"/bindings/1/runs/{run.run_id}" for run in await site.service.ledger.list_runs()]
+        waiting, applied = [f"/bindings/1/runs/{run.run_id}" for run in await site.service.ledger.runs.list_all()]
         pages = {
             "the overview": "/",
             "the list of runs": "/runs",

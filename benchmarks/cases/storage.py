@@ -73,17 +73,17 @@ class _Inventory:
 
     async def _sync(self) -> None:
         root, binding = self._folder / "plans", self._destination.reader.binding
-        binding_id = await self._ledger.register_binding(binding)
+        binding_id = await self._ledger.bindings.register(binding)
         run = await make_plan(
             write_config(self._folder, {"makers": self._makers, "types": self._types}, _MAPPING),
             PlanRequest(
                 self._destination.reader,
                 root,
-                ledger=LedgerState(ownership=await self._ledger.read_ownership(binding_id)),
+                ledger=LedgerState(ownership=await self._ledger.ownership.read(binding_id)),
             ),
             environ={},
         )
-        artifact, (row,) = load_plan_artifact(run.run_dir), await self._ledger.list_bindings()
+        artifact, (row,) = load_plan_artifact(run.run_dir), await self._ledger.bindings.list_all()
         commit = commit_of(
             root,
             run.run_dir,
@@ -92,12 +92,12 @@ class _Inventory:
             ledger_position=row.head_position,
             config_version=artifact.manifest.config_version,
         )
-        await self._ledger.submit_commit(binding_id, commit)
+        await self._ledger.inbox.submit_commit(binding_id, commit)
         writer = BindingWriter(self._dsns.writer, binding, self._destination, WriterSettings(artifact_root=root))
         outcome = await writer.drain(commit.run_id, actor="bench")
         if outcome.ending != "run.applied":
             raise RuntimeError(f"The benchmark run ended with {outcome.ending}: {outcome.findings}")
-        await self._ledger.update_projections(binding_id)
+        await self._ledger.projections.update(binding_id)
 
 
 def measure(options: RunOptions) -> Sequence[Figure]:

@@ -25,7 +25,7 @@ async def prepare_queue(ledger: Ledger, keeper: LeaseKeeper) -> list[RunCommand]
     A ``stop`` command is never returned. The run that it names looks for it.
     """
     binding_id = keeper.lease.binding_id
-    commands = await ledger.list_open_commands(binding_id)
+    commands = await ledger.inbox.list_open_commands(binding_id)
     queue = [command for command in commands if command.kind == "narrow"]
     queue += [command for command in commands if command.kind in ("commit", "resume")]
     queued_runs = {command.run_id for command in queue}
@@ -40,7 +40,7 @@ async def _put_approved_runs_last(ledger: Ledger, binding_id: int, queue: list[R
     if len(commits) == len(queue):
         return queue  # An approval queues its run with a resume command, so none is here.
     committing_sources = [command.body.get("source") for command in commits]
-    approvals = await ledger.list_pending_approvals(binding_id)
+    approvals = await ledger.approvals.list_pending(binding_id)
     last_runs = {approval.run_id for approval in approvals if approval.request.source in committing_sources}
     return sorted(queue, key=lambda command: command.run_id in last_runs)  # Sorting is stable, and False comes first.
 
@@ -78,7 +78,7 @@ async def load_commit(ledger: Ledger, binding_id: int, command: RunCommand) -> P
     try:
         if command.kind == "commit":
             return PlanCommit.model_validate(dict(command.body))
-        commit = await ledger.get_run_commit(binding_id, command.run_id)
+        commit = await ledger.inbox.get_run_commit(binding_id, command.run_id)
     except ValidationError as error:
         raise build_command_error(command, "the fields of a plan commit", _describe_invalid_fields(error)) from error
     if commit is None:

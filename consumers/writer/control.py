@@ -139,7 +139,7 @@ class RunControl:
 
     async def _poll_stop_command(self, binding_id: int) -> RunCommand | None:
         try:
-            return await self._ledger.get_pending_stop(binding_id, self._run_id)
+            return await self._ledger.inbox.get_pending_stop(binding_id, self._run_id)
         except StoreError as error:
             # A failed poll must not stop the run. If the ledger is down, the next append fails.
             _log.warning("could not poll for a stop command", run_id=self._run_id, error=str(error))

@@ -23,9 +23,9 @@ from ledger.store.ledger import Ledger
 
 async def select_executable(ledger: Ledger, binding_id: int, commands: Sequence[RunCommand]) -> Sequence[RunCommand]:
     """Return the commands that no freeze holds up: during one, those that narrow a request or lead to a stop."""
-    if not commands or await ledger.get_freeze(binding_id) is None:
+    if not commands or await ledger.freezes.get(binding_id) is None:
         return commands
-    open_commands = await ledger.list_open_commands(binding_id)
+    open_commands = await ledger.inbox.list_open_commands(binding_id)
     stopped_runs = {command.run_id for command in open_commands if command.kind == "stop"}
     return [command for command in commands if command.kind == "narrow" or command.run_id in stopped_runs]
 
@@ -43,8 +43,8 @@ def find_agnostic_operations(plan: AdmittedPlan, history: RunHistory) -> set[str
 
 async def check_default_branch(ledger: Ledger, binding_id: int, base_id: int, run_id: str) -> Sequence[Finding]:
     """Return why a run with branch-agnostic writes is refused, if only the default branch ``base_id`` is frozen."""
-    freeze = await ledger.get_freeze(base_id)
-    if freeze is None or await ledger.get_freeze(binding_id) is not None:
+    freeze = await ledger.freezes.get(base_id)
+    if freeze is None or await ledger.freezes.get(binding_id) is not None:
         return ()
     return DefaultBranchFrozenError(
         f"The plan has writes that reach every branch, and {freeze.describe()}",

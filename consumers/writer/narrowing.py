@@ -30,7 +30,7 @@ from ledger.store.ledger import Ledger
 
 async def narrow_rejected(ledger: Ledger, binding_id: int, run_id: str) -> None:
     """Let the changes that a rejection does not name wait as a new run. This needs the writer's role, but no lease."""
-    approval = await ledger.get_approval(binding_id, run_id)
+    approval = await ledger.approvals.get(binding_id, run_id)
     if approval is not None and approval.rejection is not None:
         await _narrow(ledger, binding_id, approval, set(map(TargetId, approval.rejection.targets)))
 
@@ -39,9 +39,9 @@ async def record_withdrawals(ledger: Ledger, keeper: LeaseKeeper, manifest: Plan
     """Take the changes in ``manifest.withdraws`` out of the requests and rejections of a source. Retrying is safe."""
     if not manifest.withdraws:
         return
-    transfers = await ledger.read_transfers(keeper.lease.binding_id)
+    transfers = await ledger.sources.read_transfers(keeper.lease.binding_id)
     for run_id, withdrawn in manifest.withdraws.items():
-        approval = await ledger.get_approval(keeper.lease.binding_id, run_id)
+        approval = await ledger.approvals.get(keeper.lease.binding_id, run_id)
         # A pass says nothing about a revert, nor about another source.
         if approval is None or approval.request.reverts is not None:
             continue
@@ -58,7 +58,7 @@ async def supersede_lapsed_reverts(
     """Let a revert replace the earlier one of the same run that a lower ``max_deletes`` has held. No pass does that."""
     if manifest.reverts is None:
         return
-    for approval in await ledger.list_pending_approvals(keeper.lease.binding_id, source):
+    for approval in await ledger.approvals.list_pending(keeper.lease.binding_id, source):
         if approval.request.reverts == manifest.reverts and approval.has_lapsed(max_deletes):
             body = PlanSuperseded(plan_checksum=approval.request.plan_checksum, superseded_by=manifest.run_id)
             await keeper.record(body, run_id=approval.run_id, key=0)
@@ -69,7 +69,7 @@ async def _withdraw_from_rejection(
 ) -> None:
     if approval.state != "rejected":
         return
-    rejected = await ledger.find_rejected_targets(keeper.lease.binding_id, approval)
+    rejected = await ledger.approvals.find_rejected_targets(keeper.lease.binding_id, approval)
     if rejected & targets:
         body = RejectionWithdrawn(withdrawn_by=by_run, remaining=len(rejected - targets))
         await keeper.record(body, run_id=approval.run_id, key=by_run)
@@ -83,10 +83,10 @@ async def _withdraw_from_request(
     # then wait in its remainder, or in the remainder of that.
     pending: Approval | None = approval
     while pending is not None and not pending.is_pending:
-        pending = await ledger.get_approval(binding_id, pending.remainder) if pending.remainder else None
+        pending = await ledger.approvals.get(binding_id, pending.remainder) if pending.remainder else None
     if pending is None:
         return
-    artifact = await ledger.read_plan(binding_id, pending.run_id)
+    artifact = await ledger.plans.read(binding_id, pending.run_id)
     if targets.isdisjoint(await asyncio.to_thread(lambda: artifact.content.targets)):
         return
     await _narrow(ledger, binding_id, pending, targets)
@@ -96,15 +96,15 @@ async def _withdraw_from_request(
 
 
 async def _narrow(ledger: Ledger, binding_id: int, approval: Approval, targets: Collection[TargetId]) -> None:
-    original = await ledger.read_plan(binding_id, approval.run_id)
+    original = await ledger.plans.read(binding_id, approval.run_id)
     content = await asyncio.to_thread(_remove_changes, original, targets)
-    original_commit = await ledger.get_run_commit(binding_id, approval.run_id)
+    original_commit = await ledger.inbox.get_run_commit(binding_id, approval.run_id)
     needs_decision = writes_or_forces(content.changes) or any(change.loss for change in content.changes)
     if original_commit is None or not needs_decision:
-        await ledger.record_narrowing(binding_id, approval.run_id)
+        await ledger.approvals.record_narrowing(binding_id, approval.run_id)
         return
 
-    _, policy = await ledger.get_last_policy(binding_id)
+    _, policy = await ledger.policies.get_last(binding_id)
     required = policy.get_approval_policy(original_commit.source)
     rule_holds = list(match_approval_rules(content.changes, None, required, policy.max_deletes))
     holds = _select_holds(approval, original.manifest, content, rule_holds)
@@ -119,8 +119,10 @@ async def _narrow(ledger: Ledger, binding_id: int, approval: Approval, targets: 
             "narrows": remainder.manifest.narrows,
         }
     )
-    await ledger.store_plan(binding_id, remainder, source=original_commit.source)
-    await ledger.record_narrowing(binding_id, approval.run_id, _build_commit(original_commit, remainder), request)
+    await ledger.plans.store(binding_id, remainder, source=original_commit.source)
+    await ledger.approvals.record_narrowing(
+        binding_id, approval.run_id, _build_commit(original_commit, remainder), request
+    )
 
 
 def _remove_changes(artifact: PlanArtifact, targets: Collection[TargetId]) -> PlanContent:

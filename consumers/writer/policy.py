@@ -78,10 +78,10 @@ async def record_policy(
     if settings.precedence is not None:
         declared["precedence"] = resolve_precedence(settings.precedence, schema)
 
-    position, recorded = await ledger.get_last_policy(lease.binding_id)
-    policy = await ledger.read_policy(lease.binding_id, base.id if base else None, inherits=settings.inherits_policy)
+    position, recorded = await ledger.policies.get_last(lease.binding_id)
+    policy = await ledger.policies.read(lease.binding_id, base.id if base else None, inherits=settings.inherits_policy)
     if is_worker_start and declared:
-        if policy.set_by == "default_branch" and (former := await ledger.get_worker_policy(lease.binding_id)):
+        if policy.set_by == "default_branch" and (former := await ledger.policies.get_worker_policy(lease.binding_id)):
             # The branch has only inherited while its own worker was away.
             policy = former.model_copy(update={"approve_deletes": policy.approve_deletes})
         policy = policy.model_copy(update=declared | {"set_by": "worker"})
@@ -104,10 +104,10 @@ async def record_policy(
 async def record_inheritance(session: WriterSession, base: DestinationBinding) -> None:
     """Let a branch inherit from the default branch ``base`` again, if no worker has the entry that set its policy."""
     ledger, binding = session.ledger, session.binding
-    position, recorded = await ledger.get_last_policy(session.binding_id)
-    if recorded.set_by != "worker" or await ledger.has_worker_entry(binding):
+    position, recorded = await ledger.policies.get_last(session.binding_id)
+    if recorded.set_by != "worker" or await ledger.workers.has_entry(binding):
         return
-    _, base_policy = await ledger.get_last_policy(await ledger.register_binding(base))
+    _, base_policy = await ledger.policies.get_last(await ledger.bindings.register(base))
     policy = inherit_policy(base_policy, recorded)
     await session.keeper.record(policy, key=position)
 
@@ -126,7 +126,7 @@ async def record_schema(
 ) -> None:
     """Append ``schema.recorded`` for the kinds that are new in a plan, and for those that have changed."""
     kinds = await asyncio.to_thread(_collect_plan_kinds, plan)
-    history = await ledger.read_field_history(keeper.lease.binding_id)
+    history = await ledger.ownership.read_field_history(keeper.lease.binding_id)
     for number, change in enumerate(history.find_changes(schema, kinds, is_branch=is_branch), start=history.count):
         key = f"{plan.manifest.run_id}/{number}"  # The count starts again with each new branch of the same name.
         await keeper.record(change, key=key)

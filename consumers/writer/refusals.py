@@ -117,7 +117,7 @@ async def _truncate_findings(ledger: Ledger, findings: Sequence[Finding]) -> tup
     if kept == len(findings):
         return list(findings), None
     stored = encoded[: _count_fitting(encoded, MAX_DETAIL_BYTES - 1)]
-    digest = await ledger.store_detail(b"[" + b",".join(stored) + b"]")
+    digest = await ledger.plans.store_detail(b"[" + b",".join(stored) + b"]")
     return list(findings[:kept]), Truncation(total=len(findings), sha256=digest)
 
 

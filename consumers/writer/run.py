@@ -158,7 +158,7 @@ async def _execute(session: WriterSession, command: RunCommand, signals: Signals
     attributes: Attributes = {"apply_ledger.run_id": command.run_id, "apply_ledger.operations": commit.operations_count}
     with span("apply", parent=commit.traceparent, attributes=attributes) as run_span:
         delivered_from = None
-        delivery = await session.ledger.find_delivery(commit)
+        delivery = await session.ledger.proposals.find_delivery(commit)
         if delivery is not None and delivery.is_running:  # Once it has ended, the commit is an ordinary one.
             delivered_from, policy = delivery.binding_id, delivery.policy
         run = _Run(session, command, log, signals, commit, policy, delivered_from)
@@ -244,17 +244,17 @@ class _Run:
 
     async def _require_unfrozen(self) -> None:
         try:
-            await self._ledger.require_unfrozen(self._session.binding_id)
+            await self._ledger.freezes.require_unfrozen(self._session.binding_id)
         except DestinationFrozenError:
             await self._control.raise_if_stopped()  # A stop does not wait for the end of the freeze.
             raise
 
     async def _read_plan(self, resources: AsyncExitStack) -> RawPlanArtifact:
-        if await self._ledger.is_remainder(self._approval_binding_id, self._run_id):
+        if await self._ledger.approvals.is_remainder(self._approval_binding_id, self._run_id):
             # What is left of a partly rejected or withdrawn request exists only in the ledger.
-            return (await self._ledger.read_plan(self._approval_binding_id, self._run_id)).raw
+            return (await self._ledger.plans.read(self._approval_binding_id, self._run_id)).raw
         require_valid_location(self._commit)
-        if uploaded := await self._ledger.read_uploaded_files(self._commit):
+        if uploaded := await self._ledger.uploads.read_files(self._commit):
             # The folder must outlive this call, because admission reads the source snapshots from it.
             folder = resources.enter_context(TemporaryDirectory(prefix="apply-ledger-run-"))
             run_dir = Path(folder, self._run_id)
@@ -284,7 +284,7 @@ class _Run:
     async def _prepare_branch(self, destination: OpenDestination) -> BindingRow | None:
         """Record what has happened to the server's branches. On a branch, return the default branch's binding."""
         base_id = await self._control.read(partial(prepare_branch, self._session, destination.branches, self._history))
-        return None if base_id is None else await self._ledger.get_binding_by_id(base_id)
+        return None if base_id is None else await self._ledger.bindings.get_by_id(base_id)
 
     async def _build_admission(
         self, destination: OpenDestination, destination_policy: PolicyChanged, server: ServerHistory
@@ -306,7 +306,7 @@ class _Run:
 
     async def _read_approved_request(self) -> ApprovalRequested | None:
         """Return the run's approved request, or None if the run has never asked for approval."""
-        approval = await self._ledger.get_approval(self._approval_binding_id, self._run_id)
+        approval = await self._ledger.approvals.get(self._approval_binding_id, self._run_id)
         if approval is None:
             return None
         if approval.state != "approved" or approval.request.plan_checksum != self._commit.plan_checksum:
@@ -339,10 +339,12 @@ class _Run:
     async def _accept_plan(self, artifact: PlanArtifact, max_deletes: int) -> None:
         """Store the plan for audits, pause the schedule if it is a revert, and record what it withdraws."""
         binding_id, commit = self._session.binding_id, self._commit
-        await self._ledger.store_plan(binding_id, artifact, source=commit.source)
+        await self._ledger.plans.store(binding_id, artifact, source=commit.source)
         if artifact.manifest.reverts is not None:  # The next scheduled pass would undo the revert.
             reason = f"Run {self._run_id} reverts {artifact.manifest.reverts}."
-            await self._ledger.pause_source(binding_id, self._run_id, principal=commit.principal, reason=reason)
+            await self._ledger.schedules.pause_source(
+                binding_id, self._run_id, principal=commit.principal, reason=reason
+            )
         is_first_admission = self._history.run.approval is None and not self._history.started
         if is_first_admission and not self._is_delivered:
             await record_restore(self._session, artifact.manifest)
@@ -464,5 +466,5 @@ class _Run:
 
     async def _finish(self) -> None:
         """Append the queued ending, and close the command together with any request to stop it."""
-        stop = await self._ledger.get_pending_stop(self._session.binding_id, self._run_id)
+        stop = await self._ledger.inbox.get_pending_stop(self._session.binding_id, self._run_id)
         await self._log.finish([command.inbox_id for command in (self._command, stop) if command is not None])

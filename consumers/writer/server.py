@@ -22,13 +22,13 @@ async def require_single_binding(
 ) -> None:
     """Raise ``ConfigurationError`` if an alias has its own binding, whose lease would allow a second writer (G2)."""
     for alias in aliases:
-        if await ledger.get_binding(alias) is None:
+        if await ledger.bindings.get(alias) is None:
             continue
         # A worker may have registered the new address of a server that was down. If the server is identified,
         # ``require_single_log`` keeps that log without runs.
-        row = await ledger.get_binding(binding)
-        is_identified = row is not None and (await ledger.read_server_history(row.id)).deployment_id is not None
-        if not is_identified or await ledger.is_url_in_use(alias.url):
+        row = await ledger.bindings.get(binding)
+        is_identified = row is not None and (await ledger.servers.read_history(row.id)).deployment_id is not None
+        if not is_identified or await ledger.servers.is_url_in_use(alias.url):
             raise ConfigurationError(
                 f"{alias} is declared as an alias, but the ledger already records it as a destination.",
                 next_action="start again without log_url or, if both addresses have a log, declare only one of them",
@@ -37,9 +37,9 @@ async def require_single_binding(
 
 async def require_single_log(ledger: Ledger, url: str, deployment_id: str | None) -> None:
     """Raise ``UnknownAddressError`` if ``url`` would begin a second log of a known server (G2)."""
-    if deployment_id is None or await ledger.is_url_in_use(url):
+    if deployment_id is None or await ledger.servers.is_url_in_use(url):
         return
-    known_url = await ledger.find_log_of_server(deployment_id)
+    known_url = await ledger.servers.find_log_of_server(deployment_id)
     if known_url not in (None, url):
         raise UnknownAddressError(
             f"The Infrahub at {url} is the one that the ledger knows as {known_url}.",
@@ -50,13 +50,13 @@ async def require_single_log(ledger: Ledger, url: str, deployment_id: str | None
 
 async def record_server(session: WriterSession, deployment_id: str | None, base_id: int | None) -> ServerHistory:
     """Append ``server.identified`` if the server or its address differs from the record, and return the history."""
-    known = await session.ledger.read_server_history(session.binding_id, base_id)
+    known = await session.ledger.servers.read_history(session.binding_id, base_id)
     address = _get_address(session)
     if deployment_id is None or (deployment_id, address) == (known.deployment_id, known.url):
         return known
     body = ServerIdentified(deployment_id=deployment_id, url=address, expected_id=known.deployment_id)
     await session.keeper.record(body, key=known.position)
-    return await session.ledger.read_server_history(session.binding_id)
+    return await session.ledger.servers.read_history(session.binding_id)
 
 
 async def record_restore(session: WriterSession, manifest: PlanManifest) -> None:
@@ -64,7 +64,7 @@ async def record_restore(session: WriterSession, manifest: PlanManifest) -> None
     planned, binding = manifest.server, manifest.destination_binding
     if planned is None or planned.restore is None or binding != session.binding:
         return
-    known = await session.ledger.read_server_history(session.binding_id)
+    known = await session.ledger.servers.read_history(session.binding_id)
     if planned.changes == len(known.changes) + 1:
         body = ServerIdentified(
             deployment_id=known.deployment_id,

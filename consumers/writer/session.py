@@ -51,7 +51,7 @@ class WriterSession:
 
     async def read_history(self, run_id: str) -> RunHistory:
         """Return the recorded state of a run."""
-        return await read_history(run_id, self.ledger.iter_events(self.binding_id, run_id=run_id))
+        return await read_history(run_id, self.ledger.events.iter_all(self.binding_id, run_id=run_id))
 
     async def open_log(self, run_id: str) -> RunLog:
         """Return the log of a run, to append to it."""
@@ -65,12 +65,12 @@ class WriterSession:
         """
         await self.keeper.renew_if_needed()
         async with self.opener(self.binding, run_id="", guard=LeaseGuard(self.keeper)) as destination:
-            destination.branches.before_write = partial(self.ledger.require_unfrozen, self.binding_id)
+            destination.branches.before_write = partial(self.ledger.freezes.require_unfrozen, self.binding_id)
             yield destination.branches
 
     async def update_projections(self) -> None:
         """Update the tables for readers who cannot. This happens between runs, so that it slows no write."""
         try:
-            await self.ledger.catch_up(self.binding_id)
+            await self.ledger.projections.catch_up(self.binding_id)
         except ApplyLedgerError as error:  # Everything is in the log, and the next admission tries again.
             _log.warning("projections not updated", error=str(error))

@@ -119,7 +119,7 @@ class Worker:
         async with asyncio.TaskGroup() as tasks:
             while not stop.is_set() and default.permanent_error is None:
                 with suppress(StoreError):  # The writers report a ledger that does not respond.
-                    for binding in await ledger.list_unserved_branches(default.writer.binding.url):
+                    for binding in await ledger.branches.list_unserved(default.writer.binding.url):
                         is_declared = any(item.writer.binding == binding for item in self._supervisors)
                         is_served = is_declared or binding in self._branch_supervisors
                         if not is_served and default.problem != _STARTING:  # The branch needs the new policy.
@@ -140,7 +140,9 @@ class Worker:
         while not stop.is_set() and default.permanent_error is None:
             if pending is None and default.problem != _STARTING:  # The branches need the new policy.
                 with suppress(StoreError):  # The writers report a ledger that does not respond.
-                    pending = {base.with_branch(name) for name in await ledger.list_declared_branches(base.url)} - own
+                    pending = {
+                        base.with_branch(name) for name in await ledger.policies.list_declared_branches(base.url)
+                    } - own
             if pending is not None:
                 for binding in list(pending):
                     if await _try_inheriting(default.writer, binding, ledger):
@@ -165,16 +167,16 @@ class Worker:
             serves = [writer.binding for writer in writers]
             serves += [writer.binding.with_branch(ANY_BRANCH) for writer in writers if writer.settings.covers_branches]
             with suppress(StoreError):  # The writers report a ledger that does not respond.
-                await ledger.send_heartbeat(self._id, host=host, serves=serves, ttl=_HEARTBEAT_TTL)
+                await ledger.workers.send_heartbeat(self._id, host=host, serves=serves, ttl=_HEARTBEAT_TTL)
             await wait_unless_stopped(stop, _HEARTBEAT_INTERVAL)
         with suppress(StoreError, TimeoutError):  # The heartbeat expires anyway.
-            await asyncio.wait_for(ledger.remove_worker(self._id), _HEARTBEAT_TTL)
+            await asyncio.wait_for(ledger.workers.remove(self._id), _HEARTBEAT_TTL)
 
 
 async def _try_inheriting(default: BindingWriter, binding: DestinationBinding, ledger: Ledger) -> bool:
     """Record that a branch inherits its policy. Return False if that has to be tried again."""
     try:
-        if await ledger.has_worker_entry(binding):
+        if await ledger.workers.has_entry(binding):
             return False
         async with default.claim_branch(binding.branch) as session:
             await record_inheritance(session, default.binding)
@@ -248,15 +250,15 @@ class _Supervisor:
         while not stop.is_set():
             notified = asyncio.Event()  # Never set. It stands in if the ledger fails before the subscription.
             try:
-                row = await ledger.get_binding(self.writer.binding)
+                row = await ledger.bindings.get(self.writer.binding)
                 if row is None:
                     return True  # The first claim registers it.
                 notified = listener.subscribe(row.id)
                 notified.clear()
-                commands = await select_executable(ledger, row.id, await ledger.list_open_commands(row.id))
+                commands = await select_executable(ledger, row.id, await ledger.inbox.list_open_commands(row.id))
                 # What a dead writer has left in flight is recorded and checked even during a freeze.
                 has_work = self._is_policy_due() or bool(commands) or row.in_flight is not None
-                has_checks = bool(await ledger.list_unchecked_writes(row.id))
+                has_checks = bool(await ledger.events.list_unchecked_writes(row.id))
                 is_check_due = has_checks and row.settle_for == 0 and read_clock() >= self._next_check_at
                 if (has_work or is_check_due) and not row.has_live_lease:
                     if await self._is_worth_claiming(commands, stop):
@@ -418,7 +420,7 @@ async def _count_overwritten_edits(session: WriterSession, outcome: RunOutcome) 
     if outcome.run is None or not outcome.run.applied:
         return 0
     try:
-        counts = await session.ledger.count_overwritten_edits(session.binding_id, [outcome.run_id])
+        counts = await session.ledger.runs.count_overwritten_edits(session.binding_id, [outcome.run_id])
     except StoreError:  # The end of the run must still be logged.
         return 0
     return counts[outcome.run_id]

@@ -83,7 +83,7 @@ class BindingWriter:
         ):
             await require_single_binding(ledger, self.binding, settings.aliases)
             head = await self._witness.check(ledger, self.binding)
-            binding_id = await ledger.register_binding(self.binding)
+            binding_id = await ledger.bindings.register(self.binding)
             self.hooks.on_failpoint(Failpoint.BEFORE_CLAIM)
             claim_sent_at = read_clock()
             lease = await store.claim(
@@ -158,7 +158,7 @@ class BindingWriter:
             Exception: See :meth:`claim` and :func:`execute_command`.
         """
         async with self.claim() as session:
-            principal = await session.ledger.attribute(Principal(name=actor)) if interrupted else WRITER
+            principal = await session.ledger.inbox.attribute(Principal(name=actor)) if interrupted else WRITER
             signals = Signals(shutdown or asyncio.Event(), interrupted or asyncio.Event(), run_id, principal)
             while not signals.is_set():
                 commands = await prepare_queue(session.ledger, session.keeper)
@@ -213,14 +213,14 @@ async def _read_outcome(session: WriterSession, run_id: str) -> RunOutcome:
 
 async def require_files(ledger: Ledger, binding_id: int, command: RunCommand, root: Path) -> None:
     """Raise if an earlier run in the queue has no files here. Executing it on this host would wrongly refuse it."""
-    if command.kind == "narrow" or await ledger.is_remainder(binding_id, command.run_id):
+    if command.kind == "narrow" or await ledger.approvals.is_remainder(binding_id, command.run_id):
         return
     try:
         commit = await load_commit(ledger, binding_id, command)
         require_valid_location(commit)
     except RefusalError:
         return  # Every host refuses this command, and it must not block the queue (G10).
-    if await ledger.has_uploaded_files(commit):
+    if await ledger.uploads.has_files(commit):
         return
     if not (root / commit.artifact).is_dir():
         raise UnavailableError(
@@ -242,7 +242,7 @@ async def _take_over(session: WriterSession, marker: InFlight) -> None:
     log.add_ending(EventKind.RUN_INTERRUPTED, operation_id)
 
     inbox_ids = []
-    for command in await session.ledger.list_open_commands(session.binding_id):
+    for command in await session.ledger.inbox.list_open_commands(session.binding_id):
         if command.run_id == marker.run_id and command.kind != "stop":
             with suppress(RefusalError):  # An invalid command stays open, and is refused when it is executed.
                 if parse_policy(command, commit).on_crash == "stop":
@@ -256,10 +256,10 @@ async def _take_over(session: WriterSession, marker: InFlight) -> None:
 
 async def _find_operation(session: WriterSession, marker: InFlight) -> tuple[PlanCommit, str]:
     """Return the commit of the marker's run, and the id of its operation in the stored plan."""
-    commit = await session.ledger.get_run_commit(session.binding_id, marker.run_id)
+    commit = await session.ledger.inbox.get_run_commit(session.binding_id, marker.run_id)
     if commit is not None:
         ordinal = 0
-        async for line in session.ledger.iter_plan_lines(commit.plan_checksum):
+        async for line in session.ledger.plans.iter_plan_lines(commit.plan_checksum):
             if ordinal == marker.ordinal:
                 return commit, json.loads(line)["operation_id"]
             ordinal += 1

@@ -46,7 +46,7 @@ async def sign_in(context: Context, name: str) -> Application:
     A team would run ``apply-ledger token create``, and let ``apply-ledger serve`` check the token.
     """
     token = await create_token(context, name, Role.OPERATOR)
-    caller = await verify_token(await context.get_ledger(), token.text)
+    caller = await verify_token((await context.get_ledger()).tokens, token.text)
     if caller is None:
         raise SystemExit(f"The demo failed: the token of {name} is not valid.")
     signed_in = context.acting_as(name)

@@ -123,7 +123,7 @@ class Context:
         for index, destination in enumerate(destinations):
             if destination.aliases and destination.log_url is None and ledger_exists(self.settings):
                 ledger = await self.get_ledger()
-                log_url = await ledger.find_first_log(destination.addresses, destination.branch)
+                log_url = await ledger.servers.find_first_log(destination.addresses, destination.branch)
                 destinations[index] = destination.model_copy(update={"log_url": log_url})
                 self.settings = self.settings.model_copy(update={"destination": tuple(destinations)})
 

@@ -35,7 +35,7 @@ _NAME_PART = re.compile(r"[A-Za-z0-9._-]{1,128}")
 
 
 class RunIndex(Protocol):
-    """A ledger, or a way to ask one."""
+    """The inbox of a ledger, or a way to ask one."""
 
     async def list_run_ids(self, ending: str, source: str | None, checksum: str | None = None) -> Sequence[str]:
         """Return the IDs of a few committed runs that end so in upper or lower case. One that equals it comes first."""
@@ -301,7 +301,7 @@ async def find_run_bindings(ledger: Ledger, run_id: str) -> list[BindingRow]:
     """Return the result of :func:`list_run_bindings`, or raise ``NotFoundError`` if it is empty."""
     if rows := await list_run_bindings(ledger, run_id):
         return rows
-    committed = [run.run_id for run in await ledger.list_runs(limit=_MAX_CANDIDATES)]
+    committed = [run.run_id for run in await ledger.runs.list_all(limit=_MAX_CANDIDATES)]
     raise NotFoundError(
         f"Run {with_close_match(run_id, committed)} has not been committed to this ledger.",
         next_action="list the committed runs with `apply-ledger runs`",
@@ -314,11 +314,11 @@ async def list_run_bindings(ledger: Ledger, run_id: str) -> list[BindingRow]:
     There are several if a plan was committed again with ``allow_destination_change``, or if somebody has used its ID
     for another plan. A delivered run belongs to the default branch, so its own branch is left out.
     """
-    rows = await ledger.list_bindings(await ledger.list_run_binding_ids(run_id))
+    rows = await ledger.bindings.list_all(await ledger.inbox.list_run_binding_ids(run_id))
     times = {}
     for row in rows:
-        commit = await ledger.get_run_commit(row.id, run_id)
-        if commit is not None and await ledger.find_delivery(commit) is None:
+        commit = await ledger.inbox.get_run_commit(row.id, run_id)
+        if commit is not None and await ledger.proposals.find_delivery(commit) is None:
             times[row.id] = commit.committed_at
     return sorted((row for row in rows if row.id in times), key=lambda row: times[row.id])
 
@@ -336,7 +336,7 @@ def parse_url_option(url: str) -> str:
 
 async def select_bindings(ledger: Ledger, url: str | None, branch: str | None) -> list[BindingRow]:
     """Return the bindings that match ``url`` and ``branch``. Raise ``UsageError`` if a filter matches none."""
-    rows = await ledger.list_bindings()
+    rows = await ledger.bindings.list_all()
     url = await _find_log_url(ledger, url)
     matches = [row for row in rows if url in (None, row.url) and branch in (None, row.branch)]
     if not matches and (url is not None or branch is not None):
@@ -351,7 +351,7 @@ async def select_bindings(ledger: Ledger, url: str | None, branch: str | None) -
 async def select_active_bindings(ledger: Ledger, url: str | None, branch: str | None) -> list[BindingRow]:
     """Return the result of :func:`select_bindings` without the dormant bindings, unless only those match."""
     url = await _find_log_url(ledger, url)
-    rows = await ledger.list_active_bindings()
+    rows = await ledger.bindings.list_active()
     matches = [row for row in rows if url in (None, row.url) and branch in (None, row.branch)]
     return matches or await select_bindings(ledger, url, branch)
 
@@ -360,15 +360,15 @@ async def _find_log_url(ledger: Ledger, url: str | None) -> str | None:
     if url is None:
         return None
     url = parse_url_option(url)
-    if any(row.url == url for row in await ledger.list_active_bindings()):  # A default branch is always active.
+    if any(row.url == url for row in await ledger.bindings.list_active()):  # A default branch is always active.
         return url
-    return await ledger.find_log_of_address(url) or url  # The server may have moved there.
+    return await ledger.servers.find_log_of_address(url) or url  # The server may have moved there.
 
 
 async def select_bindings_in_use(ledger: Ledger, url: str | None, branch: str | None) -> list[BindingRow]:
     """Return the matching bindings without empty logs, finished branches and proposals, unless only those match."""
     rows = await select_active_bindings(ledger, url, branch)
-    open_ids = await ledger.list_open_binding_ids()
+    open_ids = await ledger.history.list_open_binding_ids()
     in_use = [row for row in rows if row.head_position and row.id in open_ids]
     without_proposals = [row for row in in_use if not row.branch.startswith(BRANCH_PREFIX)]
     return without_proposals or await select_bindings(ledger, url, branch)

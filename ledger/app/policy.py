@@ -24,9 +24,9 @@ async def predict_policy(context: Context, binding: DestinationBinding) -> Polic
         return PolicyChanged(precedence=Precedence()).model_copy(update=overrides)
 
     ledger = await context.get_ledger()
-    row = await ledger.get_binding(binding)
+    row = await ledger.bindings.get(binding)
     is_leased = row is not None and row.has_live_lease
-    has_other_writer = is_leased or await ledger.find_worker(binding) is not None
+    has_other_writer = is_leased or await ledger.workers.find(binding) is not None
     if not has_other_writer and recorded.set_by is None:
         return recorded.model_copy(update=overrides)
 
@@ -45,14 +45,14 @@ async def read_recorded_policy(context: Context, binding: DestinationBinding) ->
     ledger = await context.get_ledger()
     entry = context.settings.find_entry(binding)
     base_name = entry.branch if entry is not None and entry.covers_other_branches else DEFAULT_BRANCH
-    row = await ledger.get_binding(binding)
-    base = None if base_name == binding.branch else await ledger.get_binding(binding.with_branch(base_name))
+    row = await ledger.bindings.get(binding)
+    base = None if base_name == binding.branch else await ledger.bindings.get(binding.with_branch(base_name))
     if row is None and base is None:
         return None
     inherits = not context.settings.has_own_entry(binding)
     binding_id = row.id if row else UNREGISTERED_ID
     base_id = base.id if base else None
-    return await ledger.read_policy(binding_id, base_id, inherits=inherits)
+    return await ledger.policies.read(binding_id, base_id, inherits=inherits)
 
 
 async def deletes_need_approval(context: Context, binding: DestinationBinding, source: str) -> bool:
@@ -76,13 +76,13 @@ async def has_unrecorded_policy(context: Context, destination: DestinationSettin
     if context.settings.server is not None:
         return False
     ledger = await context.get_ledger()
-    row = await ledger.get_binding(destination.binding)
-    if row is None or await ledger.is_served(row):
+    row = await ledger.bindings.get(destination.binding)
+    if row is None or await ledger.workers.is_served(row):
         return False
     in_force = await read_recorded_policy(context, destination.binding)
     if in_force is not None and in_force.set_by is not None:
         return False
-    _, recorded = await ledger.get_last_policy(row.id)
+    _, recorded = await ledger.policies.get_last(row.id)
     declared = recorded.model_copy(update=context.settings.get_declared_policy(destination.binding))
     if declared != recorded and declared.precedence.needs_schema:
         # The writer records the precedence as the schema resolves it, so only that form can be compared.

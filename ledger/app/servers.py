@@ -24,7 +24,7 @@ async def check_new_address(context: Context, destination: DestinationSettings) 
     url = destination.binding.url
     try:
         ledger = await context.get_ledger()
-        if destination.separate or await ledger.is_url_in_use(url):
+        if destination.separate or await ledger.servers.is_url_in_use(url):
             return
         async with read_destination(context.settings, destination) as reader:
             deployment_id = await reader.branches.read_deployment_id()
@@ -48,10 +48,10 @@ async def add_server(
     ``row`` is the destination's binding, and ``base`` that of its default branch, if they are registered.
     """
     binding_id, position = (row.id, row.head_position) if row else (UNREGISTERED_ID, 0)
-    recorded = await ledger.read_server_history(binding_id, base.id if base else None)
+    recorded = await ledger.servers.read_history(binding_id, base.id if base else None)
     history = recorded.with_server(deployment_id)
-    names = [source, *(await ledger.read_transfers(binding_id)).list_former_names(source)]
-    change = await ledger.find_unrepaired_change(binding_id, names, history)
+    names = [source, *(await ledger.sources.read_transfers(binding_id)).list_former_names(source)]
+    change = await ledger.servers.find_unrepaired_change(binding_id, names, history)
     server = ServerRecord(deployment_id=history.deployment_id, changes=len(history.changes))
     state = replace(state, server=server, destination_change=change.reason if change else None)
     if history.is_unaccepted:  # Open proposals are on the other server, so this plan neither awaits nor closes them.
@@ -59,13 +59,13 @@ async def add_server(
     if not is_default_branch:  # A branch rightly has old update times, and nodes that were deleted after the fork.
         return state
 
-    deleted = await ledger.list_deleted_nodes(binding_id, position)
+    deleted = await ledger.servers.list_deleted_nodes(binding_id, position)
     changed_at = (history.changes[-1].position or position) if history.changes else 0
     directly = {node_id for node_id, item in deleted.items() if item.position > changed_at and not item.is_merged}
     past_writes = PastWrites(
         deleted=deleted.keys(),
         deleted_directly=directly,
-        read_last_ownership=partial(ledger.read_last_ownership, binding_id),
-        list_replaced_values=partial(ledger.list_replaced_values, binding_id, source, until=position),
+        read_last_ownership=partial(ledger.servers.read_last_ownership, binding_id),
+        list_replaced_values=partial(ledger.servers.list_replaced_values, binding_id, source, until=position),
     )
     return replace(state, past_writes=past_writes)

@@ -151,11 +151,11 @@ async def verify_token(store: TokenQueries, token: str) -> Caller | None:
     Nothing is cached, so revoking a token takes effect immediately.
     """
     token_id = parse_token_id(token)
-    stored = None if token_id is None else await store.get_token(token_id)
+    stored = None if token_id is None else await store.get(token_id)
     if stored is None or not stored.active or not hmac.compare_digest(hash_token(token), stored.digest):
         return None
     with suppress(LedgerPermissionError):  # The server's database login may be read-only.
-        await store.record_token_use(stored.parent_id or stored.token_id)
+        await store.record_use(stored.parent_id or stored.token_id)
     roles = frozenset(map(Role, stored.roles))
     sources = None if stored.sources is None else frozenset(stored.sources)
     return Caller(stored.principal, roles, sources, secret=SecretStr(token) if Role.APPROVER in roles else None)
@@ -200,7 +200,7 @@ async def create_token(
             ledger = await stack.enter_async_context(await Ledger.open(admin_dsn))
         else:
             ledger = await context.get_ledger()
-        expires_at = await ledger.create_token(
+        expires_at = await ledger.tokens.create(
             token.token_id,
             name=name,
             role=role.value,
@@ -215,8 +215,8 @@ async def create_token(
 
 async def _report_predecessor(context: Context, ledger: Ledger, token_id: str) -> None:
     with suppress(StoreError):  # The new token must be shown in any case.
-        created = await ledger.get_token(token_id)
-        for other in await ledger.list_tokens():
+        created = await ledger.tokens.get(token_id)
+        for other in await ledger.tokens.list_all():
             if created is not None and created.is_interchangeable(other):
                 context.reporter.info(
                     f"The earlier token of this name stays valid. Once it is replaced, run"
@@ -232,7 +232,7 @@ async def revoke_token(context: Context, id_or_name: str, *, actor: str | None =
     tokens = await list_tokens(context)
     ledger = await context.get_ledger()
     # The argument may be a token itself, which must not reach the database's log.
-    subjects = {subject for name, subject in await ledger.list_people() if name == id_or_name}
+    subjects = {subject for name, subject in await ledger.tokens.list_people() if name == id_or_name}
     matches = [token for token in tokens if id_or_name in (token.token_id, token.name) or token.subject in subjects]
     if not matches:
         # The argument is not quoted, because it may be the token itself.
@@ -240,20 +240,20 @@ async def revoke_token(context: Context, id_or_name: str, *, actor: str | None =
     active = [token for token in matches if token.active]
     selected = active or matches[-1:]  # If none is active, revoke the newest match all the same.
     for token in selected:
-        await ledger.revoke_token(token.token_id, actor=actor)
+        await ledger.tokens.revoke(token.token_id, actor=actor)
     return selected
 
 
 async def list_tokens(context: Context) -> list[StoredToken]:
     """Return all created tokens, and the sign-ins that are current or that somebody revoked, oldest first."""
     ledger = await context.get_existing_ledger()
-    return await ledger.list_tokens()
+    return await ledger.tokens.list_all()
 
 
 async def list_expiring_tokens(ledger: Ledger) -> list[StoredToken]:
     """Return the active tokens that expire within ``EXPIRY_NOTICE`` and have no successor. Sign-ins always expire."""
     deadline = await ledger.read_time() + EXPIRY_NOTICE
-    tokens = await ledger.list_tokens()
+    tokens = await ledger.tokens.list_all()
     expiring = []
     for token in tokens:
         expires_at = token.expires_at

@@ -82,7 +82,7 @@ async def _count_events(ledger: Ledger, row: BindingRow, timestamp: datetime, *,
     low, high = 0, row.head_position
     while low < high:
         middle = (low + high + 1) // 2
-        recorded = await ledger.get_recorded_at(row.id, middle)
+        recorded = await ledger.events.get_recorded_at(row.id, middle)
         is_before = recorded is not None and recorded < timestamp
         if is_before or (inclusive and recorded == timestamp):
             low = middle

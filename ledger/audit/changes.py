@@ -159,11 +159,11 @@ async def resolve_filter(
     _require_order(where.start, where.end)
     await require_known_kind(ledger, binding_ids, where.kind)
     if where.source is not None:
-        _require_known("of the source", where.source, await ledger.list_run_sources())
+        _require_known("of the source", where.source, await ledger.changes.list_run_sources())
     if where.actor is not None:
-        people = await ledger.list_run_people()
+        people = await ledger.changes.list_run_people()
         if where.actor not in people:  # Only then, because this reads all writes.
-            people += await ledger.list_source_users()
+            people += await ledger.changes.list_source_users()
         _require_known("by", where.actor, people)
     nodes = [] if where.selector is None else await find_nodes(ledger, binding_ids, where.selector, notify)
     pattern = None if where.reason is None else build_reason_pattern(where.reason)
@@ -172,7 +172,7 @@ async def resolve_filter(
     for binding in bindings:
         after = await resolve_lower_bound(ledger, binding, where.start)
         end = await resolve_upper_bound(ledger, binding, where.end)
-        until = min(end, await ledger.get_projected_position(binding.id))
+        until = min(end, await ledger.projections.get_position(binding.id))
         lag = max(end - max(until, after), 0)
         selection = Selection(
             binding, after, until, lag, where.source, where.kind, actor=where.actor, reason_pattern=pattern
@@ -203,7 +203,7 @@ async def select_nodes(ledger: Ledger, selection: Selection, nodes: Sequence[Nod
     keys = [node.key for node in nodes]
     components = await find_components(ledger, selection.binding.id, keys)
     keys += [component.node.key for component in components]
-    names = await ledger.list_node_names(selection.binding.id, keys)
+    names = await ledger.history.list_node_names(selection.binding.id, keys)
     keys += [name.object_key.hex() for name in names]
     keys += [object_key(node.kind, node.identity).hex() for node in nodes]  # They may be from another binding.
     periods = {item.node.key: list(item.periods) for item in components if WHOLE_LOG not in item.periods}
@@ -233,13 +233,15 @@ async def list_changes(
     Raises:
         TamperingError: The tables contradict each other.
     """
-    rows = await ledger.list_change_rows(selection, after, limit, newest_first=newest_first)
+    rows = await ledger.changes.list_rows(selection, after, limit, newest_first=newest_first)
     if not rows:
         return []
     runs = await load_runs(ledger, {LoggedRun(row["log_id"], row["run_id"]) for row in rows})
     merge_positions = {row["position"] for row in rows if row["branch_position"]}
-    merges = {merge.position: merge for merge in await ledger.list_merges(selection.binding.id, merge_positions)}
-    remapped = await ledger.find_plans_with_changed_mapping({run.plan_checksum for run in runs.values()})
+    merges = {
+        merge.position: merge for merge in await ledger.history.list_merges(selection.binding.id, merge_positions)
+    }
+    remapped = await ledger.changes.find_plans_with_changed_mapping({run.plan_checksum for run in runs.values()})
     origins = {logged: _describe_origin(run, selection.binding, remapped) for logged, run in runs.items()}
     changes = []
     for row in rows:
@@ -259,7 +261,7 @@ async def iter_pages(ledger: Ledger, selections: Iterable[Selection]) -> AsyncIt
 
 async def load_runs(ledger: Ledger, wanted: Collection[LoggedRun]) -> dict[LoggedRun, Run]:
     """Return runs with their decisions, even if those are in another log. Raise ``TamperingError`` if one is gone."""
-    found = await ledger.list_runs(RunFilter(run_ids=[logged.run_id for logged in wanted]), limit=None)
+    found = await ledger.runs.list_all(RunFilter(run_ids=[logged.run_id for logged in wanted]), limit=None)
     runs = {LoggedRun(run.outcome_binding_id, run.run_id): run for run in found}
     for logged in wanted:
         if logged not in runs:

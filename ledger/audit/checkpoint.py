@@ -142,10 +142,10 @@ async def publish_checkpoint(
         raise ConflictError(f"The log of {row.binding} is empty.", next_action="commit a plan first")
     subfolder = folder / format_folder_name(row.binding)
     from_folder = await _read_last_saved(ledger, row, folder)
-    last_event = await ledger.get_last_checkpoint_event(row.id)
+    last_event = await ledger.events.get_last_checkpoint(row.id)
     from_log = _parse_trusted_checkpoint(last_event, keys)
     # Read the head last. Otherwise a checkpoint that another process has just published could be ahead of it.
-    row = await ledger.get_binding_by_id(row.id) or row
+    row = await ledger.bindings.get_by_id(row.id) or row
     read_at = datetime.now(UTC)
     if witness is not None:
         await witness.check(ledger, row.binding, [get_signed_head(from_folder)] if from_folder else [])
@@ -191,14 +191,14 @@ async def _read_last_saved(ledger: Ledger, row: BindingRow, folder: Path) -> Che
     """Return the highest checkpoint in the folder, apart from those of events whose loss was accepted."""
     for path in await asyncio.to_thread(list_saved_heads, folder, row.binding):
         checkpoint = await asyncio.to_thread(read_checkpoint, path)
-        comparison = await ledger.compare_heads(row.binding, [get_signed_head(checkpoint)])
+        comparison = await ledger.losses.compare_heads(row.binding, [get_signed_head(checkpoint)])
         if not comparison.abandoned:
             return checkpoint
     return None
 
 
 async def _require_extended(ledger: Ledger, row: BindingRow, checkpoint: Checkpoint) -> None:
-    events = ledger.iter_events(row.id, after=checkpoint.position - 1, until=checkpoint.position)
+    events = ledger.events.iter_all(row.id, after=checkpoint.position - 1, until=checkpoint.position)
     hashes = [event.hash.hex() async for event in events]
     if hashes != [checkpoint.head_hash]:
         raise _build_refusal(row, f"it does not match the earlier checkpoint of event {checkpoint.position:,}")
@@ -210,7 +210,7 @@ async def _require_unbroken_chain(ledger: Ledger, row: BindingRow, start: Checkp
         chain = ChainVerifier(row.url, row.branch)
     else:
         chain = ChainVerifier(row.url, row.branch, start.position, bytes.fromhex(start.head_hash))
-    async for event in ledger.iter_events(row.id, after=chain.position, until=row.head_position):
+    async for event in ledger.events.iter_all(row.id, after=chain.position, until=row.head_position):
         breaks = chain.feed(event)
         if breaks:
             raise _build_refusal(row, f"its hash chain is broken at event {event.position:,}")
@@ -223,7 +223,7 @@ async def _record_checkpoint(ledger: Ledger, row: BindingRow, keys: KeyFolder, r
     # Two processes can sign the same head. The time gives each event its own id.
     discriminator = f"{checkpoint.position} {checkpoint.signed_at}"
     event = new_event(checkpoint, url=row.url, branch=row.branch, key=discriminator)
-    await ledger.append_control(row.id, [event])
+    await ledger.events.append_control(row.id, [event])
     return checkpoint
 
 
@@ -280,7 +280,7 @@ class CheckpointScheduler:
     async def publish_due(self, ledger: Ledger) -> None:
         """Publish the checkpoints that are due now."""
         min_events = self.every_events if self.every_seconds is None else None
-        rows = await ledger.list_bindings_to_sign(min_events or 1)
+        rows = await ledger.bindings.list_to_sign(min_events or 1)
         self._problems = {row.id: self._problems[row.id] for row in rows if row.id in self._problems}
         for row in rows:
             try:
@@ -296,7 +296,7 @@ class CheckpointScheduler:
                 self._problems.pop(row.id, None)
 
     async def _is_due(self, ledger: Ledger, row: BindingRow) -> bool:
-        last_event = await ledger.get_last_checkpoint_event(row.id)
+        last_event = await ledger.events.get_last_checkpoint(row.id)
         unsigned = count_unsigned_events(row, last_event)
         if unsigned == 0:
             return False
@@ -304,5 +304,5 @@ class CheckpointScheduler:
             return True
         if self.every_seconds is None:
             return False
-        since = await ledger.get_recorded_at(row.id, 1) if last_event is None else last_event.recorded_at
+        since = await ledger.events.get_recorded_at(row.id, 1) if last_event is None else last_event.recorded_at
         return since is not None and (datetime.now(UTC) - since).total_seconds() >= self.every_seconds

@@ -85,10 +85,10 @@ async def describe_unconfirmed(
     for by_source in unconfirmed.values():
         for claim in by_source.values():
             linked_ids.update(claim.links.values())
-    linked = await ledger.read_ownership_at(binding_id, at, linked_ids)
+    linked = await ledger.ownership.read_at(binding_id, at, linked_ids)
     dropped_by = {peer_id: set(peer.dropped_rows) for peer_id, peer in linked.items() if peer.orphan_of}
 
-    times = await ledger.read_unconfirmed_times(binding_id, objects.keys(), at)
+    times = await ledger.ownership.read_unconfirmed_times(binding_id, objects.keys(), at)
     described = {}
     for node_id, by_source in unconfirmed.items():
         values = []
@@ -184,11 +184,11 @@ async def read_claimed_nodes(
 ) -> dict[str, Node]:
     """Return some objects and the peers in their claims, by node id. Those without a recorded name are left out."""
     node_ids = {*objects, *_list_peers(objects.values())}
-    nodes = {node.key: node for node in await ledger.list_nodes([binding_id], node_ids)}
+    nodes = {node.key: node for node in await ledger.history.list_nodes([binding_id], node_ids)}
     # A branch has names only for the nodes that its own runs have touched.
-    base = await ledger.read_base(binding_id, END_OF_LOG)
+    base = await ledger.ownership.read_base(binding_id, END_OF_LOG)
     if base is not None and base.binding_id is not None:
-        inherited = await ledger.list_nodes([base.binding_id], node_ids - nodes.keys())
+        inherited = await ledger.history.list_nodes([base.binding_id], node_ids - nodes.keys())
         nodes |= {node.key: node for node in inherited}
     return nodes
 

@@ -42,7 +42,7 @@ class Component:
 
 async def find_components(ledger: Ledger, binding_id: int, node_ids: Collection[str]) -> list[Component]:
     """Return the present and former components of some objects, at any depth, sorted by name."""
-    parent_fields = (await ledger.read_field_history(binding_id)).list_parent_fields()
+    parent_fields = (await ledger.ownership.read_field_history(binding_id)).list_parent_fields()
     periods = {node_id: [WHOLE_LOG] for node_id in node_ids}
     parent_ids = set(node_ids)
     while parent_ids:
@@ -50,7 +50,7 @@ async def find_components(ledger: Ledger, binding_id: int, node_ids: Collection[
         await _add_children(ledger, binding_id, parent_ids, parent_fields, periods)
         parent_ids = periods.keys() - known_ids
 
-    nodes = await ledger.list_nodes([binding_id], periods.keys() - set(node_ids))
+    nodes = await ledger.history.list_nodes([binding_id], periods.keys() - set(node_ids))
     components = [Component(node, periods[node.key]) for node in nodes]
     for node in await _find_unconfirmed_children(ledger, binding_id, periods.keys(), parent_fields):
         components.append(Component(node, [WHOLE_LOG]))
@@ -65,14 +65,14 @@ async def _add_children(
     periods: dict[str, list[Period]],
 ) -> None:
     """Add the direct components of some nodes to ``periods``, which has those nodes already."""
-    links = await ledger.list_component_links(binding_id, parent_ids, parent_fields)
+    links = await ledger.history.list_component_links(binding_id, parent_ids, parent_fields)
     if not links:
         return
     writes = defaultdict(list)
-    for write in await ledger.list_link_writes(binding_id, {(link.node_id, link.field) for link in links}):
+    for write in await ledger.history.list_link_writes(binding_id, {(link.node_id, link.field) for link in links}):
         writes[write.node_id, write.field].append(write)
     names = defaultdict(set)
-    for name in await ledger.list_node_names(binding_id, parent_ids):
+    for name in await ledger.history.list_node_names(binding_id, parent_ids):
         names[name.node_id].add(name.object_key)
 
     for link in links:
@@ -129,9 +129,9 @@ async def _find_unconfirmed_children(
     ledger: Ledger, binding_id: int, parent_ids: Collection[str], parent_fields: _ParentFields
 ) -> list[Node]:
     """Return the components whose node id the ledger never learned, as after a failed create."""
-    parent_names = {name.object_key for name in await ledger.list_node_names(binding_id, parent_ids)}
+    parent_names = {name.object_key for name in await ledger.history.list_node_names(binding_id, parent_ids)}
     keys = set()
-    for outcome in await ledger.list_outcomes_by_name(binding_id):
+    for outcome in await ledger.history.list_outcomes_by_name(binding_id):
         if outcome.resolved_node_id is not None:
             continue
         identity = outcome.line["identity"]
@@ -142,6 +142,6 @@ async def _find_unconfirmed_children(
 
     nodes = []
     for key in keys:
-        matches = await ledger.match_names([binding_id], key=key, limit=_MAX_HOLDERS_OF_A_NAME)
+        matches = await ledger.history.match_names([binding_id], key=key, limit=_MAX_HOLDERS_OF_A_NAME)
         nodes += [match.node for match in matches if match.node.node_id is None]
     return nodes

@@ -66,7 +66,7 @@ async def find_ledger_end(ledger: Ledger, selection: Selection) -> EvidenceEnd:
     """Return the end of what a selection has seen of the database: the present, unless it lacks an event by now."""
     now = datetime.now(UTC)
     position = selection.until if selection.lag else selection.binding.head_position
-    first_missing = await ledger.get_recorded_at(selection.binding.id, position + 1)
+    first_missing = await ledger.events.get_recorded_at(selection.binding.id, position + 1)
     if first_missing is None:
         return EvidenceEnd(position, now, "when the ledger was read")
     return EvidenceEnd(position, first_missing, "the time of the first event that could not be included")

@@ -277,7 +277,7 @@ def _write_plan(folder: Path, run_id: str, files: PlanFiles) -> None:
 
 
 async def _export_checkpoint(ledger: Ledger, row: BindingRow, folder: Path) -> Checkpoint | None:
-    event = await ledger.get_last_checkpoint_event(row.id, until=row.head_position)
+    event = await ledger.events.get_last_checkpoint(row.id, until=row.head_position)
     if event is None:
         return None
     try:

@@ -169,9 +169,9 @@ async def iter_feed(
     Raises:
         TamperingError: The tables do not match the log.
     """
-    await ledger.update_projections(binding.id, until=events[-1].position)
+    await ledger.projections.update(binding.id, until=events[-1].position)
     closings = [event.position for event in events if event.kind == EventKind.BRANCH_CLOSED]
-    merges = {merge.position: merge for merge in await ledger.list_merges(binding.id, closings)}
+    merges = {merge.position: merge for merge in await ledger.history.list_merges(binding.id, closings)}
 
     pending: list[StoredEvent] = []
     for event in events:
@@ -186,7 +186,7 @@ async def iter_feed(
 
 
 async def _read_entries(ledger: Ledger, binding: BindingRow, events: Sequence[StoredEvent]) -> list[FeedEntry]:
-    attempts = await ledger.list_deciding_attempts(binding.id, events[0].position - 1, events[-1].position)
+    attempts = await ledger.feed.list_deciding_attempts(binding.id, events[0].position - 1, events[-1].position)
     messages = await _describe_operations(ledger, binding, attempts, merge=None)
     operations = {attempt.event_position: message for attempt, message in zip(attempts, messages, strict=True)}
 
@@ -202,11 +202,11 @@ async def _read_entries(ledger: Ledger, binding: BindingRow, events: Sequence[St
 async def _iter_merge(
     ledger: Ledger, binding: BindingRow, merge: RecordedMerge
 ) -> AsyncIterator[list[OperationMessage]]:
-    await ledger.update_projections(merge.branch_binding_id, until=merge.head_position)
+    await ledger.projections.update(merge.branch_binding_id, until=merge.head_position)
     for after in range(merge.opened_position, merge.head_position, _MERGE_PAGE_SIZE):
         until = min(after + _MERGE_PAGE_SIZE, merge.head_position)
         writes = {}
-        for attempt in await ledger.list_deciding_attempts(merge.branch_binding_id, after, until):
+        for attempt in await ledger.feed.list_deciding_attempts(merge.branch_binding_id, after, until):
             if attempt.outcome in ("applied", "unknown"):
                 writes[attempt.position] = attempt
         yield await _describe_operations(ledger, binding, list(writes.values()), merge)
@@ -375,7 +375,7 @@ async def _summarize_run(ledger: Ledger, binding: BindingRow, event: StoredEvent
     can_change_summary = event.kind in RUN_END_KINDS or event.kind == EventKind.WRITE_OBSERVED
     if not can_change_summary or event.run_id is None:
         return None
-    end = await ledger.find_run_end(binding.id, event.run_id, event.position)
+    end = await ledger.feed.find_run_end(binding.id, event.run_id, event.position)
     if end is None:
         return None
 
@@ -401,11 +401,11 @@ async def _summarize_run(ledger: Ledger, binding: BindingRow, event: StoredEvent
 
 async def _load_run(ledger: Ledger, logged: LoggedRun) -> Run:
     """Return a run with its decisions. Those of a proposal are in the log of the default branch."""
-    for run in await ledger.list_runs(RunFilter(run_ids=[logged.run_id]), limit=None):
+    for run in await ledger.runs.list_all(RunFilter(run_ids=[logged.run_id]), limit=None):
         if logged.log_id in (run.binding_id, run.outcome_binding_id):
             return run
     # That list leaves out a run that somebody has committed to a branch with the name of its proposal.
-    unlisted = await ledger.get_run(logged.log_id, logged.run_id)
+    unlisted = await ledger.runs.get(logged.log_id, logged.run_id)
     if unlisted is None:
         raise build_missing_row_error(f"run {logged.run_id}")
     return unlisted

@@ -49,9 +49,9 @@ class FieldNames:
 
 async def read_field_names(ledger: Ledger, binding_id: int, at: int) -> FieldNames:
     """Return the names of a binding's fields at a position."""
-    history = await ledger.read_field_history(binding_id, at)
+    history = await ledger.ownership.read_field_history(binding_id, at)
     renames: dict[str, dict[int, SchemaRecorded]] = defaultdict(dict)
-    for position, record in (await ledger.read_field_renames(binding_id, at)).items():
+    for position, record in (await ledger.ownership.read_field_renames(binding_id, at)).items():
         for kind in history.list_kind_names(record.kind_id):
             renames[kind][position] = record
     return FieldNames(history, renames)

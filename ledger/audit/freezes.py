@@ -57,7 +57,7 @@ async def list_frozen_merges(ledger: Ledger, selection: Selection) -> list[Froze
     """Return the merges that the selected period has recorded, and that were made during a freeze."""
     freezes = [halt for halt in await _read_halts(ledger, selection) if halt.sync is None and halt.starts]
     found = []
-    for merge in await ledger.list_merges(selection.binding.id):
+    for merge in await ledger.history.list_merges(selection.binding.id):
         if not selection.after < merge.position <= selection.until:
             continue
         # Compare times and not positions, because a merge can be recorded long after the freeze was lifted.
@@ -74,7 +74,7 @@ async def _read_halts(ledger: Ledger, selection: Selection) -> list[Halt]:
     halts = []
     standing: dict[str | None, Halt] = {}  # By source, because a sync stays paused when it is renamed.
     kinds = _START_KINDS + _END_KINDS
-    for event in await ledger.list_events_of_kinds(selection.binding.id, 0, selection.until, kinds, limit=None):
+    for event in await ledger.events.list_of_kinds(selection.binding.id, 0, selection.until, kinds, limit=None):
         body = parse_body(event)
         if isinstance(body, PauseChanged):
             sync, source = body.sync, body.source

@@ -219,7 +219,7 @@ async def get_history(ledger: Ledger, node: Node, *, before: int | None = None, 
     node = present_names.rename_node(node)
     link_changes = await list_link_changes(ledger, node.binding_id, [node])
     positions = await _list_positions(ledger, node, link_changes, before, lookahead)
-    names = await ledger.list_node_names(node.binding_id, [node.key])
+    names = await ledger.history.list_node_names(node.binding_id, [node.key])
     entries = await _load_entries(ledger, node, positions[:limit], link_changes)
     return History(
         node=node,
@@ -232,20 +232,20 @@ async def get_history(ledger: Ledger, node: Node, *, before: int | None = None, 
 async def list_histories(ledger: Ledger, binding_id: int, nodes: Sequence[Node]) -> list[History]:
     """Return all attempts to write some objects of one binding. This takes a few queries for hundreds of objects."""
     positions: dict[str, set[int]] = defaultdict(set)
-    for outcome in await ledger.list_outcomes_by_name(binding_id):
+    for outcome in await ledger.history.list_outcomes_by_name(binding_id):
         positions[outcome.node_key].add(outcome.position)
 
     histories = []
     for start in range(0, len(nodes), _NODES_PER_QUERY):
         batch = nodes[start : start + _NODES_PER_QUERY]
         keys = [node.key for node in batch]
-        for key, position in await ledger.list_positions_of_nodes(binding_id, keys):
+        for key, position in await ledger.history.list_positions_of_nodes(binding_id, keys):
             positions[key].add(position)
         link_changes = await list_link_changes(ledger, binding_id, batch)
         for change in link_changes:
             positions[change.node_id].add(change.write.position)
         names = defaultdict(list)
-        for name in await ledger.list_node_names(binding_id, keys):
+        for name in await ledger.history.list_node_names(binding_id, keys):
             names[name.node_id].append(name)
         entries = await _load_entries_by_node(ledger, binding_id, batch, positions, link_changes)
         present_names = await read_node_names(ledger, binding_id, keys, END_OF_LOG)
@@ -266,7 +266,7 @@ async def _list_positions(
     ledger: Ledger, node: Node, link_changes: Sequence[ReverseWrite], before: int | None, limit: int | None
 ) -> list[int]:
     before = END_OF_LOG if before is None else before
-    positions = set(await ledger.list_node_positions(node.binding_id, node.key, before, limit))
+    positions = set(await ledger.history.list_node_positions(node.binding_id, node.key, before, limit))
     attempts = await find_outcomes_by_name(ledger, node)
     positions.update(attempt.position for attempt in attempts if attempt.position < before)
     positions.update(change.write.position for change in link_changes if change.write.position < before)
@@ -277,7 +277,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     """Return the value, the owner, the claims and the last change of each field of an object, now or at a position."""
     at = END_OF_LOG if at is None else at
     state = await get_state(ledger, node, at, with_single_links=True)
-    objects = await ledger.read_ownership_at(node.binding_id, at, [node.key])
+    objects = await ledger.ownership.read_at(node.binding_id, at, [node.key])
     owned = objects.get(node.key) or ObjectOwnership(kind=node.kind)
     field_names = await read_field_names(ledger, node.binding_id, at)
     inherited = await _find_inherited_fields(ledger, node, at)
@@ -325,7 +325,7 @@ async def _add_kept_edits(ledger: Ledger, blame: Blame, at: int) -> Blame:
     create_id = TargetId(canonical_operation_id("create", node.kind, node.identity))
     written_at = {item.field: item.last_change.position for item in blame.fields if item.last_change}
     edits, deletion = {}, None
-    for repair in await ledger.find_kept_edits(node.binding_id, [node.key, create_id], at):
+    for repair in await ledger.approvals.find_kept_edits(node.binding_id, [node.key, create_id], at):
         seen_at = repair.approval.requested_position
         if repair.target == node.node_id:
             for name in repair.kept_fields:
@@ -374,8 +374,10 @@ def _list_shared_lists(owned: ObjectOwnership) -> list[str]:
 async def _add_claims(
     ledger: Ledger, node: Node, owned: ObjectOwnership, fields: Sequence[FieldBlame], nodes: Mapping[str, Node], at: int
 ) -> list[FieldBlame]:
-    precedence = await ledger.read_precedence(node.binding_id, at)
-    taken_fields = await ledger.find_taken_fields(node.binding_id, node.key, at) if len(owned.claims) > 1 else set()
+    precedence = await ledger.ownership.read_precedence(node.binding_id, at)
+    taken_fields = (
+        await ledger.ownership.find_taken_fields(node.binding_id, node.key, at) if len(owned.claims) > 1 else set()
+    )
     completed = []
     for item in fields:
         claims = describe_claims(owned, item.field, precedence, nodes)
@@ -403,10 +405,10 @@ def _describe_doubt(entry: HistoryEntry, write: FieldWrite, present_name: str) -
 
 async def _find_inherited_fields(ledger: Ledger, node: Node, at: int) -> dict[str, FieldBlame]:
     """Return the fields that the default branch had written when the last run on a branch started, by name."""
-    base = await ledger.read_base(node.binding_id, at)
+    base = await ledger.ownership.read_base(node.binding_id, at)
     if base is None or base.binding_id is None:
         return {}
-    originals = await ledger.list_nodes([base.binding_id], [node.key])
+    originals = await ledger.history.list_nodes([base.binding_id], [node.key])
     if not originals:
         return {}
     blame = await get_blame(ledger, originals[0], at=base.position)
@@ -439,7 +441,7 @@ async def _load_entries_by_node(
     all_positions = set(chain.from_iterable(positions[node.key] for node in nodes))
     writes: dict[str | None, dict[Order, list[FieldWrite]]] = defaultdict(lambda: defaultdict(list))
     merged_positions = defaultdict(set)  # The positions in the log of a branch, by that of its merge.
-    for write in await ledger.list_writes_at(binding_id, [node.key for node in nodes], all_positions):
+    for write in await ledger.history.list_writes_at(binding_id, [node.key for node in nodes], all_positions):
         writes[write.node_id][write.order].append(write)
         merged_positions[write.position].add(write.branch_position)
     for reverse in reverse_writes:
@@ -452,15 +454,17 @@ async def _load_entries_by_node(
             known.append(write)
             merged_positions[write.position].add(write.branch_position)
 
-    rows = {Order(row.position): row for row in await ledger.list_outcomes(binding_id, all_positions)}
-    merges = {merge.position: merge for merge in await ledger.list_merges(binding_id, all_positions)}
+    rows = {Order(row.position): row for row in await ledger.history.list_outcomes(binding_id, all_positions)}
+    merges = {merge.position: merge for merge in await ledger.history.list_merges(binding_id, all_positions)}
     for position, merge in merges.items():
-        await ledger.catch_up(merge.branch_binding_id)  # The run and the operation are in the tables of the branch.
+        await ledger.projections.catch_up(
+            merge.branch_binding_id
+        )  # The run and the operation are in the tables of the branch.
         merged = merged_positions[position]
-        for row in await ledger.list_outcomes(merge.branch_binding_id, merged, merged_into=binding_id):
+        for row in await ledger.history.list_outcomes(merge.branch_binding_id, merged, merged_into=binding_id):
             rows[Order(position, row.position)] = row
 
-    remapped = await ledger.find_plans_with_changed_mapping({row.plan_checksum for row in rows.values()})
+    remapped = await ledger.changes.find_plans_with_changed_mapping({row.plan_checksum for row in rows.values()})
     entries: dict[str, dict[Order, HistoryEntry]] = {}
     for node in nodes:
         own_writes = writes[node.key]

@@ -84,10 +84,10 @@ class PeerFinder:
         cls, ledger: Ledger, binding_id: int, references: Iterable[Reference], node_ids: Collection[str]
     ) -> Self:
         """Read the nodes that have had some names, and the claims that link them to the nodes ``node_ids``."""
-        holders = await ledger.read_name_holders(binding_id, {_get_key(reference) for reference in references})
+        holders = await ledger.links.read_name_holders(binding_id, {_get_key(reference) for reference in references})
         rivals = [nodes for nodes in holders.values() if len(nodes) > 1]
         claimed_ids = set(node_ids).union(*rivals) if rivals else set()  # Claims only break ties.
-        return cls(holders, await ledger.read_claimed_links(binding_id, claimed_ids))
+        return cls(holders, await ledger.links.read_claimed_links(binding_id, claimed_ids))
 
     def _list_candidates(self, reference: Reference, position: int) -> list[str]:
         """Return the nodes that existed at a position, and that have had the name in a reference at any time."""
@@ -160,10 +160,10 @@ async def read_link_ends(ledger: Ledger, binding_id: int, kinds: Mapping[str, st
 
     The latest record of a kind covers its whole past. For a kind without one, the claims on the nodes stand in.
     """
-    ends = LinkEnds(await ledger.read_field_history(binding_id))
+    ends = LinkEnds(await ledger.ownership.read_field_history(binding_id))
     unrecorded = [node_id for node_id, kind in kinds.items() if not ends.is_recorded(kind)]
     if unrecorded:
-        for end in await ledger.list_claimed_ends(binding_id, unrecorded):
+        for end in await ledger.links.list_claimed_ends(binding_id, unrecorded):
             ends.add_single_link(end.kind, end.field)
             if end.peer_kind and end.peer_field:
                 ends.add_pair(end.kind, end.field, end.peer_kind, end.peer_field)
@@ -192,12 +192,14 @@ async def list_reverse_writes(
     if not own_fields:
         return []
 
-    writes = await ledger.list_writes_of_fields(binding_id, own_fields, until)
+    writes = await ledger.links.list_writes_of_fields(binding_id, own_fields, until)
     writes = await identify_peers(ledger, binding_id, writes, until)
-    peers = {peer.key: peer for peer in await ledger.list_nodes([binding_id], {peer_id for peer_id, _ in own_fields})}
+    peers = {
+        peer.key: peer for peer in await ledger.history.list_nodes([binding_id], {peer_id for peer_id, _ in own_fields})
+    }
 
     has_unknown_peers = any(None in (write.peer_ids or ()) for write in writes)
-    claimed = await ledger.read_claimed_links(binding_id, {*fields, *peers}) if has_unknown_peers else {}
+    claimed = await ledger.links.read_claimed_links(binding_id, {*fields, *peers}) if has_unknown_peers else {}
 
     reverse_writes = []
     last_written: dict[tuple[str, str], set[str]] = {}
@@ -229,7 +231,7 @@ async def _find_other_ends(
                 peer_fields |= names
 
     own_fields: dict[tuple[str, str], dict[str, str]] = defaultdict(dict)
-    for end in await ledger.list_other_ends(binding_id, wanted_nodes, peer_fields):
+    for end in await ledger.links.list_other_ends(binding_id, wanted_nodes, peer_fields):
         own_field = ends.get_reverse_fields(end.peer_kind, end.peer_field).get(wanted_nodes[end.node_id].kind)
         if own_field is not None and own_field in fields[end.node_id]:
             own_fields[end.peer_id, end.peer_field][end.node_id] = own_field

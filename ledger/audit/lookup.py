@@ -59,7 +59,7 @@ async def search_nodes(
     binding_ids = None if binding_id is None else [binding_id]
     matches = await _match_id(ledger, binding_ids, kind, text.strip())
     # Read more names than needed, because one object can match with several.
-    matches += await ledger.match_names(binding_ids, kind, name_parts=words, limit=limit * 3)
+    matches += await ledger.history.match_names(binding_ids, kind, name_parts=words, limit=limit * 3)
     return _keep_first_per_node(matches)[:limit]
 
 
@@ -81,7 +81,7 @@ async def search_values(
     secret_fields: set[str] = set()
     while True:
         # Read more fields than needed, because one object can match with several.
-        matches = await ledger.match_values(
+        matches = await ledger.history.match_values(
             binding_ids, kind, text, field=field, excluded_fields=secret_fields, limit=limit * 3
         )
         found = {match.field for match in matches if looks_secret(match.field, text)}
@@ -120,7 +120,7 @@ async def find_nodes(
         if nodes := await _find_by_name(ledger, binding_ids, reading):
             return nodes
     # A value can begin with a word that looks like a kind, as in "PowerEdge R640".
-    has_kind = len(readings) > 1 and readings[-1].kind in await ledger.list_node_kinds(binding_ids)
+    has_kind = len(readings) > 1 and readings[-1].kind in await ledger.history.list_node_kinds(binding_ids)
     return await _find_by_value(ledger, binding_ids, readings[-1] if has_kind else selector, notify)
 
 
@@ -170,7 +170,7 @@ async def _find_by_value(
         best = matches[0]
         verb = "was" if best.is_former or best.node.is_deleted else "is"
         notify(f"'{escape_name(value)}' {verb} the {escape_name(best.field)} of {_format_nodes([best.node])}.")
-    found = await ledger.list_nodes(binding_ids, node_ids)
+    found = await ledger.history.list_nodes(binding_ids, node_ids)
     return sorted(found, key=lambda node: node.is_deleted)
 
 
@@ -190,7 +190,7 @@ async def require_known_kind(ledger: Ledger, binding_ids: Sequence[int], kind: s
     """Raise ``NotFoundError`` if no object has this kind, so that a typo does not look like an empty result."""
     if kind is None:
         return
-    kinds = await ledger.list_node_kinds(binding_ids)
+    kinds = await ledger.history.list_node_kinds(binding_ids)
     if kinds and kind not in kinds:
         raise NotFoundError(
             f"The ledger has no object of the kind {with_close_match(kind, kinds)}.",
@@ -201,15 +201,15 @@ async def require_known_kind(ledger: Ledger, binding_ids: Sequence[int], kind: s
 async def _match_id(ledger: Ledger, binding_ids: Sequence[int] | None, kind: str | None, key: str) -> list[NameMatch]:
     if UNSTORABLE.search(key):
         return []
-    nodes = await ledger.list_nodes(binding_ids, {key, key.lower()})
+    nodes = await ledger.history.list_nodes(binding_ids, {key, key.lower()})
     if not nodes and _OBJECT_KEY.fullmatch(key):
-        return await ledger.match_names(binding_ids, kind, key=bytes.fromhex(key), limit=_MAX_NAMES)
+        return await ledger.history.match_names(binding_ids, kind, key=bytes.fromhex(key), limit=_MAX_NAMES)
     nodes = [node for node in nodes if kind in (None, node.kind)]
     return [NameMatch(node=node, name=node.name, identity=node.identity) for node in nodes]
 
 
 async def _match_name(ledger: Ledger, binding_ids: Sequence[int], kind: str | None, name: str) -> list[NameMatch]:
-    return match_name(name, await ledger.match_names(binding_ids, kind, name_parts=[name], limit=_MAX_NAMES))
+    return match_name(name, await ledger.history.match_names(binding_ids, kind, name_parts=[name], limit=_MAX_NAMES))
 
 
 async def _match_identity(
@@ -217,11 +217,11 @@ async def _match_identity(
 ) -> list[NameMatch]:
     """Return the names with exactly this identity, or else those that have its fields among others."""
     if kind is not None:
-        exact = await ledger.match_names(binding_ids, kind, key=object_key(kind, identity), limit=_MAX_NAMES)
+        exact = await ledger.history.match_names(binding_ids, kind, key=object_key(kind, identity), limit=_MAX_NAMES)
         if exact:
             return exact
     texts = [leaf for value in identity.values() for leaf in iter_leaves(value)]
-    candidates = await ledger.match_names(binding_ids, kind, identity_values=texts, limit=_MAX_IDENTITIES)
+    candidates = await ledger.history.match_names(binding_ids, kind, identity_values=texts, limit=_MAX_IDENTITIES)
     return [match for match in candidates if has_fields(match.identity, identity)]
 
 
@@ -253,7 +253,7 @@ async def _list_aliases(ledger: Ledger, binding_ids: Sequence[int], value: Any) 
     aliases: set[str] = set()
     for match in (await _match_name(ledger, binding_ids, None, value))[:_MAX_RENAMED_PEERS]:
         fields = [name for name, own in match.identity.items() if own == value]
-        for other in await ledger.list_node_names(match.node.binding_id, [match.node.key]):
+        for other in await ledger.history.list_node_names(match.node.binding_id, [match.node.key]):
             aliases.update(str(other.identity[name]) for name in fields if name in other.identity)
     return sorted(aliases - {value})
 
@@ -286,13 +286,13 @@ async def _explain_miss(ledger: Ledger, binding_ids: Sequence[int], selector: Ob
 
 async def _find_similar(ledger: Ledger, binding_ids: Sequence[int], kind: str | None, text: str) -> list[Node]:
     """Return the objects whose name contains ``text``, or else those whose name is close to it."""
-    matches = await ledger.match_names(binding_ids, kind, name_parts=text.split(), limit=_MAX_SUGGESTIONS)
+    matches = await ledger.history.match_names(binding_ids, kind, name_parts=text.split(), limit=_MAX_SUGGESTIONS)
     if not matches:
         # A typo leaves one half of a name intact.
         middle = len(text) // 2
         by_name: dict[str, NameMatch] = {}
         for half in (text[:middle], text[middle:]):
-            for match in await ledger.match_names(binding_ids, kind, name_parts=[half], limit=_MAX_NAMES):
+            for match in await ledger.history.match_names(binding_ids, kind, name_parts=[half], limit=_MAX_NAMES):
                 by_name.setdefault(match.name.casefold(), match)
         close = difflib.get_close_matches(text.casefold(), by_name, n=_MAX_SUGGESTIONS)
         matches = [by_name[name] for name in close]

@@ -50,10 +50,10 @@ class MergedRunCheck:
         """Read the merges of the selected period."""
         binding_id = selection.binding.id
         merges = defaultdict(list)
-        for merge in await ledger.list_merges(binding_id):
+        for merge in await ledger.history.list_merges(binding_id):
             if selection.after < merge.position <= selection.until:
                 merges[merge.branch_binding_id].append(merge)
-        kinds = await ledger.list_node_kinds([binding_id]) if merges else []
+        kinds = await ledger.history.list_node_kinds([binding_id]) if merges else []
         return cls(ledger, binding_id, merges, kinds)
 
     async def check(self, run: Run) -> WeakerRun | None:
@@ -84,7 +84,7 @@ class MergedRunCheck:
         deliver = "proposed_change" if merge.proposal_id else "direct"
         policies = []
         for position in list_admissions(run):
-            _, policy = await self._ledger.get_last_policy(run.binding_id, until=position)
+            _, policy = await self._ledger.policies.get_last(run.binding_id, until=position)
             policies.append(policy.model_copy(update={"deliver": deliver}))
         return policies
 
@@ -93,8 +93,8 @@ class MergedRunCheck:
         policies = []
         until = merge.position
         while True:
-            position, policy = await self._ledger.get_last_policy(self._binding_id, until=until)
-            since = await self._ledger.get_recorded_at(self._binding_id, position)
+            position, policy = await self._ledger.policies.get_last(self._binding_id, until=until)
+            since = await self._ledger.events.get_recorded_at(self._binding_id, position)
             policies.append(policy)
             if since is None or since <= merge.merged_at:
                 return policies

@@ -47,8 +47,10 @@ async def verify_projections(ledger: Ledger, reports: Sequence[VerifyReport], pr
     if not reports:
         return
     async with open_temporary_ledger() as expected:
-        complete = {relation: await expected.list_columns(relation) for relation in RELATIONS if relation.is_complete}
-        async with ledger.take_snapshot(urls, complete) as snapshot:
+        complete = {
+            relation: await expected.snapshots.list_columns(relation) for relation in RELATIONS if relation.is_complete
+        }
+        async with ledger.snapshots.take(urls, complete) as snapshot:
             try:
                 await _load_snapshot(expected, ledger, snapshot.bindings, progress)
             except TamperingError as error:
@@ -59,8 +61,12 @@ async def verify_projections(ledger: Ledger, reports: Sequence[VerifyReport], pr
             _check_cursors(snapshot.bindings, reports)
 
         # These are read after the loading, which also finds the plans that a writer has stored since the snapshot.
-        others = {relation: await expected.list_columns(relation) for relation in RELATIONS if not relation.is_complete}
-        async with ledger.take_snapshot(urls, others) as snapshot:
+        others = {
+            relation: await expected.snapshots.list_columns(relation)
+            for relation in RELATIONS
+            if not relation.is_complete
+        }
+        async with ledger.snapshots.take(urls, others) as snapshot:
             for relation in others:
                 await _compare(expected, snapshot, relation, reports)
 
@@ -122,7 +128,7 @@ async def _load_plan(ledger: TemporaryLedger, binding_id: int, commit: PlanCommi
     """Store a plan. Its lookup columns are derived again, because no hash covers them."""
     operations = map(json.loads, files.operations)
     keys = await asyncio.to_thread(lambda: [object_key(item["kind"], item["identity"]) for item in operations])
-    await ledger.store_plan_content(
+    await ledger.plans.store_content(
         checksum=commit.plan_checksum,
         body=encode_checksum_body(json.loads(files.manifest)),
         lines=files.operations,
@@ -130,7 +136,7 @@ async def _load_plan(ledger: TemporaryLedger, binding_id: int, commit: PlanCommi
         coverage=files.coverage,
         claims=files.claims,
     )
-    await ledger.store_artifact(
+    await ledger.plans.store_artifact(
         binding_id=binding_id,
         run_id=commit.run_id,
         checksum=commit.plan_checksum,

@@ -55,9 +55,9 @@ async def list_refusals(ledger: Ledger, selection: Selection) -> list[Refusal]:
     """
     binding_id, after = selection.binding.id, selection.after
     refusals = []
-    while events := await ledger.list_events_of_kinds(binding_id, after, selection.until, _KINDS, _EVENTS_PER_QUERY):
+    while events := await ledger.events.list_of_kinds(binding_id, after, selection.until, _KINDS, _EVENTS_PER_QUERY):
         where = RunFilter(binding_id=binding_id, run_ids=[str(event.run_id) for event in events])
-        runs = {run.run_id: run for run in await ledger.list_runs(where, limit=None)}
+        runs = {run.run_id: run for run in await ledger.runs.list_all(where, limit=None)}
         for event in events:
             if event.run_id not in runs:
                 raise build_missing_row_error(f"run {event.run_id}")
@@ -86,7 +86,7 @@ async def _describe_rejection(ledger: Ledger, event: StoredEvent, run: Run, reje
     targets = set(rejection.targets)
     examples = []
     total = 0
-    async for line in ledger.iter_plan_lines(rejection.plan_checksum):
+    async for line in ledger.plans.iter_plan_lines(rejection.plan_checksum):
         operation = PlannedOperation.model_validate_json(line)
         is_rejected = not targets or operation.target in targets
         if is_rejected and operation.step is None and not operation.is_recorded_delete:
@@ -102,11 +102,11 @@ async def list_refused_writes(ledger: Ledger, selection: Selection) -> list[Refu
     Raises:
         TamperingError: The tables lack the run of one.
     """
-    attempts = await ledger.list_failed_attempts(selection)
+    attempts = await ledger.changes.list_failed_attempts(selection)
     if not attempts:
         return []
     runs = {}
-    for run in await ledger.list_runs(RunFilter(run_ids=[attempt.run_id for attempt in attempts]), limit=None):
+    for run in await ledger.runs.list_all(RunFilter(run_ids=[attempt.run_id for attempt in attempts]), limit=None):
         runs[run.binding_id, run.run_id] = run
         runs[run.outcome_binding_id, run.run_id] = run
     writes = []
@@ -123,9 +123,9 @@ async def list_refused_writes(ledger: Ledger, selection: Selection) -> list[Refu
 async def _read_message(ledger: Ledger, attempt: FailedAttempt, run: Run) -> str:
     if attempt.action is not None:
         return attempt.message or ""
-    [event] = await ledger.list_events(attempt.log_id, after=attempt.position - 1, until=attempt.position, limit=1)
+    [event] = await ledger.events.list_page(attempt.log_id, after=attempt.position - 1, until=attempt.position, limit=1)
     body = parse_body(event)
     if not isinstance(body, DeliveryFailed):
         return ""
-    failure = await mask_early_delivery(body, ledger.iter_plan_lines(run.plan_checksum))
+    failure = await mask_early_delivery(body, ledger.plans.iter_plan_lines(run.plan_checksum))
     return failure.message or failure.error

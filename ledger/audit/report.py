@@ -301,13 +301,13 @@ async def _iter_writes(ledger: Ledger, selection: Selection) -> AsyncIterator[li
 
 async def _add_runs(ledger: Ledger, selection: Selection, summary: Summary) -> None:
     """Add the exceptions of the period's runs. A run can take or give up ownership without writing anything."""
-    started = await ledger.list_started_runs(selection.binding.id, selection.after, selection.until)
+    started = await ledger.changes.list_started_runs(selection.binding.id, selection.after, selection.until)
     candidates = sorted(summary.runs.union(started))
     selects_all_objects = selection.kind is None and selection.node_keys is None
     merged_runs = await MergedRunCheck.load(ledger, selection)
     for start in range(0, len(candidates), _RUNS_PER_QUERY):
         runs = await load_runs(ledger, candidates[start : start + _RUNS_PER_QUERY])
-        unchecked = await ledger.find_unchecked_runs(list(runs))
+        unchecked = await ledger.changes.find_unchecked_runs(list(runs))
         for logged, run in runs.items():
             # A run that has selected writes may have the person or the reason only in an entry of its source's log.
             people = (run.committer, run.approver, run.releaser)
@@ -333,14 +333,14 @@ async def _are_exempt(ledger: Ledger, run: Run, kinds: set[str]) -> bool:
     """Return whether each policy under which a run was admitted exempts the deletes of all these kinds."""
     positions = list_admissions(run)
     for position in positions:
-        _, policy = await ledger.get_last_policy(run.binding_id, until=position)
+        _, policy = await ledger.policies.get_last(run.binding_id, until=position)
         if not kinds <= get_exempt_kinds(policy.require_approval):
             return False
     return bool(positions)
 
 
 async def _list_waived_holds(ledger: Ledger, run: Run) -> Sequence[Hold]:
-    body = await ledger.get_plan_body(run.plan_checksum)
+    body = await ledger.plans.get_body(run.plan_checksum)
     if body is None or '"waived":' not in body:
         return ()
     return [Hold.model_validate(hold) for hold in json.loads(body).get("waived") or ()]
@@ -349,7 +349,7 @@ async def _list_waived_holds(ledger: Ledger, run: Run) -> Sequence[Hold]:
 async def _list_forced_conflicts(ledger: Ledger, selection: Selection, run: Run) -> list[ForcedConflict]:
     """Read them from the plan's claims, which admission enforces. Its review may show fewer."""
     claims = []
-    async for line in ledger.iter_claim_lines(run.plan_checksum):
+    async for line in ledger.plans.iter_claim_lines(run.plan_checksum):
         if b'"forced":' not in line:  # This spares parsing nearly all lines.
             continue
         claim = ClaimChange.model_validate_json(line)
@@ -359,7 +359,7 @@ async def _list_forced_conflicts(ledger: Ledger, selection: Selection, run: Run)
     if not claims:
         return []
 
-    nodes = await ledger.list_nodes([selection.binding.id], [claim.node for claim in claims])
+    nodes = await ledger.history.list_nodes([selection.binding.id], [claim.node for claim in claims])
     names = {node.node_id: node.name for node in nodes}
     conflicts = []
     for claim in claims:
@@ -372,11 +372,11 @@ async def _list_forced_conflicts(ledger: Ledger, selection: Selection, run: Run)
 async def _list_resolved_conflicts(ledger: Ledger, selection: Selection) -> list[ResolvedConflict]:
     binding_id, kinds = selection.binding.id, [EventKind.CONFLICT_RESOLVED]
     conflicts = []
-    for event in await ledger.list_events_of_kinds(binding_id, selection.after, selection.until, kinds, limit=None):
+    for event in await ledger.events.list_of_kinds(binding_id, selection.after, selection.until, kinds, limit=None):
         decision = parse_body(event)
         if not isinstance(decision, ConflictResolved) or not selection.includes_reason(decision.reason):
             continue
-        nodes = await ledger.list_nodes([binding_id], [chosen.node_id for chosen in decision.choices])
+        nodes = await ledger.history.list_nodes([binding_id], [chosen.node_id for chosen in decision.choices])
         names = {node.node_id: node.name for node in nodes}
         for chosen in decision.choices:
             is_node_selected = selection.node_keys is None or chosen.node_id in selection.node_keys
@@ -390,14 +390,14 @@ async def _list_resolved_conflicts(ledger: Ledger, selection: Selection) -> list
 async def _add_policy(ledger: Ledger, selection: Selection, summary: Summary) -> None:
     """Add the rules of the period. What was recorded before the first run is the starting rule, and no change."""
     binding_id = selection.binding.id
-    first_runs = await ledger.list_events_of_kinds(binding_id, 0, selection.until, _FIRST_RUN_KINDS, limit=1)
+    first_runs = await ledger.events.list_of_kinds(binding_id, 0, selection.until, _FIRST_RUN_KINDS, limit=1)
     end_of_setup = first_runs[0].position if first_runs else selection.until
     start = min(max(selection.after, end_of_setup), selection.until)
-    _, policy = await ledger.get_last_policy(binding_id, until=start)
+    _, policy = await ledger.policies.get_last(binding_id, until=start)
     summary.first_rules = _describe_policy(policy)
 
-    events = await ledger.list_events_of_kinds(binding_id, start, selection.until, [EventKind.POLICY_CHANGED], None)
-    node_kinds = await ledger.list_node_kinds([binding_id]) if events else []
+    events = await ledger.events.list_of_kinds(binding_id, start, selection.until, [EventKind.POLICY_CHANGED], None)
+    node_kinds = await ledger.history.list_node_kinds([binding_id]) if events else []
     for event in events:
         new_policy = parse_body(event)
         if not isinstance(new_policy, PolicyChanged):
@@ -452,7 +452,7 @@ async def _list_losses(ledger: Ledger, selection: Selection) -> list[tuple[Store
     """Read up to the head, because events of the period can be lost after its end."""
     binding, kinds = selection.binding, [EventKind.LOSS_ACCEPTED]
     losses = []
-    for event in await ledger.list_events_of_kinds(binding.id, selection.after, binding.head_position, kinds, None):
+    for event in await ledger.events.list_of_kinds(binding.id, selection.after, binding.head_position, kinds, None):
         loss = parse_body(event)
         if isinstance(loss, LossAccepted):
             losses.append((event, loss))
@@ -468,10 +468,10 @@ async def _find_signed_head(
         position, keys = verification.signed_position, []
         if position is None:
             return None
-        [signed] = await ledger.list_events(binding.id, after=position - 1, until=position, limit=1)
+        [signed] = await ledger.events.list_page(binding.id, after=position - 1, until=position, limit=1)
         signed_hash, signed_at = signed.hash.hex(), str(verification.signed_at)
     else:
-        event = await ledger.get_last_checkpoint_event(binding.id, until=binding.head_position)
+        event = await ledger.events.get_last_checkpoint(binding.id, until=binding.head_position)
         if event is None:
             return None
         checkpoint = parse_checkpoint_event(event)
@@ -479,7 +479,7 @@ async def _find_signed_head(
         signed_at = checkpoint.signed_at
     # A checkpoint cannot cover the event that records it.
     kinds = set(EventKind) - {EventKind.CHECKPOINT_PUBLISHED}
-    unsigned = await ledger.list_events_of_kinds(binding.id, position, selection.until, kinds, limit=1)
+    unsigned = await ledger.events.list_of_kinds(binding.id, position, selection.until, kinds, limit=1)
     signature = EvidenceEnd(position, datetime.fromisoformat(signed_at), "when the log was signed")
     covers_period = not unsigned and signature.covers(where.end)
     return SignedHead(position, signed_hash, covers_events=not unsigned, covers_period=covers_period, keys=keys)

@@ -222,8 +222,8 @@ async def find_outcomes_by_name(ledger: Ledger, node: Node) -> list[OutcomeByNam
     if node.node_id is None:
         keys = [object_key(node.kind, node.identity)]
     else:
-        keys = [name.object_key for name in await ledger.list_node_names(node.binding_id, [node.node_id])]
-    outcomes = await ledger.list_outcomes_by_name(node.binding_id, keys)
+        keys = [name.object_key for name in await ledger.history.list_node_names(node.binding_id, [node.node_id])]
+    outcomes = await ledger.history.list_outcomes_by_name(node.binding_id, keys)
     return [outcome for outcome in outcomes if outcome.node_key == node.key]
 
 
@@ -249,24 +249,26 @@ class _StateReader:
         field_names = await read_field_names(ledger, binding_id, names_at)
         if only is not None:
             return cls(ledger, binding_id, await find_outcomes_by_name(ledger, only), field_names)
-        outcomes = await ledger.list_outcomes_by_name(binding_id)
-        return cls(ledger, binding_id, outcomes, field_names, await ledger.list_written_relationships(binding_id))
+        outcomes = await ledger.history.list_outcomes_by_name(binding_id)
+        return cls(ledger, binding_id, outcomes, field_names, await ledger.links.list_written_relationships(binding_id))
 
     async def iter_touched_nodes(self, after: int, until: int, kind: str | None) -> AsyncIterator[list[Node]]:
         """Yield the objects that had an outcome after one position and up to another."""
         outcomes = [outcome for outcome in self.outcomes if after < outcome.position <= until]
-        node_ids = set(await self.ledger.list_written_node_ids(self.binding_id, after, until))
+        node_ids = set(await self.ledger.history.list_written_node_ids(self.binding_id, after, until))
         node_ids.update(outcome.resolved_node_id for outcome in outcomes if outcome.resolved_node_id)
         remaining = iter(sorted(node_ids))
         while batch := list(islice(remaining, _NODES_PER_QUERY)):
-            nodes = await self.ledger.list_nodes([self.binding_id], batch)
+            nodes = await self.ledger.history.list_nodes([self.binding_id], batch)
             yield [node for node in nodes if kind in (None, node.kind)]
 
         # The ledger never learns the node id of some objects, as after a failed create.
         keys_without_id = {outcome.object_key for outcome in outcomes if outcome.resolved_node_id is None}
         unidentified = []
         for key in keys_without_id:
-            matches = await self.ledger.match_names([self.binding_id], kind, key=key, limit=_MAX_HOLDERS_OF_A_NAME)
+            matches = await self.ledger.history.match_names(
+                [self.binding_id], kind, key=key, limit=_MAX_HOLDERS_OF_A_NAME
+            )
             unidentified += [match.node for match in matches if match.node.node_id is None]
         yield unidentified
 
@@ -295,7 +297,7 @@ class _StateReader:
         pending = {node_id for node_id in node_ids if node_id not in names}
         while pending:
             batch = sorted(pending)[:_NODES_PER_QUERY]
-            nodes = await self.ledger.list_nodes([self.binding_id], batch)
+            nodes = await self.ledger.history.list_nodes([self.binding_id], batch)
             for unknown_id in set(batch).difference(node.key for node in nodes):
                 names.add(unknown_id, None)
             states = await self._read_own_writes(nodes, at)
@@ -307,7 +309,7 @@ class _StateReader:
         """Add the names of some objects, and return the ids of the peers in them."""
         names = self.names[at]
         unnamed = {state.node.key: state for state in states if state.node.key not in names}
-        claimed = await self.ledger.read_claimed_names(self.binding_id, unnamed, at)
+        claimed = await self.ledger.links.read_claimed_names(self.binding_id, unnamed, at)
         known: dict[str, NameParts] = {}
         for node_id, state in unnamed.items():
             written_as = state.identity if state.sent_at else None
@@ -368,9 +370,9 @@ class _StateReader:
         renamed_at = self.field_names.list_rename_positions()
 
         # All three are by ``Node.key``, which is the node id if there is one.
-        milestones = await self.ledger.read_milestones(self.binding_id, node_ids, at)
+        milestones = await self.ledger.history.read_milestones(self.binding_id, node_ids, at)
         writes: dict[str | None, list[FieldWrite]] = defaultdict(list)
-        latest = await self.ledger.list_latest_writes(self.binding_id, node_ids, at, renamed_at)
+        latest = await self.ledger.history.list_latest_writes(self.binding_id, node_ids, at, renamed_at)
         for write in await identify_peers(self.ledger, self.binding_id, latest, at):
             writes[write.node_id].append(write)
         outcomes: dict[str, list[OutcomeByName]] = defaultdict(list)

@@ -300,14 +300,14 @@ async def verify_binding(
     Raises:
         NotFoundError: The ledger has no such binding.
     """
-    row = await ledger.get_binding(binding)
+    row = await ledger.bindings.get(binding)
     if row is None:
         raise NotFoundError(
             f"The ledger has no destination {binding}.", next_action="list them with `apply-ledger runs`"
         )
 
     async def is_delivered(commit: PlanCommit) -> bool:
-        return await ledger.find_delivery(commit) is not None
+        return await ledger.proposals.find_delivery(commit) is not None
 
     report = await verify_log(
         LogHead(url=row.url, branch=row.branch, head_position=row.head_position, head_hash=row.head_hash.hex()),
@@ -318,17 +318,17 @@ async def verify_binding(
         progress=progress,
     )
     # Reading page by page up to the head would miss a row after it, or a duplicate at the end of a page.
-    if await ledger.count_surplus_events(row.id) > 0:
+    if await ledger.events.count_surplus(row.id) > 0:
         report.add_problem(Check.CHAIN, row.head_position, "The event table has rows that are not in the chain.")
     # History and blame take a run's actor and plan from the inbox.
-    for position in await ledger.find_altered_commits(row.id):
+    for position in await ledger.events.find_altered_commits(row.id):
         report.add_problem(Check.PLANS, position, "The inbox's copy of this commit is missing or different.")
     return report
 
 
 async def read_stored_log(ledger: Ledger, head: LogHead) -> tuple[AsyncIterator[StoredEvent], PlanLoader]:
     """Return the events up to a head and the plans from the database. A log that is missing has no events."""
-    row = await ledger.get_binding(DestinationBinding(url=head.url, branch=head.branch))
+    row = await ledger.bindings.get(DestinationBinding(url=head.url, branch=head.branch))
     binding_id = row.id if row else UNREGISTERED_ID
     return _iter_stored_events(ledger, binding_id, head.head_position), partial(load_plan_files, ledger, binding_id)
 
@@ -344,7 +344,7 @@ def find_merged_heads(url: str, merges: Iterable[BranchClosed]) -> list[LogHead]
 
 async def _iter_stored_events(ledger: Ledger, binding_id: int, until: int) -> AsyncIterator[StoredEvent]:
     try:
-        async for event in ledger.iter_events(binding_id, until=until):
+        async for event in ledger.events.iter_all(binding_id, until=until):
             yield event
     except (UnreadableValueError, OverflowError, ValueError) as exc:
         raise TamperingError(
@@ -354,14 +354,14 @@ async def _iter_stored_events(ledger: Ledger, binding_id: int, until: int) -> As
 
 async def load_plan_files(ledger: Ledger, binding_id: int, run_id: str) -> PlanFiles | None:
     """Return a run's plan from the database, or None if it is not stored."""
-    artifact = await ledger.get_artifact(binding_id, run_id)
-    if artifact is None or await ledger.get_plan_body(artifact.checksum) is None:
+    artifact = await ledger.plans.get_artifact(binding_id, run_id)
+    if artifact is None or await ledger.plans.get_body(artifact.checksum) is None:
         return None
     return PlanFiles(
         manifest=artifact.manifest,
-        operations=[line async for line in ledger.iter_plan_lines(artifact.checksum)],
-        coverage=[line async for line in ledger.iter_coverage_lines(artifact.checksum)],
-        claims=[line async for line in ledger.iter_claim_lines(artifact.checksum)],
+        operations=[line async for line in ledger.plans.iter_plan_lines(artifact.checksum)],
+        coverage=[line async for line in ledger.plans.iter_coverage_lines(artifact.checksum)],
+        claims=[line async for line in ledger.plans.iter_claim_lines(artifact.checksum)],
     )
 
 

@@ -76,7 +76,7 @@ class Witness:
         A log that has become dormant is checked once more. It cannot lose a write unless the default branch loses the
         later record of its end, and its receipt stays.
         """
-        hashes = {row.binding: row.head_hash for row in await ledger.list_active_bindings() if row.head_position}
+        hashes = {row.binding: row.head_hash for row in await ledger.bindings.list_active() if row.head_position}
         foreign = []
         for binding in hashes.keys() | self._heads.keys():
             remembered = {head.hash for head in self._heads[binding]}
@@ -87,11 +87,11 @@ class Witness:
             foreign += [head for head in lost if head.is_foreign]
             if binding not in hashes and not lost and self._heads[binding] == {present}:
                 del self._heads[binding]
-        return foreign + [head for head in await ledger.list_lost_heads() if head.origin != "topic"]
+        return foreign + [head for head in await ledger.losses.list_lost_heads() if head.origin != "topic"]
 
     async def find_lost_heads(self, ledger: Ledger) -> list[KnownHead]:
         """Return all lost heads that were reported or that this host knows, highest first. This reports nothing."""
-        found = await ledger.list_lost_heads()
+        found = await ledger.losses.list_lost_heads()
         for binding in await asyncio.to_thread(self._list_saved_bindings) | self._heads.keys():
             _, lost = await self._compare(ledger, binding)
             found += lost
@@ -112,7 +112,7 @@ class Witness:
         if not remembered:  # The folder can be large, so it is read only until a check has passed.
             known += await self._read_last_checkpoint(ledger, binding)
 
-        comparison = await ledger.compare_heads(binding, known)
+        comparison = await ledger.losses.compare_heads(binding, known)
         if comparison.ledger_id is not None and not comparison.lost:
             self._ledger_id = comparison.ledger_id
         if comparison.head is not None and not comparison.lost:
@@ -126,7 +126,7 @@ class Witness:
         """Return the head of the highest checkpoint that is not abandoned, if there is one."""
         for path in await asyncio.to_thread(list_saved_heads, self._checkpoints, binding):
             head = await asyncio.to_thread(_read_checkpoint, path)
-            if head is not None and not (await ledger.compare_heads(binding, [head])).abandoned:
+            if head is not None and not (await ledger.losses.compare_heads(binding, [head])).abandoned:
                 return [head]
         return []
 
@@ -168,7 +168,7 @@ class Witness:
 async def require_no_loss(ledger: Ledger, binding: DestinationBinding, noticed: Iterable[KnownHead] = ()) -> None:
     """Raise ``LostEventsError`` if a reported loss stops a binding's writers, or the caller has ``noticed`` one."""
     lost = list(noticed)
-    for reported in await ledger.list_lost_heads():
+    for reported in await ledger.losses.list_lost_heads():
         if reported.binding == binding and reported.origin != "topic":
             lost.append(reported)
     if lost:
@@ -179,7 +179,7 @@ async def _report(ledger: Ledger, heads: Iterable[KnownHead]) -> None:
     with suppress(LedgerPermissionError):  # Only a writer's login may stop other processes.
         for head in heads:
             if not head.is_foreign:
-                await ledger.report_lost_head(head)
+                await ledger.losses.report_lost_head(head)
 
 
 def format_folder_name(binding: DestinationBinding) -> str:

@@ -99,41 +99,50 @@ class UncheckedWrite:
 
 
 class BindingQueries:
-    """The binding and event methods of ``Ledger``."""
+    """The destinations that have a log."""
 
-    _session: Session
+    def __init__(self, session: Session) -> None:
+        self._session = session
 
-    async def register_binding(self, binding: DestinationBinding) -> int:
+    async def register(self, binding: DestinationBinding) -> int:
         """Return the ID of a binding, registering its normalized form on first use."""
         normalised = binding.normalised()
         return int(await self._session.fetch_value("register_binding", normalised.url, normalised.branch))
 
-    async def get_binding(self, binding: DestinationBinding) -> BindingRow | None:
+    async def get(self, binding: DestinationBinding) -> BindingRow | None:
         """Return the current state of a binding, or None if it is not registered."""
         normalised = binding.normalised()
         rows = await self._session.fetch_all("bindings", normalised.url, normalised.branch, None, False)
         return _parse_binding(rows[0]) if rows else None
 
-    async def get_binding_by_id(self, binding_id: int) -> BindingRow | None:
+    async def get_by_id(self, binding_id: int) -> BindingRow | None:
         """Return the binding with this ID, or None."""
-        rows = await self.list_bindings([binding_id])
+        rows = await self.list_all([binding_id])
         return rows[0] if rows else None
 
-    async def list_bindings(self, ids: Sequence[int] | None = None) -> list[BindingRow]:
+    async def list_all(self, ids: Sequence[int] | None = None) -> list[BindingRow]:
         """Return all bindings or those with these IDs, oldest first."""
         return [_parse_binding(row) for row in await self._session.fetch_all("bindings", None, None, ids, False)]
 
-    async def list_active_bindings(self) -> list[BindingRow]:
+    async def list_active(self) -> list[BindingRow]:
         """Return the bindings without the dormant ones: ended branches that have nothing left to do or to project."""
         return [_parse_binding(row) for row in await self._session.fetch_all("bindings", None, None, None, True)]
 
-    async def list_bindings_without_proposals(self) -> list[BindingRow]:
+    async def list_without_proposals(self) -> list[BindingRow]:
         """Return all bindings but the branches of proposals, whose runs also belong to the default branch."""
-        return await self.list_bindings(await self._session.fetch_value("bindings_without_proposals"))
+        return await self.list_all(await self._session.fetch_value("bindings_without_proposals"))
 
-    async def list_bindings_to_sign(self, min_events: int) -> list[BindingRow]:
+    async def list_to_sign(self, min_events: int) -> list[BindingRow]:
         """Return all bindings but the dormant ones that end with a checkpoint or have fewer than ``min_events``."""
-        return await self.list_bindings(await self._session.fetch_value("bindings_to_sign", min_events))
+        return await self.list_all(await self._session.fetch_value("bindings_to_sign", min_events))
+
+
+class EventQueries:
+    """The events of each log. A writer appends its own through ``WriterStore``."""
+
+    def __init__(self, session: Session, bindings: BindingQueries) -> None:
+        self._session = session
+        self._bindings = bindings
 
     async def append_control(
         self, binding_id: int, events: Sequence[NewEvent], *, expected_head: bytes | None = None
@@ -147,7 +156,7 @@ class BindingQueries:
         row = await self._session.fetch_one("append_control", binding_id, encode_events(events), expected_head)
         return AppendResult(**row)
 
-    async def iter_events(
+    async def iter_all(
         self,
         binding_id: int,
         *,
@@ -166,14 +175,14 @@ class BindingQueries:
             page_size: The number of events per round trip.
         """
         while True:
-            events = await self.list_events(binding_id, after=after, until=until, limit=page_size, run_id=run_id)
+            events = await self.list_page(binding_id, after=after, until=until, limit=page_size, run_id=run_id)
             for event in events:
                 yield event
             if len(events) < page_size:
                 return
             after = events[-1].position
 
-    async def list_events(
+    async def list_page(
         self,
         binding_id: int,
         *,
@@ -193,7 +202,7 @@ class BindingQueries:
             rows = await self._session.fetch_all("events_of_operation", *window, run_id, operation_id)
         return await load_details(self._session, [parse_event(row) for row in rows])
 
-    async def list_events_of_kinds(
+    async def list_of_kinds(
         self, binding_id: int, after: int, until: int, kinds: Collection[str], limit: int | None = PAGE_SIZE
     ) -> list[StoredEvent]:
         """Return the events of these kinds in ``(after, until]``."""
@@ -212,25 +221,21 @@ class BindingQueries:
     async def list_unchecked_bindings(self, url: str) -> list[BindingRow]:
         """Return the bindings of a server that have such outcomes."""
         rows = await self._session.fetch_all("unchecked_bindings", url)
-        bindings = [await self.get_binding_by_id(row["id"]) for row in rows]
+        bindings = [await self._bindings.get_by_id(row["id"]) for row in rows]
         return [binding for binding in bindings if binding is not None]
 
-    # Checkpoints and verification
-
-    async def list_checkpoint_events(
-        self, binding_id: int, *, until: int | None = None, limit: int
-    ) -> list[StoredEvent]:
+    async def list_checkpoints(self, binding_id: int, *, until: int | None = None, limit: int) -> list[StoredEvent]:
         """Return the latest ``checkpoint.published`` events up to a position, newest first."""
         return [
             parse_event(row) for row in await self._session.fetch_all("checkpoint_events", binding_id, until, limit)
         ]
 
-    async def get_last_checkpoint_event(self, binding_id: int, *, until: int | None = None) -> StoredEvent | None:
+    async def get_last_checkpoint(self, binding_id: int, *, until: int | None = None) -> StoredEvent | None:
         """Return the latest ``checkpoint.published`` event up to a position, or None."""
-        events = await self.list_checkpoint_events(binding_id, until=until, limit=1)
+        events = await self.list_checkpoints(binding_id, until=until, limit=1)
         return events[0] if events else None
 
-    async def count_surplus_events(self, binding_id: int) -> int:
+    async def count_surplus(self, binding_id: int) -> int:
         """Return how many more events a binding has than its head position allows."""
         return int(await self._session.fetch_value("count_surplus_events", binding_id))
 
@@ -241,6 +246,8 @@ class BindingQueries:
     async def find_unguarded_tables(self) -> list[str]:
         """Return the tables whose append-only triggers were disabled (G8)."""
         return [row["name"] for row in await self._session.fetch_all("unguarded_tables")]
+
+    # Checkpoints and verification
 
 
 def _parse_binding(row: Record) -> BindingRow:

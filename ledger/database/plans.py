@@ -54,19 +54,20 @@ class PlanExcerpt:
 
 
 class PlanQueries:
-    """The plan methods of ``Ledger``. Checksums are in hex. The iterators raise ``StoreError`` for an unknown one."""
+    """The stored plans. Checksums are in hex. The iterators raise ``StoreError`` for an unknown one."""
 
-    _session: Session
+    def __init__(self, session: Session) -> None:
+        self._session = session
 
-    async def store_plan(self, binding_id: int, artifact: PlanArtifact, *, source: str) -> None:
+    async def store(self, binding_id: int, artifact: PlanArtifact, *, source: str) -> None:
         """Store a verified plan and the manifest of its run, so that an audit needs only the database.
 
-        Retrying is safe. See :meth:`store_plan_content` and :meth:`store_artifact` for errors.
+        Retrying is safe. See :meth:`store_content` and :meth:`store_artifact` for errors.
         """
         manifest, raw = artifact.manifest, artifact.raw
         # A large plan takes seconds here, and the lease must be renewed meanwhile.
         keys = await asyncio.to_thread(lambda: [object_key(item.kind, item.identity) for item in artifact.operations])
-        await self.store_plan_content(
+        await self.store_content(
             checksum=manifest.plan_checksum,
             body=encode_checksum_body(artifact.manifest_document),
             lines=io.BytesIO(raw.operations_bytes),
@@ -83,7 +84,7 @@ class PlanQueries:
             digest=raw.artifact_digest,
         )
 
-    async def store_plan_content(
+    async def store_content(
         self,
         *,
         checksum: str,
@@ -116,7 +117,7 @@ class PlanQueries:
             b"".join(claims or ()),
         )
 
-    async def get_plan_body(self, checksum: str) -> str | None:
+    async def get_body(self, checksum: str) -> str | None:
         """Return the checksummed part of a plan's manifest as JSON, or None if the plan is not stored."""
         body: str | None = await self._session.fetch_value("plan", bytes.fromhex(checksum))
         return body
@@ -138,7 +139,7 @@ class PlanQueries:
             yield line
 
     async def _iter_lines(self, query: str, checksum: str) -> AsyncIterator[bytes]:
-        if await self.get_plan_body(checksum) is None:
+        if await self.get_body(checksum) is None:
             raise _not_stored_error(checksum)
         ordinal = 0
         while True:
@@ -210,7 +211,7 @@ class PlanQueries:
             digest=row["artifact_digest"].hex(),
         )
 
-    async def read_plan(self, binding_id: int, run_id: str) -> PlanArtifact:
+    async def read(self, binding_id: int, run_id: str) -> PlanArtifact:
         """Return the ledger's copy of a run's plan, whose coverage report lacks the unchanged and unstored lines.
 
         Raises:

@@ -123,7 +123,7 @@ async def fold_choices(tx: Transaction, resolved: ConflictResolved, position: in
 
 async def fold_returned_nodes(tx: Transaction, checksum: str, position: int) -> None:
     """Give the deleted nodes that a plan has found in a restored server their last ownership back."""
-    body = await tx.get_plan_body(checksum)
+    body = await tx.plans.get_body(checksum)
     server = json.loads(body or "{}").get("server") or {}
     for node_ids in split_batches(server.get("returned", ())):
         batch = await OwnershipBatch.load(tx, position, None, node_ids)

@@ -163,7 +163,7 @@ def _update_index(index: NodeIndex, outcomes: Iterable[Outcome], run_start: int)
 
 async def _read_run(tx: Transaction, outcomes: Sequence[Outcome]) -> _Run:
     first = outcomes[0]
-    body = await tx.get_plan_body(first.checksum)
+    body = await tx.plans.get_body(first.checksum)
     previous_start = await tx.session.fetch_value("last_applied_start", tx.binding_id, first.source, first.position)
     log_position = first.branch_position or first.position
     freshness = await tx.session.fetch_value("fold_read_freshness", first.log_binding_id, first.run_id, log_position)

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from ledger.core.errors import TamperingError
 from ledger.database.connections import Connection, PinnedSession, Record, Session
-from ledger.database.log import BindingQueries, load_details, parse_event
+from ledger.database.log import BindingQueries, EventQueries, load_details, parse_event
 from ledger.database.plans import PlanQueries
 from ledger.events.catalog import EVENT_COLUMNS, ApprovalRequested, DeliveryFailed, EventKind, StoredEvent
 from ledger.events.chain import GENESIS
@@ -47,12 +47,15 @@ class Cursor(NamedTuple):
     hash: bytes = GENESIS
 
 
-class Transaction(BindingQueries, PlanQueries):
+class Transaction:
     """The transaction in which a page is folded. It can read the log and the plans, and run named queries."""
 
     def __init__(self, connection: Connection, binding_id: int) -> None:
         self.binding_id = binding_id
-        self.session = self._session = PinnedSession(connection)
+        self.session = PinnedSession(connection)
+        self.bindings = BindingQueries(self.session)
+        self.events = EventQueries(self.session, self.bindings)
+        self.plans = PlanQueries(self.session)
         self._connection = connection
         self._unchecked_rows: Counter[str] = Counter()
 

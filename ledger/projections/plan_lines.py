@@ -47,18 +47,18 @@ def parse_operation(record: dict[str, Any]) -> PlannedOperation:
 
 def iter_operations(tx: Transaction, checksum: str) -> AsyncIterator[list[PlannedOperation]]:
     """Yield the operations of a plan."""
-    return _parse_batches(tx.iter_plan_lines(checksum), lambda line: parse_operation(json.loads(line)))
+    return _parse_batches(tx.plans.iter_plan_lines(checksum), lambda line: parse_operation(json.loads(line)))
 
 
 def iter_claim_changes(tx: Transaction, checksum: str) -> AsyncIterator[list[ClaimChange]]:
     """Yield the claims that a plan changes."""
-    return _parse_batches(tx.iter_claim_lines(checksum), ClaimChange.model_validate_json)
+    return _parse_batches(tx.plans.iter_claim_lines(checksum), ClaimChange.model_validate_json)
 
 
 def iter_observed_updates(tx: Transaction, checksum: str) -> AsyncIterator[list[ObservedUpdate]]:
     """Yield the coverage lines of a plan's updates."""
     # The lines are canonical JSON with sorted keys, so the action comes first and the others need no parsing.
-    lines = (line async for line in tx.iter_coverage_lines(checksum) if line.startswith(b'{"action":"update"'))
+    lines = (line async for line in tx.plans.iter_coverage_lines(checksum) if line.startswith(b'{"action":"update"'))
     return _parse_batches(lines, ObservedUpdate.model_validate_json)
 
 

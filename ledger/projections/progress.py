@@ -141,10 +141,10 @@ async def read_progress(tx: Transaction, log_binding_id: int, run_id: str, posit
     ends = await list_attempt_ends(tx.session, log_binding_id, run_id)
     if position not in ends:
         return None
-    artifact = await tx.get_artifact(log_binding_id, run_id)
+    artifact = await tx.plans.get_artifact(log_binding_id, run_id)
     if artifact is None:
         return None
-    body = await tx.get_plan_body(artifact.checksum)
+    body = await tx.plans.get_body(artifact.checksum)
     if body is None:
         return None
 

@@ -36,13 +36,13 @@ class _BusyError(Exception):
 
 
 class Projector:
-    """The methods of ``Ledger`` that maintain the projection tables."""
+    """Maintains the projection tables. ``is_projector`` says whether this login may change them."""
 
-    _session: Session
-    is_projector: bool
-    """Whether this login may change the tables."""
+    def __init__(self, session: Session, *, is_projector: bool) -> None:
+        self._session = session
+        self.is_projector = is_projector
 
-    async def update_projections(
+    async def update(
         self, binding_id: int, *, until: int | None = None, wait: bool = True, page_size: int = PAGE_SIZE
     ) -> int:
         """Fold a binding's events up to its present head, and return the position that the tables have reached.
@@ -85,17 +85,17 @@ class Projector:
             if is_current:
                 continue
             try:
-                await self.update_projections(row["binding_id"], wait=False)
+                await self.update(row["binding_id"], wait=False)
             except TamperingError as error:
                 errors.append(error)
         if errors:
             raise errors[0]
 
-    async def get_projected_position(self, binding_id: int) -> int:
+    async def get_position(self, binding_id: int) -> int:
         """Return the position of the last event that the tables include. Rows that are read afterwards may be newer."""
         return await self._session.fetch_value("projected_position", binding_id) or 0
 
-    async def get_projection_lags(self, binding_id: int | None = None) -> dict[int, int]:
+    async def get_lags(self, binding_id: int | None = None) -> dict[int, int]:
         """Return the number of events that the tables do not include yet, for one binding or each active one."""
         rows = await self._session.fetch_all("projection_progress", binding_id)
         return {row["binding_id"]: row["head_position"] - (row["position"] or 0) for row in rows}
@@ -140,10 +140,7 @@ class Projector:
             try:
                 return await self._session.run(run, action="update the projections")
             except BaseBehindError as behind:
-                if (
-                    await self.update_projections(behind.binding_id, until=behind.position, wait=False)
-                    < behind.position
-                ):
+                if await self.update(behind.binding_id, until=behind.position, wait=False) < behind.position:
                     raise _BusyError from behind
 
 

@@ -19,6 +19,7 @@ from typing import TypeVar
 from pydantic import SecretStr
 
 from ledger.core.principal import Principal
+from ledger.database.connections import Session
 from ledger.database.log import parse_event
 from ledger.database.plans import PlanQueries
 from ledger.events.catalog import ApprovalRequested, EventKind
@@ -41,8 +42,13 @@ from ledger.store.sources import SourceQueries
 _Held = TypeVar("_Held", HeldChange, HeldClaim)
 
 
-class ApprovalQueries(SourceQueries, PlanQueries):
-    """The approval methods of ``Ledger``."""
+class ApprovalQueries:
+    """The requests for approval, and the decisions on them."""
+
+    def __init__(self, session: Session, plans: PlanQueries, sources: SourceQueries) -> None:
+        self._session = session
+        self._plans = plans
+        self._sources = sources
 
     async def decide_plan(
         self,
@@ -77,16 +83,16 @@ class ApprovalQueries(SourceQueries, PlanQueries):
         bodies = [None if body is None else body.canonical_bytes().decode() for body in (commit, request)]
         await self._session.fetch_one("narrow_request", binding_id, run_id, *bodies)
 
-    async def get_approval(self, binding_id: int, run_id: str) -> Approval | None:
+    async def get(self, binding_id: int, run_id: str) -> Approval | None:
         """Return a run's request for approval, or None if it has none."""
         return next(iter(await self._read_approvals(binding_id, [run_id])), None)
 
     async def is_remainder(self, binding_id: int, run_id: str) -> bool:
         """Return whether a run is the rest of a narrowed request. Only the ledger has its plan."""
-        approval = await self.get_approval(binding_id, run_id)
+        approval = await self.get(binding_id, run_id)
         return approval is not None and approval.request.narrows is not None
 
-    async def list_pending_approvals(self, binding_id: int, source: str | None = None) -> list[Approval]:
+    async def list_pending(self, binding_id: int, source: str | None = None) -> list[Approval]:
         """Return the plans that are waiting, or are approved and have not started, oldest first."""
         run_ids = await self._session.fetch_value("pending_approvals", binding_id, source)
         return [item for item in await self._read_approvals(binding_id, run_ids) if item.is_pending]
@@ -98,7 +104,7 @@ class ApprovalQueries(SourceQueries, PlanQueries):
         """
         if source is None:
             return await self._read_rejections(binding_id, None)
-        transfers = await self.read_transfers(binding_id)
+        transfers = await self._sources.read_transfers(binding_id)
         rejections = []
         for approval in await self._read_rejections(binding_id, [source, *transfers.list_former_names(source)]):
             if source in approval.list_sources(transfers):
@@ -117,7 +123,7 @@ class ApprovalQueries(SourceQueries, PlanQueries):
         former_ids = [former_id for former_id, node_id in new_ids.items() if node_id in targets]
         repairs = []
         for approval in rejections:
-            part = await self.read_repairs(binding_id, approval.run_id, [*targets, *former_ids])
+            part = await self._plans.read_repairs(binding_id, approval.run_id, [*targets, *former_ids])
             repairs += await self._select_remaining(binding_id, approval, list_held_changes(approval, part))
         return [held for held in await self._follow_recreated_nodes(binding_id, repairs) if held.keeps_edit]
 
@@ -129,7 +135,7 @@ class ApprovalQueries(SourceQueries, PlanQueries):
         run_ids = await self._session.fetch_value("rejected_runs", binding_id, None)
         if not run_ids:
             return []
-        transfers = await self.read_transfers(binding_id)
+        transfers = await self._sources.read_transfers(binding_id)
         lifts = []
         for approval in await self._read_approvals(binding_id, run_ids):
             names = approval.list_sources(transfers)
@@ -141,21 +147,21 @@ class ApprovalQueries(SourceQueries, PlanQueries):
 
     async def list_waiting_changes(self, binding_id: int, source: str) -> list[HeldChange]:
         """Return the changes of a source's pending requests, oldest request first."""
-        return await self.list_changes(binding_id, await self.list_pending_approvals(binding_id, source))
+        return await self.list_changes(binding_id, await self.list_pending(binding_id, source))
 
     async def list_waiting_claims(self, binding_id: int, source: str) -> list[HeldClaim]:
         """Return the claims that wait without a write to their objects, oldest request first."""
         waiting = []
-        for approval in await self.list_pending_approvals(binding_id, source):
-            artifact = await self.read_plan(binding_id, approval.run_id)
+        for approval in await self.list_pending(binding_id, source):
+            artifact = await self._plans.read(binding_id, approval.run_id)
             waiting += await asyncio.to_thread(list_held_claims, approval, artifact)
         return await self._follow_recreated_nodes(binding_id, waiting)
 
     async def find_waiting_targets(self, binding_id: int, source: str) -> dict[str, list[TargetId]]:
         """Return the targets of all changes in a source's pending requests by run id, even if they need no decision."""
         by_run = {}
-        for approval in await self.list_pending_approvals(binding_id, source):
-            artifact = await self.read_plan(binding_id, approval.run_id)
+        for approval in await self.list_pending(binding_id, source):
+            artifact = await self._plans.read(binding_id, approval.run_id)
             targets = await asyncio.to_thread(attrgetter("content.targets"), artifact)  # This parses the plan.
             by_run[approval.run_id] = sorted(targets)
         return by_run
@@ -163,8 +169,8 @@ class ApprovalQueries(SourceQueries, PlanQueries):
     async def list_partial_requests(self, binding_id: int, source: str) -> list[str]:
         """Return the run ids of a source's pending requests that were planned with ``--only``."""
         run_ids = []
-        for approval in await self.list_pending_approvals(binding_id, source):
-            artifact = await self.read_plan(binding_id, approval.run_id)
+        for approval in await self.list_pending(binding_id, source):
+            artifact = await self._plans.read(binding_id, approval.run_id)
             if artifact.manifest.only:
                 run_ids.append(approval.run_id)
         return run_ids
@@ -191,7 +197,7 @@ class ApprovalQueries(SourceQueries, PlanQueries):
         new_ids = await self._read_new_ids(binding_id) if renames_by_run else {}
         matches = []
         for run_id, renames in renames_by_run.items():
-            artifact = await self.read_plan(binding_id, run_id)
+            artifact = await self._plans.read(binding_id, run_id)
             for match in await asyncio.to_thread(list_rejected_matches, artifact, renames):
                 target, rename = new_ids.get(match.target, match.target), new_ids.get(match.rename, match.rename)
                 matches.append(replace(match, target=target, rename=rename))
@@ -208,7 +214,7 @@ class ApprovalQueries(SourceQueries, PlanQueries):
         if approval.rejection is not None and approval.rejection.targets:
             remaining.intersection_update(approval.rejection.targets)
         for run_id in approval.withdrawn_by:  # The manifests of these later runs list what the source has given up.
-            if stored := await self.get_artifact(binding_id, run_id):
+            if stored := await self._plans.get_artifact(binding_id, run_id):
                 remaining.difference_update(json.loads(stored.manifest)["withdraws"][approval.run_id])
         return remaining
 
@@ -217,7 +223,7 @@ class ApprovalQueries(SourceQueries, PlanQueries):
 
         The holds of that request are those that a person approved before the run was proposed.
         """
-        artifact = await self.read_plan(run.binding_id, run.run_id)
+        artifact = await self._plans.read(run.binding_id, run.run_id)
         request = await asyncio.to_thread(describe_as_request, artifact, run.source, run.policy)
         if run.approval is not None:
             request = request.model_copy(update={"holds": run.approval.request.holds})
@@ -242,12 +248,12 @@ class ApprovalQueries(SourceQueries, PlanQueries):
         return False
 
     async def _list_writes(self, binding_id: int, approval: Approval) -> list[HeldChange]:
-        artifact = await self.read_plan(binding_id, approval.run_id)
+        artifact = await self._plans.read(binding_id, approval.run_id)
         changes = await asyncio.to_thread(list_held_changes, approval, artifact)
         return await self._select_remaining(binding_id, approval, changes)
 
     async def _list_losses(self, binding_id: int, approval: Approval) -> list[HeldClaim]:
-        artifact = await self.read_plan(binding_id, approval.run_id)
+        artifact = await self._plans.read(binding_id, approval.run_id)
         claims = await asyncio.to_thread(list_held_claims, approval, artifact)
         return await self._select_remaining(binding_id, approval, [claim for claim in claims if claim.change.loss])
 

@@ -47,9 +47,10 @@ class SoleWrite:
 
 
 class BranchQueries:
-    """The branch methods of ``Ledger``."""
+    """The branches of a server that the ledger knows."""
 
-    _session: Session
+    def __init__(self, session: Session) -> None:
+        self._session = session
 
     async def list_open_lives(self, url: str | None = None) -> list[BranchLife]:
         """Return the lives whose end is not recorded, oldest first. A binding has at most one."""
@@ -60,7 +61,7 @@ class BranchQueries:
         rows = await self._session.fetch_all("sole_writes", life.binding_id, life.opened_position, limit)
         return [build_record(SoleWrite, row, value=json.loads(row["value"])) for row in rows]
 
-    async def list_unserved_branches(self, url: str) -> list[DestinationBinding]:
+    async def list_unserved(self, url: str) -> list[DestinationBinding]:
         """Return the branches of a server with open commands or checks that no worker serves by their own name."""
         rows = await self._session.fetch_all("unserved_branches", url)
         return [DestinationBinding(url=url, branch=row["branch"]) for row in rows]

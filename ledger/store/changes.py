@@ -107,11 +107,12 @@ class FailedAttempt(NamedTuple):
 
 
 class ChangeQueries:
-    """The methods of ``Ledger`` behind the history of a period."""
+    """The changes of a period, and who made them."""
 
-    _session: Session
+    def __init__(self, session: Session) -> None:
+        self._session = session
 
-    async def list_change_rows(
+    async def list_rows(
         self, selection: Selection, after: ChangeKey | None, limit: int, *, newest_first: bool = False
     ) -> list[Record]:
         """Return the rows of the query ``field_changes`` that follow a key, oldest first or newest first."""

@@ -57,9 +57,10 @@ class RunEnd:
 
 
 class FeedQueries:
-    """The methods of ``Ledger`` behind the change feed."""
+    """What the change feed needs to know about a run."""
 
-    _session: Session
+    def __init__(self, session: Session) -> None:
+        self._session = session
 
     async def list_deciding_attempts(self, binding_id: int, after: int, until: int) -> list[DecidingAttempt]:
         """Return an attempt for each outcome and each check after one position and up to another, in their order."""

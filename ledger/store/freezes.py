@@ -7,15 +7,17 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from ledger.core.principal import Principal, read_principal
-from ledger.database.connections import Record
+from ledger.database.connections import Record, Session
 from ledger.database.errors import DestinationFrozenError
-from ledger.database.log import BindingQueries
 from ledger.events.catalog import DestinationFrozen, DestinationUnfrozen
 from ledger.lifecycle.freezes import Freeze, FreezeDecision
 
 
-class FreezeQueries(BindingQueries):
-    """The freeze methods of ``Ledger``."""
+class FreezeQueries:
+    """The freezes of destinations."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
 
     async def freeze(self, binding_id: int, principal: Principal, reason: str) -> None:
         """Set or repeat a freeze. Retrying is safe.
@@ -35,11 +37,11 @@ class FreezeQueries(BindingQueries):
         body = DestinationUnfrozen(reason=reason, **principal.to_fields())
         await self._session.fetch_value("unfreeze_binding", binding_id, body.canonical_bytes().decode(), position)
 
-    async def list_freezes(self) -> list[Freeze]:
+    async def list_all(self) -> list[Freeze]:
         """Return all freezes that are in force."""
         return _parse_freezes(await self._session.fetch_all("freezes"))
 
-    async def get_freeze(self, binding_id: int) -> Freeze | None:
+    async def get(self, binding_id: int) -> Freeze | None:
         """Return the freeze that stops all writes to a binding. A proposal's branch has that of the default branch."""
         freezes = _parse_freezes(await self._session.fetch_all("freezes_of_binding", binding_id))
         return freezes[0] if freezes else None
@@ -54,8 +56,8 @@ class FreezeQueries(BindingQueries):
         return bool(await self._session.fetch_value("is_base_frozen", binding_id))
 
     async def require_unfrozen(self, binding_id: int, next_action: str = "try again when it is unfrozen") -> None:
-        """Raise ``DestinationFrozenError`` if :meth:`get_freeze` finds a freeze."""
-        freeze = await self.get_freeze(binding_id)
+        """Raise ``DestinationFrozenError`` if :meth:`get` finds a freeze."""
+        freeze = await self.get(binding_id)
         if freeze is not None:
             raise DestinationFrozenError(freeze.describe(), next_action=next_action)
 

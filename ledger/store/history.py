@@ -284,10 +284,12 @@ class Milestones(NamedTuple):
     deletion: Deletion | None = None
 
 
-class HistoryQueries(ServerQueries):
-    """The methods of ``Ledger`` behind search, history, blame, drift and revert."""
+class HistoryQueries:
+    """The nodes and their writes, for search, history, blame, drift and revert."""
 
-    _session: Session
+    def __init__(self, session: Session, servers: ServerQueries) -> None:
+        self._session = session
+        self._servers = servers
 
     async def match_names(
         self,
@@ -421,7 +423,7 @@ class HistoryQueries(ServerQueries):
         rows = await self._session.fetch_all("merges", binding_id, None if positions is None else list(positions))
         if not rows:
             return []
-        address = await self.find_address(rows[0]["url"])
+        address = await self._servers.find_address(rows[0]["url"])
         return [RecordedMerge(**row, address=address) for row in rows]
 
     async def list_outcomes_by_name(

@@ -18,7 +18,7 @@ from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import Finding
 from ledger.core.models import Sha256, View
 from ledger.core.principal import WRITER, Principal, read_principal
-from ledger.database.connections import Connection, Record, Timeouts, build_record, open_connection
+from ledger.database.connections import Connection, Record, Session, Timeouts, build_record, open_connection
 from ledger.database.errors import DRIVER_ERRORS, CommandRefusedError, StoreError, UnreadableValueError
 from ledger.database.log import BindingQueries, BindingRow
 from ledger.events.catalog import EventKind, PlanRefused, derive_event_id, new_event
@@ -109,8 +109,12 @@ class InterruptedRun:
     continuations: int
 
 
-class InboxQueries(BindingQueries):
-    """The command methods of ``Ledger``."""
+class InboxQueries:
+    """The commands that wait for a writer, and those that it has closed."""
+
+    def __init__(self, session: Session, bindings: BindingQueries) -> None:
+        self._session = session
+        self._bindings = bindings
 
     async def attribute(self, principal: Principal) -> Principal:
         """Add this login to a principal, for an event that is appended without a command. Needs the writer's role."""
@@ -134,7 +138,7 @@ class InboxQueries(BindingQueries):
             CommandRefusedError: The commit is too large, or the run was committed with different content.
             StoreError: ``binding_id`` is not the commit's binding.
         """
-        row = await self.get_binding(commit.binding)
+        row = await self._bindings.get(commit.binding)
         if row is None or row.id != binding_id:
             raise StoreError(
                 f"Run {commit.run_id} targets {commit.binding}, but was submitted to another destination.",

@@ -2,26 +2,34 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import NamedTuple, Self
 
 from ledger.database.connections import PooledSession, Timeouts
-from ledger.events.catalog import PolicyChanged
-from ledger.lifecycle.policy_comparison import inherit_policy
+from ledger.database.log import BindingQueries, EventQueries
+from ledger.database.plans import PlanQueries
+from ledger.projections.projector import Projector
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.branches import BranchQueries
 from ledger.store.changes import ChangeQueries
 from ledger.store.feed import FeedQueries
+from ledger.store.freezes import FreezeQueries
 from ledger.store.history import HistoryQueries
 from ledger.store.inbox import InboxQueries
 from ledger.store.links import LinkQueries
 from ledger.store.lost_events import LossQueries
 from ledger.store.ownership import OwnershipQueries
+from ledger.store.policies import PolicyQueries
+from ledger.store.proposals import ProposalQueries
+from ledger.store.runs import RunQueries
+from ledger.store.schedules import ScheduleQueries
 from ledger.store.servers import ServerQueries
 from ledger.store.snapshots import SnapshotQueries
 from ledger.store.sources import SourceQueries
 from ledger.store.syncs import SyncQueries
 from ledger.store.tokens import TokenQueries
 from ledger.store.uploads import UploadQueries
+from ledger.store.workers import WorkerQueries
 
 
 class Login(NamedTuple):
@@ -32,34 +40,48 @@ class Login(NamedTuple):
     is_owner: bool
 
 
-class Ledger(
-    InboxQueries,
-    BranchQueries,
-    SyncQueries,
-    ApprovalQueries,
-    SourceQueries,
-    SnapshotQueries,
-    HistoryQueries,
-    ChangeQueries,
-    FeedQueries,
-    LinkQueries,
-    OwnershipQueries,
-    ServerQueries,
-    LossQueries,
-    TokenQueries,
-    UploadQueries,
-):
-    """A pooled connection to the ledger. Use it as an async context manager, or call :meth:`close`.
+class Ledger:
+    """A pooled connection to the ledger, with a part for each subject. The parts share the connection.
+
+    Use it as an async context manager, or call :meth:`close`::
+
+        async with await Ledger.open(dsn) as ledger:
+            await ledger.inbox.submit_commit(binding_id, commit)
+            run = await ledger.runs.get(binding_id, commit.run_id)
 
     Any method can raise ``LedgerUnavailableError`` once its retries are exhausted. A command may then have been
     recorded, but it is safe to submit it again.
     """
 
-    _session: PooledSession
-
     def __init__(self, session: PooledSession, *, is_projector: bool) -> None:
         self._session = session
-        self.is_projector = is_projector
+        self.bindings = BindingQueries(session)
+        self.events = EventQueries(session, self.bindings)
+        self.plans = PlanQueries(session)
+        self.projections = Projector(session, is_projector=is_projector)
+        self.servers = ServerQueries(session)
+        self.sources = SourceQueries(session)
+        self.workers = WorkerQueries(session)
+        self.freezes = FreezeQueries(session)
+        self.inbox = InboxQueries(session, self.bindings)
+        self.uploads = UploadQueries(session)
+        self.schedules = ScheduleQueries(session)
+        self.policies = PolicyQueries(session, self.schedules)
+        self.approvals = ApprovalQueries(session, self.plans, self.sources)
+        self.proposals = ProposalQueries(session, self.plans, self.servers)
+        self.branches = BranchQueries(session)
+        self.runs = RunQueries(
+            session, self.bindings, self.plans, self.projections, self.servers, self.workers, self.freezes
+        )
+        self.ownership = OwnershipQueries(session, self.projections)
+        self.syncs = SyncQueries(session, self.freezes, self.proposals, self.runs, self.ownership)
+        self.history = HistoryQueries(session, self.servers)
+        self.changes = ChangeQueries(session)
+        self.links = LinkQueries(session)
+        self.feed = FeedQueries(session)
+        self.losses = LossQueries(session)
+        self.snapshots = SnapshotQueries(session)
+        self.tokens = TokenQueries(session)
 
     @classmethod
     async def open(
@@ -101,28 +123,14 @@ class Ledger(
             raise
         return cls(session, is_projector=is_projector)
 
-    async def read_policy(self, binding_id: int, base_id: int | None, *, inherits: bool = True) -> PolicyChanged:
-        """Return the recorded policy of a binding, with the present schedules' ``approve_deletes``.
-
-        ``base_id`` is the default branch, if the binding is another. A policy that a worker has declared there holds
-        for each branch for which no worker has an entry. Any other counts only for a branch that ``inherits`` and has
-        no policy yet.
-        """
-        position, policy = await self.get_last_policy(binding_id)
-        sources = set(await self.list_approve_deletes(binding_id))
-        if base_id is not None:
-            _, base_policy = await self.get_last_policy(base_id)
-            if policy.set_by == "default_branch" or (policy.set_by is None and base_policy.set_by == "worker"):
-                policy = inherit_policy(base_policy, await self.get_worker_policy(binding_id))
-            elif inherits and position == 0:
-                policy = base_policy.model_copy(update={"deliver": "direct"})
-            if inherits or policy.set_by == "default_branch":
-                sources.update(await self.list_approve_deletes(base_id))
-        return policy.model_copy(update={"approve_deletes": sorted(sources)})
-
     async def read_id(self) -> str:
         """Return the UUID that tells this ledger from all others."""
         return str(await self._session.fetch_value("ledger_id"))
+
+    async def read_time(self) -> datetime:
+        """Return the present time by the clock that dates the events."""
+        now: datetime = await self._session.fetch_value("ledger_time")
+        return now
 
     async def read_login(self) -> Login:
         """Return the current login and what it may do."""

@@ -46,9 +46,10 @@ class OtherEnd(NamedTuple):
 
 
 class LinkQueries:
-    """The methods of ``Ledger`` behind the names of peers and the other ends of links."""
+    """The names of peers, and the other ends of links."""
 
-    _session: Session
+    def __init__(self, session: Session) -> None:
+        self._session = session
 
     async def read_claimed_names(self, binding_id: int, node_ids: Collection[str], at: int) -> dict[str, ClaimedName]:
         """Return the newest name under which a source has claimed each node up to a position, by node id."""

@@ -99,9 +99,10 @@ def _mark_foreign(lost: Sequence[KnownHead], ledger_id: str, created_at: datetim
 
 
 class LossQueries:
-    """The methods of ``Ledger`` about lost events. They take normalised bindings."""
+    """The reports of lost events. The methods take normalised bindings."""
 
-    _session: Session
+    def __init__(self, session: Session) -> None:
+        self._session = session
 
     async def compare_heads(self, binding: DestinationBinding, heads: Sequence[KnownHead]) -> Comparison:
         """Look for known heads in the log of a binding, which need not be registered."""
@@ -142,11 +143,11 @@ class LossQueries:
             heads.append(KnownHead(binding, row["position"], row["hash"], row["seen_at"], row["origin"]))
         return heads
 
-    async def accept_loss(self, binding_id: int, body: LossAccepted, *, settle: float) -> None:
+    async def accept(self, binding_id: int, body: LossAccepted, *, settle: float) -> None:
         """Abandon a reported head, unless it is abandoned already, and start a settle period of ``settle`` seconds."""
         await self._session.fetch_value("accept_loss", binding_id, body.canonical_bytes().decode(), settle)
 
-    async def get_loss_accepted_at(self, binding_id: int) -> datetime | None:
+    async def get_accepted_at(self, binding_id: int) -> datetime | None:
         """Return the time of a binding's last ``loss.accepted``, or None."""
         accepted_at: datetime | None = await self._session.fetch_value("last_accepted_loss", binding_id)
         return accepted_at

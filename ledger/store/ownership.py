@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
-from ledger.database.log import BindingQueries
+from ledger.database.connections import Session
 from ledger.events.catalog import ConflictResolved, Precedence, SchemaRecorded
 from ledger.infrahub.nodes import iter_batches
 from ledger.lifecycle.transfers import RecordedTransfer, TransferHistory
@@ -89,15 +89,19 @@ class Release(NamedTuple):
     is_approved: bool
 
 
-class OwnershipQueries(Projector, BindingQueries):
-    """The ownership methods of ``Ledger``.
+class OwnershipQueries:
+    """Which source claims and owns each field.
 
-    They read the tables as far as they have been projected. Call :meth:`wait_for_ownership` first if a plan or a
+    They read the tables as far as they have been projected. Call :meth:`wait_until_current` first if a plan or a
     refusal depends on the result. The returned mappings are by node id, and give a new copy on each access.
     On a branch, they include what it inherits from the default branch.
     """
 
-    async def wait_for_ownership(self, binding_id: int) -> None:
+    def __init__(self, session: Session, projections: Projector) -> None:
+        self._session = session
+        self._projections = projections
+
+    async def wait_until_current(self, binding_id: int) -> None:
         """Return once the tables include every run that has ended, every transfer and every merge.
 
         Raises:
@@ -105,9 +109,9 @@ class OwnershipQueries(Projector, BindingQueries):
         """
         base = await read_base(self._session, binding_id)
         if base is not None and base.binding_id is not None:
-            await self.wait_for_ownership(base.binding_id)
-        if self.is_projector:
-            await self.update_projections(binding_id)
+            await self.wait_until_current(base.binding_id)
+        if self._projections.is_projector:
+            await self._projections.update(binding_id)
             return
         deadline = time.monotonic() + PROJECTOR_TIMEOUT
         while not await self._session.fetch_value("is_ownership_current", binding_id, sorted(OWNERSHIP_KINDS)):
@@ -118,10 +122,10 @@ class OwnershipQueries(Projector, BindingQueries):
                 )
             await asyncio.sleep(_POLL_SECONDS)
 
-    async def read_ownership(self, binding_id: int, node_ids: Collection[str] | None = None) -> Ownership:
+    async def read(self, binding_id: int, node_ids: Collection[str] | None = None) -> Ownership:
         """Return the ownership of all objects, or of some."""
         base = await self._catch_up_with_base(binding_id)
-        position = await self.get_projected_position(binding_id)
+        position = await self._projections.get_position(binding_id)
         if node_ids is None:
             rows = await self._session.fetch_all("present_ownership", binding_id)
             base_rows = await self._session.fetch_all("present_ownership", base.binding_id) if base else []
@@ -195,11 +199,6 @@ class OwnershipQueries(Projector, BindingQueries):
             await asyncio.to_thread(search.read_plan, claims.encode().splitlines())
         return search.list_values()
 
-    async def read_time(self) -> datetime:
-        """Return the present time by the clock that dates the events."""
-        now: datetime = await self._session.fetch_value("ledger_time")
-        return now
-
     async def find_runs_without_claims(self, binding_id: int) -> set[str]:
         """Return the ids of the runs whose plans have no claims, such as those of other tools."""
         return {row["run_id"] for row in await self._session.fetch_all("runs_without_claims", binding_id)}
@@ -209,8 +208,8 @@ class OwnershipQueries(Projector, BindingQueries):
 
         A branch has only the objects whose claims it has changed, and none once it is merged or deleted.
         """
-        await self.catch_up(binding_id)
-        position = await self.get_projected_position(binding_id)
+        await self._projections.catch_up(binding_id)
+        position = await self._projections.get_position(binding_id)
         objects = StoredOwnership(await self._session.fetch_all("conflicting_ownership", binding_id))
         precedence = await read_precedence(self._session, binding_id)
         return Ownership(objects, precedence, position, await self.read_field_history(binding_id, position))
@@ -240,8 +239,8 @@ class OwnershipQueries(Projector, BindingQueries):
         for event in events:
             choices = ConflictResolved.model_validate_json(event["body"]).choices
             chosen.update((choice.node_id, choice.field) for choice in choices)
-        present = await self.read_ownership(binding_id, {node_id for node_id, _ in chosen})
-        earlier = await self.read_ownership_at(binding_id, events[0]["position"] - 1, list(present.objects))
+        present = await self.read(binding_id, {node_id for node_id, _ in chosen})
+        earlier = await self.read_at(binding_id, events[0]["position"] - 1, list(present.objects))
 
         still_open = set()
         for item in _list_open_conflicts(present.objects, present.precedence):
@@ -264,7 +263,7 @@ class OwnershipQueries(Projector, BindingQueries):
 
     async def count_open_conflicts(self) -> dict[DestinationBinding, int]:
         """Return the number of conflicts that nothing has decided, for each open binding with conflicts."""
-        await self.catch_up()
+        await self._projections.catch_up()
         counts = {}
         for binding_id, url, branch in await self._session.fetch_all("bindings_with_conflicts"):
             conflicts = await self.list_conflicts(binding_id)
@@ -284,7 +283,7 @@ class OwnershipQueries(Projector, BindingQueries):
 
     async def list_binding_ids_with_claims(self) -> set[int]:
         """Return the bindings in which a source claims something, without the branches that are merged or deleted."""
-        await self.catch_up()
+        await self._projections.catch_up()
         return {row["id"] for row in await self._session.fetch_all("bindings_with_ownership")}
 
     async def count_claimed_values(
@@ -324,9 +323,7 @@ class OwnershipQueries(Projector, BindingQueries):
         """Return the precedence that was in force at a position, or else the last recorded one."""
         return await read_precedence(self._session, binding_id, position)
 
-    async def read_ownership_at(
-        self, binding_id: int, position: int, node_ids: Collection[str]
-    ) -> Mapping[str, ObjectOwnership]:
+    async def read_at(self, binding_id: int, position: int, node_ids: Collection[str]) -> Mapping[str, ObjectOwnership]:
         """Return the ownership that some nodes had after the event at a position."""
         base = await read_base(self._session, binding_id, position)
         return await read_nodes(self._session, binding_id, node_ids, position, base)
@@ -335,21 +332,21 @@ class OwnershipQueries(Projector, BindingQueries):
         """Return what a branch built on at a position of its log, or None for a default branch."""
         return await read_base(self._session, binding_id, position)
 
-    async def read_run_ownership(self, binding_id: int, run_id: str, node_ids: Collection[str] = ()) -> RunOwnership:
+    async def read_for_run(self, binding_id: int, run_id: str, node_ids: Collection[str] = ()) -> RunOwnership:
         """Return the ownership around a run, of the nodes whose ownership changed and of ``node_ids``.
 
         If the run was resumed, the changes include those of other runs between its attempts. If it has never ended,
         the result is empty.
         """
-        await self.catch_up(binding_id)
+        await self._projections.catch_up(binding_id)
         ends = await list_attempt_ends(self._session, binding_id, run_id)
         if not ends:
             return RunOwnership({}, {}, set())
         first, last = ends[0], ends[-1]
         rows = await self._session.fetch_all("nodes_with_changed_ownership", binding_id, first, last)
         touched = {row["node_id"] for row in rows}
-        before = await self.read_ownership_at(binding_id, first - 1, touched.union(node_ids))
-        after = await self.read_ownership_at(binding_id, last, touched.union(node_ids))
+        before = await self.read_at(binding_id, first - 1, touched.union(node_ids))
+        after = await self.read_at(binding_id, last, touched.union(node_ids))
         changed = {node_id for node_id in touched if not same_bytes(_dump(before, node_id), _dump(after, node_id))}
         return RunOwnership(before, after, changed)
 
@@ -385,8 +382,8 @@ class OwnershipQueries(Projector, BindingQueries):
     async def _catch_up_with_base(self, binding_id: int) -> Base | None:
         base = await read_base(self._session, binding_id)
         if base is not None and base.binding_id is not None:
-            await self.catch_up(base.binding_id)
-        await self.catch_up(binding_id)
+            await self._projections.catch_up(base.binding_id)
+        await self._projections.catch_up(binding_id)
         return base
 
 

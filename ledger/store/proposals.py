@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
+from ledger.database.connections import Session
 from ledger.database.log import parse_event
 from ledger.database.plans import PlanQueries
 from ledger.events.catalog import DeliveryStarted
@@ -23,28 +24,33 @@ class RecordedDelivery:
     is_running: bool
 
 
-class ProposalQueries(PlanQueries, ServerQueries):
-    """The proposal methods of ``Ledger``. ``binding_id`` is always that of a default branch."""
+class ProposalQueries:
+    """The Proposed Changes of runs. ``binding_id`` is always that of a default branch."""
 
-    async def list_latest_proposals(self, binding_id: int, source: str | None = None) -> list[Proposal]:
+    def __init__(self, session: Session, plans: PlanQueries, servers: ServerQueries) -> None:
+        self._session = session
+        self._plans = plans
+        self._servers = servers
+
+    async def list_latest(self, binding_id: int, source: str | None = None) -> list[Proposal]:
         """Return the latest proposal of one source or of each, oldest first.
 
         Every open proposal is among them, because admission refuses a delivery while its source has one.
         """
         run_ids = await self._session.fetch_value("latest_deliveries", binding_id)
-        return [item for item in await self.read_proposals(binding_id, run_ids) if source in (None, item.source)]
+        return [item for item in await self.read(binding_id, run_ids) if source in (None, item.source)]
 
-    async def list_expiring_proposals(self, binding_id: int, retention_days: float) -> list[Proposal]:
+    async def list_expiring(self, binding_id: int, retention_days: float) -> list[Proposal]:
         """Return the proposals whose branches may be due for removal, and the latest ones, oldest first.
 
         The projections say where to look. If they are behind or wrong, a branch only stays longer.
         """
         expiring = await self._session.fetch_value("expiring_deliveries", binding_id, retention_days)
         latest = await self._session.fetch_value("latest_deliveries", binding_id)
-        proposals = await self.read_proposals(binding_id, {*expiring, *latest})
+        proposals = await self.read(binding_id, {*expiring, *latest})
         return [proposal for proposal in proposals if not proposal.is_branch_removed]
 
-    async def read_proposals(self, binding_id: int, run_ids: Collection[str]) -> list[Proposal]:
+    async def read(self, binding_id: int, run_ids: Collection[str]) -> list[Proposal]:
         """Return the proposals of some distinct runs, oldest first."""
         if not run_ids:
             return []
@@ -54,31 +60,31 @@ class ProposalQueries(PlanQueries, ServerQueries):
             proposal = advance_proposal(proposals.get(row["run_id"]), event, parse_body(event))
             if proposal is not None:
                 proposals[proposal.run_id] = proposal
-        return [await self.locate_proposal(item) if item.is_open else item for item in proposals.values()]
+        return [await self._servers.locate_proposal(item) if item.is_open else item for item in proposals.values()]
 
-    async def get_open_proposal(self, binding_id: int, source: str) -> Proposal | None:
+    async def get_open(self, binding_id: int, source: str) -> Proposal | None:
         """Return the open proposal of a source, or None. A source has at most one."""
-        proposals = await self.list_latest_proposals(binding_id, source)
+        proposals = await self.list_latest(binding_id, source)
         return next((proposal for proposal in proposals if proposal.is_open), None)
 
-    async def list_rival_proposals(self, binding_id: int, source: str) -> list[Proposal]:
+    async def list_rivals(self, binding_id: int, source: str) -> list[Proposal]:
         """Return the open proposals of all sources but one."""
-        proposals = await self.list_latest_proposals(binding_id)
+        proposals = await self.list_latest(binding_id)
         return [item for item in proposals if item.is_open and item.source != source]
 
     async def find_proposed_claims(self, binding_id: int, source: str) -> dict[str, Proposal]:
         """Return the nodes that the other sources will claim after a merge, each with such a proposal."""
         proposals = {}
-        for proposal in await self.list_rival_proposals(binding_id, source):
-            plan = await self.read_plan(binding_id, proposal.run_id)
+        for proposal in await self.list_rivals(binding_id, source):
+            plan = await self._plans.read(binding_id, proposal.run_id)
             proposals.update(dict.fromkeys(collect_claimed_nodes(plan), proposal))
         return proposals
 
-    async def list_open_proposals(self, url: str) -> list[Proposal]:
+    async def list_open(self, url: str) -> list[Proposal]:
         """Return the open proposals of all sources of a server."""
         proposals = []
         for row in await self._session.fetch_all("proposing_bindings", url):
-            proposals += await self.list_latest_proposals(row["id"])
+            proposals += await self.list_latest(row["id"])
         return [proposal for proposal in proposals if proposal.is_open]
 
     async def was_branch_merged(self, proposal: Proposal) -> bool | None:

@@ -17,8 +17,8 @@ from pydantic import Field
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.principal import read_principal
-from ledger.database.connections import Record
-from ledger.database.log import BindingRow
+from ledger.database.connections import Record, Session
+from ledger.database.log import BindingQueries, BindingRow
 from ledger.database.plans import PlanQueries
 from ledger.events.catalog import EventKind
 from ledger.events.run_state import RunState
@@ -148,12 +148,30 @@ class RunTotals:
     operations: Counter[str] = field(default_factory=Counter)
 
 
-class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries, FreezeQueries):
-    """The run methods of ``Ledger``. Any of them raises ``TamperingError`` if stored data was edited."""
+class RunQueries:
+    """The runs and their operations. Any method raises ``TamperingError`` if stored data was edited."""
 
-    async def get_run(self, binding_id: int, run_id: str, *, with_operation_ids: bool = False) -> Run | None:
+    def __init__(
+        self,
+        session: Session,
+        bindings: BindingQueries,
+        plans: PlanQueries,
+        projections: Projector,
+        servers: ServerQueries,
+        workers: WorkerQueries,
+        freezes: FreezeQueries,
+    ) -> None:
+        self._session = session
+        self._bindings = bindings
+        self._plans = plans
+        self._projections = projections
+        self._servers = servers
+        self._workers = workers
+        self._freezes = freezes
+
+    async def get(self, binding_id: int, run_id: str, *, with_operation_ids: bool = False) -> Run | None:
         """Return a run, or None. ``with_operation_ids`` also lists its applied and skipped operations."""
-        runs = await self.list_runs(RunFilter(binding_id, run_ids=[run_id]), limit=1)
+        runs = await self.list_all(RunFilter(binding_id, run_ids=[run_id]), limit=1)
         if not runs:
             return None
         run = runs[0]
@@ -166,7 +184,7 @@ class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries, FreezeQue
         successor: str | None = await self._session.fetch_value("successor", binding_id, run_id)
         return successor
 
-    async def list_runs(
+    async def list_all(
         self, filters: RunFilter = RunFilter(), *, before: RunKey | None = None, limit: int | None = 50
     ) -> list[Run]:
         """Return runs by the time of their commit, newest first."""
@@ -177,20 +195,20 @@ class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries, FreezeQue
         rows = await self._session.fetch_all("run_activity", *keys)
         activity = {(row["binding_id"], row["run_id"]): row for row in rows}
         binding_ids = list({run.binding_id for run in runs})
-        bindings = {binding.id: binding for binding in await self.list_bindings(binding_ids)}
+        bindings = {binding.id: binding for binding in await self._bindings.list_all(binding_ids)}
         runs = [await self._add_branch_writes(run) for run in runs]
-        workers = await self.list_live_workers()
+        workers = await self._workers.list_live()
         runs = [
             _add_activity(run, activity.get((run.binding_id, run.run_id)), bindings[run.binding_id], workers)
             for run in runs
         ]
         return await self._add_freezes(runs)
 
-    async def search_runs(self, text: str, *, limit: int = 20) -> list[Run]:
+    async def search(self, text: str, *, limit: int = 20) -> list[Run]:
         """Return the latest runs that match a part of an ID, a person's name, or a change number in the reason."""
-        return await self.list_runs(RunFilter(text=text, omit_empty=True), limit=limit)
+        return await self.list_all(RunFilter(text=text, omit_empty=True), limit=limit)
 
-    async def count_runs(self) -> int:
+    async def count(self) -> int:
         """Return the number of runs of all bindings."""
         return int(await self._session.fetch_value("count_runs"))
 
@@ -201,13 +219,13 @@ class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries, FreezeQue
 
         Each operation counts once, by its overall outcome, in the period of its run's latest outcome.
         """
-        await self.catch_up(binding_id)
+        await self._projections.catch_up(binding_id)
         rows = await self._session.fetch_all("count_operations", since, bucket, until, binding_id)
         return [OperationCount(*row) for row in rows]
 
     async def sum_runs(self) -> dict[tuple[str, str], RunTotals]:
         """Return the totals by URL and branch. The operations of a proposal count for the default branch."""
-        await self.catch_up()
+        await self._projections.catch_up()
         by_destination: dict[tuple[str, str], RunTotals] = defaultdict(RunTotals)
         for row in await self._session.fetch_all("run_totals"):
             totals = by_destination[row["url"], row["branch"]]
@@ -216,13 +234,13 @@ class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries, FreezeQue
                 totals.operations[outcome] += row[outcome]
         return dict(by_destination)
 
-    async def list_runs_in_doubt(self) -> list[Run]:
+    async def list_in_doubt(self) -> list[Run]:
         """Return the runs that a write in doubt has ended, and that have been neither resumed nor replaced."""
-        await self.catch_up()
+        await self._projections.catch_up()
         run_ids = await self._session.fetch_value("runs_in_doubt")
         if not run_ids:
             return []
-        runs = await self.list_runs(RunFilter(run_ids=run_ids), limit=None)
+        runs = await self.list_all(RunFilter(run_ids=run_ids), limit=None)
         return [run for run in runs if run.has_open_doubt]
 
     async def get_activity_span(self) -> tuple[datetime, datetime] | None:
@@ -267,12 +285,12 @@ class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries, FreezeQue
         operations = await self.list_operations(run, OperationFilter(ordinals=[ordinal]))
         if not operations:
             return None
-        coverage = await self.find_coverage(run.plan_checksum, json.loads(operations[0].line))
+        coverage = await self._plans.find_coverage(run.plan_checksum, json.loads(operations[0].line))
         return operations[0].model_copy(update={"observed": observed_values(coverage)})
 
     async def _find_runs(self, filters: RunFilter, before: RunKey | None, limit: int | None) -> list[Run]:
         """Return runs with only the fields that come from the log."""
-        recent = await self._fold_recent_events(filters.binding_id)
+        recent = await self.fold_recent_events(filters.binding_id)
         key = before or (None, None, None)
         # The query reads the recent runs in place of their stored rows, so that it filters and sorts all alike.
         rows = await self._session.fetch_all("find_runs", encode_runs(recent), limit, *key, *astuple(filters))
@@ -280,15 +298,15 @@ class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries, FreezeQue
 
     async def _add_freezes(self, runs: list[Run]) -> list[Run]:
         binding_ids = {run.binding_id for run in runs if run.is_pending}
-        freezes = {binding_id: await self.get_freeze(binding_id) for binding_id in binding_ids}
+        freezes = {binding_id: await self._freezes.get(binding_id) for binding_id in binding_ids}
         return [run.model_copy(update={"freeze": freezes[run.binding_id]}) if run.is_pending else run for run in runs]
 
     async def _add_branch_writes(self, run: Run) -> Run:
         """Complete a delivered run with the link to its proposal, and what it has written on its own branch."""
         if run.proposal is None:
             return run
-        branch = await self.get_binding(DestinationBinding(url=run.url, branch=run.proposal.branch))
-        run = run.model_copy(update={"proposal": await self.locate_proposal(run.proposal)})
+        branch = await self._bindings.get(DestinationBinding(url=run.url, branch=run.proposal.branch))
+        run = run.model_copy(update={"proposal": await self._servers.locate_proposal(run.proposal)})
         if branch is None:
             return run
         copies = await self._find_runs(RunFilter(branch.id, run_ids=[run.run_id]), before=None, limit=1)
@@ -299,9 +317,9 @@ class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries, FreezeQue
             writes["failure"] = run.failure.model_copy(update={"message": copies[0].failure.message})
         return run.model_copy(update={"branch_binding_id": branch.id, **writes})
 
-    async def _fold_recent_events(self, binding_id: int | None) -> list[Run]:
+    async def fold_recent_events(self, binding_id: int | None) -> list[Run]:
         """Return the runs that have events after the cursor. There are none if the tables are current."""
-        await self.catch_up(binding_id)
+        await self._projections.catch_up(binding_id)
         recent: list[Run] = []
         for row in await self._session.fetch_all("projection_progress", binding_id):
             runs: dict[str, Run] = {}

@@ -23,16 +23,17 @@ class Deletion(NamedTuple):
 
 
 class ServerQueries:
-    """The methods of ``Ledger`` that tell servers apart."""
+    """What tells one Infrahub server from another."""
 
-    _session: Session
+    def __init__(self, session: Session) -> None:
+        self._session = session
 
-    async def read_server_history(self, binding_id: int, base_id: int | None = None) -> ServerHistory:
+    async def read_history(self, binding_id: int, base_id: int | None = None) -> ServerHistory:
         """Return the servers of a log. A branch that has identified none expects that of the default branch."""
         rows = await self._session.fetch_all("server_events", binding_id)
         history = ServerHistory()
         if base_id is not None and all(row["kind"] == EventKind.LOSS_ACCEPTED for row in rows):
-            base = await self.read_server_history(base_id)
+            base = await self.read_history(base_id)
             replaced_id = base.changes[-1].replaced_id if base.changes else None
             history = ServerHistory(replaced_id or base.deployment_id)
 
@@ -50,11 +51,11 @@ class ServerQueries:
                 history = history.with_run()
         return history
 
-    async def is_server_unaccepted(self, url: str, deployment_id: str | None) -> bool:
+    async def is_unaccepted(self, url: str, deployment_id: str | None) -> bool:
         """Return whether the logs of this name know a server, and none of them has accepted the one that answers."""
         last_id = 0
         while binding_id := await self._session.fetch_value("next_identifying_binding", url, last_id):
-            history = await self.read_server_history(binding_id)
+            history = await self.read_history(binding_id)
             if not history.with_server(deployment_id).is_unaccepted:
                 return False
             last_id = binding_id

@@ -95,18 +95,17 @@ class Snapshot(NamedTuple):
 
 
 class SnapshotQueries:
-    """The snapshot methods of ``Ledger``. They need only read access."""
+    """Consistent copies of the tables. They need only read access."""
 
-    _session: Session
+    def __init__(self, session: Session) -> None:
+        self._session = session
 
     async def list_columns(self, relation: Relation) -> list[str]:
         """Return the names of the columns that are compared, sorted. A missing relation has none."""
         return await _list_columns(self._session, relation)
 
     @asynccontextmanager
-    async def take_snapshot(
-        self, urls: Collection[str], columns: Mapping[Relation, Sequence[str]]
-    ) -> AsyncIterator[Snapshot]:
+    async def take(self, urls: Collection[str], columns: Mapping[Relation, Sequence[str]]) -> AsyncIterator[Snapshot]:
         """Copy relations into temporary files, in one transaction that has ended when the snapshot is yielded.
 
         Args:

@@ -8,7 +8,6 @@ from itertools import count
 from typing import NamedTuple
 
 from ledger.database.connections import Session
-from ledger.events.catalog import PolicyChanged, Precedence
 from ledger.lifecycle.transfers import RecordedTransfer, TransferHistory
 from ledger.plan.manifest import PlanManifest, SourceRevision, decode_manifest, parse_manifest
 
@@ -27,11 +26,12 @@ class RunEvents(NamedTuple):
 
 
 class SourceQueries:
-    """The methods of ``Ledger`` that tell how far a source has got."""
+    """How far each source has got."""
 
-    _session: Session
+    def __init__(self, session: Session) -> None:
+        self._session = session
 
-    async def has_other_sources(self, binding_id: int, source: str) -> bool:
+    async def has_others(self, binding_id: int, source: str) -> bool:
         """Return whether any source but ``source`` can have claims."""
         return bool(await self._session.fetch_value("has_other_sources", binding_id, source))
 
@@ -56,25 +56,7 @@ class SourceQueries:
         rows = await self._session.fetch_all("relevant_events", binding_id, position, source, pattern)
         return [RunEvents(*row) for row in rows]
 
-    async def get_last_policy(self, binding_id: int, *, until: int | None = None) -> tuple[int, PolicyChanged]:
-        """Return the position and body of the last ``policy.changed`` up to a position, or 0 and the defaults."""
-        row = await self._session.fetch_optional("policy_at", binding_id, until)
-        if row is None:
-            return 0, PolicyChanged(precedence=Precedence())
-        return row["position"], PolicyChanged.model_validate_json(row["body"])
-
-    async def get_worker_policy(self, binding_id: int) -> PolicyChanged | None:
-        """Return the last policy that a worker has declared for this very binding, or None."""
-        body = await self._session.fetch_value("worker_policy", binding_id)
-        return None if body is None else PolicyChanged.model_validate_json(body)
-
-    async def list_declared_branches(self, url: str) -> list[str]:
-        """Return the branches of a server whose present policy comes from an entry of their own in a worker."""
-        return [row["branch"] for row in await self._session.fetch_all("declared_branches", url)]
-
-    async def get_source_revision(
-        self, binding_id: int, source: str, *, without_run: str | None = None
-    ) -> SourceRevision:
+    async def get_revision(self, binding_id: int, source: str, *, without_run: str | None = None) -> SourceRevision:
         """Return how far a source has got, optionally leaving out the effects of one run."""
         row = await self._session.fetch_one("source_revision", binding_id, source, without_run)
         return SourceRevision(**row)

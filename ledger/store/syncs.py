@@ -13,9 +13,9 @@ from uuid import UUID
 from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 
 from ledger.core.errors import SafeText
-from ledger.core.principal import SCHEDULER, Principal, read_principal
+from ledger.core.principal import Principal, read_principal
 from ledger.core.text import format_count
-from ledger.database.connections import Record
+from ledger.database.connections import Record, Session
 from ledger.events.catalog import EventKind
 from ledger.events.commit import RunId
 from ledger.events.run_state import RunState
@@ -29,12 +29,12 @@ from ledger.plan.report import Omissions, Problem, UnmappedValues, build_conflic
 from ledger.projections.branches import read_base
 from ledger.projections.plan_lines import parse_operation
 from ledger.projections.run_tables import decode_run, encode_runs
+from ledger.store.freezes import FreezeQueries
 from ledger.store.ownership import ObjectConflict, OwnershipQueries
 from ledger.store.proposals import ProposalQueries
 from ledger.store.runs import RunQueries
 
 SyncState = Literal["paused", "failing", "syncing", "waiting", "proposed", "problems", "rejected", "pending", "in_sync"]
-SyncAction = Literal["trigger", "retry", "pause", "unpause", "forget"]
 
 _MAX_WARNINGS = 20
 _MAX_LISTED_RUNS = 100
@@ -236,10 +236,24 @@ class _NotableRuns:
     overwritten_edits: int = 0
 
 
-class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
-    """The schedule methods of ``Ledger``. Durations are in seconds."""
+class SyncQueries:
+    """The status of each sync, and what its last pass has recorded."""
 
-    async def list_syncs(self, name: str | None = None) -> list[SyncStatus]:
+    def __init__(
+        self,
+        session: Session,
+        freezes: FreezeQueries,
+        proposals: ProposalQueries,
+        runs: RunQueries,
+        ownership: OwnershipQueries,
+    ) -> None:
+        self._session = session
+        self._freezes = freezes
+        self._proposals = proposals
+        self._runs = runs
+        self._ownership = ownership
+
+    async def list_all(self, name: str | None = None) -> list[SyncStatus]:
         """Return the status of every source, or of those called ``name``, the scheduled one first.
 
         ``ledger.assess_sync`` in ``sql/schema.sql`` decides what is a success or a failure, as for the view
@@ -253,7 +267,7 @@ class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
 
         recent: list[Run] = []
         for binding_id in sources:
-            recent += await self._fold_recent_events(binding_id)
+            recent += await self._runs.fold_recent_events(binding_id)
         targets = [[row[column] for row in rows] for column in SyncTarget._fields]
         assessments = await self._session.fetch_all("assess_syncs", encode_runs(recent), *targets)
 
@@ -264,7 +278,7 @@ class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
             base_id = base.binding_id if base else None
             for source, number in await self._session.fetch_all("count_unconfirmed_values", binding_id, base_id):
                 unconfirmed[binding_id, source] = number
-        freezes = {freeze.binding_id: freeze for freeze in await self.list_freezes()}
+        freezes = {freeze.binding_id: freeze for freeze in await self._freezes.list_all()}
         statuses = []
         for row, assessment in zip(rows, assessments, strict=True):
             summary = _parse_summary(row["summary"])
@@ -303,7 +317,7 @@ class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
         if not has_conflicts or found_at is None or row["binding_id"] is None:
             return problems
         resolved: dict[str, list[ObjectConflict]] = defaultdict(list)
-        for item in await self.list_conflicts_resolved_since(row["binding_id"], found_at):
+        for item in await self._ownership.list_conflicts_resolved_since(row["binding_id"], found_at):
             if item.conflict.source == row["source"]:
                 resolved[build_conflict_key(item.owned.kind, item.conflict.field, item.conflict.owner)].append(item)
 
@@ -328,75 +342,12 @@ class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
             else:
                 setattr(runs, row["role"], decode_run(row["run"]))
         last_changes = {runs.change.run_id: runs for runs in by_source.values() if runs.change is not None}
-        for run_id, number in (await self.count_overwritten_edits(binding_id, list(last_changes))).items():
+        for run_id, number in (await self._runs.count_overwritten_edits(binding_id, list(last_changes))).items():
             last_changes[run_id].overwritten_edits = number
-        for proposal in await self.list_latest_proposals(binding_id):
+        for proposal in await self._proposals.list_latest(binding_id):
             if proposal.is_open and proposal.source in sources:
                 by_source[proposal.source].proposal = proposal
         return by_source
-
-    async def find_only_destination(self) -> tuple[str, str] | None:
-        """Return the URL and branch of all runs and syncs, or None if there are several destinations or none."""
-        row = await self._session.fetch_optional("only_destination")
-        return None if row is None else (row["url"], row["branch"])
-
-    async def list_schedule_names(self, target: SyncTarget) -> list[str]:
-        """Return the names of the schedules of a source."""
-        return [row["name"] for row in await self._session.fetch_all("schedules_of_source", *target)]
-
-    async def declare_schedule(
-        self,
-        name: str,
-        target: SyncTarget,
-        cron: str,
-        next_pass: datetime,
-        *,
-        approve_deletes: bool = True,
-        prune: bool = False,
-    ) -> None:
-        """Create or update a schedule. ``next_pass`` only counts if ``cron`` is new, or the stored time is later."""
-        await self._session.fetch_value("declare_schedule", name, *target, cron, next_pass, approve_deletes, prune)
-
-    async def has_pruning_schedule(self, source: str, url: str) -> bool:
-        """Return whether a schedule of a source prunes any branch of a server."""
-        return bool(await self._session.fetch_value("has_pruning_schedule", source, url))
-
-    async def list_approve_deletes(self, binding_id: int) -> list[str]:
-        """Return the sorted sources whose schedule has ``approve_deletes``."""
-        return [row["source"] for row in await self._session.fetch_all("approve_deletes", binding_id)]
-
-    async def read_schedule_clock(self, name: str) -> datetime | None:
-        """Return the database's time, or None if the schedule does not exist."""
-        now: datetime | None = await self._session.fetch_value("schedule_clock", name)
-        return now
-
-    async def has_unfinished_pass(self, name: str) -> bool:
-        """Return whether a pass is running, or was left for the next worker to repeat."""
-        return bool(await self._session.fetch_value("has_unfinished_pass", name))
-
-    async def claim_pass(self, name: str, holder: str, ttl: float, next_pass: datetime) -> bool:
-        """Take the lease of a pass if one is due. Earlier triggers and missed passes are merged into it."""
-        return bool(await self._session.fetch_value("claim_pass", name, holder, ttl, next_pass))
-
-    async def renew_pass(self, name: str, holder: str, ttl: float) -> bool:
-        """Extend the lease of a pass, or return False if it was lost."""
-        keep_holder = True
-        return bool(await self._session.fetch_value("renew_pass", name, holder, ttl, keep_holder))
-
-    async def release_pass(self, name: str, holder: str, *, repeat: bool) -> None:
-        """End the lease of a pass. With ``repeat``, the pass is due again."""
-        ttl, keep_holder = 0, repeat  # A lease that has expired but keeps its holder hands the pass to the next worker.
-        await self._session.fetch_value("renew_pass", name, holder, ttl, keep_holder)
-
-    async def control_schedule(
-        self, name: str, action: SyncAction, principal: Principal = SCHEDULER, reason: str = ""
-    ) -> None:
-        """Change a schedule. ``principal`` and ``reason`` are recorded with a pause and with its end."""
-        await self._session.fetch_value("control_schedule", name, action, json.dumps(principal.to_fields()), reason)
-
-    async def pause_source(self, binding_id: int, run_id: str, *, principal: Principal, reason: str) -> None:
-        """Pause the schedule of an open run's source, if there is one."""
-        await self._session.fetch_value("pause_source", binding_id, run_id, json.dumps(principal.to_fields()), reason)
 
     async def record_pass(
         self,
@@ -451,7 +402,7 @@ class SyncQueries(RunQueries, ProposalQueries, OwnershipQueries):
 
     async def _find_run_failure(self, binding_id: int, source: str) -> SyncFailure | None:
         run_id = await self._session.fetch_value("last_failed_run", binding_id, source)
-        run = None if run_id is None else await self.get_run(binding_id, run_id)
+        run = None if run_id is None else await self._runs.get(binding_id, run_id)
         if run is None:
             return None
         failed_at = max((step.at for step in run.timeline if step.kind in _FAILURE_KINDS), default=run.committed_at)

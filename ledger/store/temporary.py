@@ -48,7 +48,7 @@ class TemporaryLedger(Ledger):
         for event in events:
             _url, _branch, *columns, body, prev_hash, event_hash, detail = event
             if detail is not None:
-                await self.store_detail(detail)
+                await self.plans.store_detail(detail)
             rows.append((binding_id, *columns, body.decode(), prev_hash, event_hash))
 
         async def copy(connection: Connection) -> None:
@@ -66,13 +66,13 @@ class TemporaryLedger(Ledger):
             for start in range(0, position, PAGE_SIZE):
                 if progress and start:
                     progress(done + start, total)
-                await self.update_projections(binding_id, until=min(start + PAGE_SIZE, position))
+                await self.projections.update(binding_id, until=min(start + PAGE_SIZE, position))
             done += position
         await self._session.fetch_all("analyze_projections")
 
     async def compare_rows(self, relation: Relation, found: BinaryIO, *, limit: int) -> list[DifferingRow]:
         """Compare a relation with its file in a snapshot, and return up to ``limit`` rows of each binding."""
-        columns = await self.list_columns(relation)
+        columns = await self.snapshots.list_columns(relation)
         query = get_query("differing_rows").format(expected=build_rows_query(relation, columns))
 
         async def compare(connection: Connection) -> list[Record]:

@@ -63,11 +63,12 @@ class StoredToken:
 
 
 class TokenQueries:
-    """The token methods of ``Ledger``."""
+    """The API tokens, and the sessions of people who have signed in."""
 
-    _session: Session
+    def __init__(self, session: Session) -> None:
+        self._session = session
 
-    async def create_token(
+    async def create(
         self,
         token_id: str,
         *,
@@ -99,20 +100,20 @@ class TokenQueries:
         )
         return expires_at
 
-    async def revoke_token(self, token_id: str, *, actor: str | None = None) -> bool:
+    async def revoke(self, token_id: str, *, actor: str | None = None) -> bool:
         """Revoke a token and return whether it exists. Revoking it twice is harmless."""
         return bool(await self._session.fetch_value("revoke_api_token", token_id, actor))
 
-    async def record_token_use(self, token_id: str) -> None:
+    async def record_use(self, token_id: str) -> None:
         """Update the token's last-used time, at most once a minute."""
         await self._session.fetch_value("use_api_token", token_id)
 
-    async def get_token(self, token_id: str) -> StoredToken | None:
+    async def get(self, token_id: str) -> StoredToken | None:
         """Return a token, even if it is revoked or expired, or None."""
         row = await self._session.fetch_optional("api_token", token_id)
         return None if row is None else StoredToken(**row)
 
-    async def list_tokens(self) -> list[StoredToken]:
+    async def list_all(self) -> list[StoredToken]:
         """Return the tokens that were created by name and those of current or revoked sign-ins, oldest first."""
         return [StoredToken(**row) for row in await self._session.fetch_all("api_tokens")]
 

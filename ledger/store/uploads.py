@@ -29,11 +29,12 @@ class ExpiredUpload(NamedTuple):
 
 
 class UploadQueries:
-    """The upload methods of ``Ledger``. Files are given by their path in the run directory."""
+    """The files of uploaded plans, each by its path in the run directory."""
 
-    _session: Session
+    def __init__(self, session: Session) -> None:
+        self._session = session
 
-    async def store_upload(self, commit: PlanCommit, files: Mapping[str, bytes], *, sent: PlanCommit) -> None:
+    async def store(self, commit: PlanCommit, files: Mapping[str, bytes], *, sent: PlanCommit) -> None:
         """Store the files of a commit. Retrying is safe.
 
         Args:
@@ -45,11 +46,11 @@ class UploadQueries:
         body = commit.canonical_bytes().decode()
         await self._session.fetch_value("store_upload", _hash_commit(sent), commit.via, body, list(files), contents)
 
-    async def has_uploaded_files(self, commit: PlanCommit) -> bool:
+    async def has_files(self, commit: PlanCommit) -> bool:
         """Return whether the database has the files of a commit."""
         return bool(await self._session.fetch_value("has_uploaded_files", bytes.fromhex(commit.artifact_digest)))
 
-    async def read_uploaded_files(self, commit: PlanCommit) -> dict[str, bytes]:
+    async def read_files(self, commit: PlanCommit) -> dict[str, bytes]:
         """Return the files of a commit, or none if the database does not have them."""
         row = await self._session.fetch_optional("uploaded_files", bytes.fromhex(commit.artifact_digest))
         if row is None:
@@ -57,7 +58,7 @@ class UploadQueries:
         contents = await asyncio.to_thread(lambda: [zlib.decompress(data) for data in row["contents"]])
         return dict(zip(row["paths"], contents, strict=True))
 
-    async def read_uploaded_coverage(self, stored: StoredArtifact) -> list[bytes] | None:
+    async def read_coverage(self, stored: StoredArtifact) -> list[bytes] | None:
         """Return all changed coverage lines of a plan, or None if none are unstored or its upload is gone."""
         recorded = stored.coverage
         if recorded is None or not recorded.unstored:
@@ -67,7 +68,7 @@ class UploadQueries:
             return None
         return await asyncio.to_thread(_unpack_changed_lines, compressed, recorded.digest)
 
-    async def find_uploaded_commit(self, published: PlanCommit) -> PlanCommit | None:
+    async def find_commit(self, published: PlanCommit) -> PlanCommit | None:
         """Return a published commit with the identity of its uploader, or None if no valid token has uploaded it."""
         body = await self._session.fetch_value("uploaded_commit", _hash_commit(published))
         return None if body is None else parse_commit(body, published.run_id)
@@ -77,20 +78,20 @@ class UploadQueries:
         digest = bytes.fromhex(commit.artifact_digest)
         return bool(await self._session.fetch_value("names_upload", digest, commit.run_id))
 
-    async def has_uncommitted_upload(self, binding: DestinationBinding, source: str) -> bool:
+    async def has_uncommitted(self, binding: DestinationBinding, source: str) -> bool:
         """Return whether a source has uploaded a new plan since its last commit reached the inbox."""
         return bool(await self._session.fetch_value("has_uncommitted_upload", binding.url, binding.branch, source))
 
-    async def count_uncommitted_uploads(self, commit: PlanCommit) -> int:
+    async def count_uncommitted(self, commit: PlanCommit) -> int:
         """Return how many other uploads of a commit's token have no commit in the inbox."""
         digest = bytes.fromhex(commit.artifact_digest)
         return int(await self._session.fetch_value("count_uncommitted_uploads", commit.via, digest))
 
-    async def list_expired_uploads(self, retention_days: float) -> list[ExpiredUpload]:
+    async def list_expired(self, retention_days: float) -> list[ExpiredUpload]:
         """Return the uploads of finished runs, and the old ones that were abandoned or never committed."""
         return [ExpiredUpload(**row) for row in await self._session.fetch_all("expired_uploads", retention_days)]
 
-    async def remove_upload(self, upload: ExpiredUpload) -> None:
+    async def remove(self, upload: ExpiredUpload) -> None:
         """Remove an upload from the database, unless it has been repeated since it was listed."""
         await self._session.fetch_value("remove_upload", upload.id, upload.uploaded_at)
 

@@ -6,7 +6,8 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from ledger.core.binding import ANY_BRANCH, DestinationBinding
-from ledger.database.log import BindingQueries, BindingRow
+from ledger.database.connections import Session
+from ledger.database.log import BindingRow
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,8 +57,11 @@ class BindingState:
         return DestinationBinding(url=self.url, branch=self.branch)
 
 
-class WorkerQueries(BindingQueries):
-    """The worker methods of ``Ledger``."""
+class WorkerQueries:
+    """The running workers, and what they share: the outbox of notifications, and the relay."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
 
     async def send_heartbeat(
         self, worker_id: str, *, host: str, serves: Collection[DestinationBinding], ttl: float
@@ -66,28 +70,28 @@ class WorkerQueries(BindingQueries):
         names = sorted(str(binding) for binding in serves)
         await self._session.fetch_value("send_heartbeat", worker_id, host, names, ttl)
 
-    async def list_live_workers(self) -> list[LiveWorker]:
+    async def list_live(self) -> list[LiveWorker]:
         """Return the workers with a current heartbeat."""
         rows = await self._session.fetch_all("live_workers")
         return [LiveWorker(**(dict(row) | {"serves": tuple(row["serves"])})) for row in rows]
 
     async def is_served(self, binding: BindingRow) -> bool:
         """Return whether a process holds the binding's lease or is a worker that serves it."""
-        return binding.has_live_lease or await self.find_worker(binding.binding) is not None
+        return binding.has_live_lease or await self.find(binding.binding) is not None
 
-    async def find_worker(self, binding: DestinationBinding) -> LiveWorker | None:
+    async def find(self, binding: DestinationBinding) -> LiveWorker | None:
         """Return a live worker that serves a binding, or None."""
-        return next((worker for worker in await self.list_live_workers() if worker.covers(binding)), None)
+        return next((worker for worker in await self.list_live() if worker.covers(binding)), None)
 
-    async def has_worker_entry(self, binding: DestinationBinding) -> bool:
+    async def has_entry(self, binding: DestinationBinding) -> bool:
         """Return whether a live worker has an entry for this very branch."""
-        return any(str(binding) in worker.serves for worker in await self.list_live_workers())
+        return any(str(binding) in worker.serves for worker in await self.list_live())
 
     async def count_other_sessions(self, own_name: str) -> dict[str, int]:
         """Count the database's connections by application name, excluding ``own_name``."""
         return {row["name"]: row["sessions"] for row in await self._session.fetch_all("other_sessions", own_name)}
 
-    async def remove_worker(self, worker_id: str) -> None:
+    async def remove(self, worker_id: str) -> None:
         """Unregister a worker that is shutting down."""
         await self._session.fetch_value("remove_worker", worker_id)
 

@@ -228,8 +228,8 @@ async def list_bindings(
     else:
         rows = await select_bindings(ledger, url, query.branch)
     if query.only == "with_conflicts":
-        await service.projector.catch_up()
-        rows = [row for row in rows if await ledger.list_conflicts(row.id)]
+        await service.projector.projections.catch_up()
+        rows = [row for row in rows if await ledger.ownership.list_conflicts(row.id)]
     if query.one:
         require_one_binding(rows)
     return [await bindings.describe_binding(ledger, row) for row in rows]
@@ -248,14 +248,14 @@ async def list_runs(service: Service, caller: CurrentCaller, query: Annotated[Ru
     messages = query.messages and caller.can_read_events
     page = await paginate_runs(service.ledger, filters, query.cursor, query.limit, messages=messages)
     runs = [add_review_url(service.settings, run) for run in page.items]
-    total = await service.ledger.count_runs() if query.count else None
+    total = await service.ledger.runs.count() if query.count else None
     return RunPage(items=runs, next=page.next, total=total)
 
 
 @_runs.get("/run-ids")
 async def list_run_ids(service: Service, query: Annotated[RunIdsQuery, Query()]) -> list[str]:
     """Return up to five IDs of runs that have an ending. The commands use this to accept a short ID."""
-    return await service.ledger.list_run_ids(query.ending, query.source, query.checksum)
+    return await service.ledger.inbox.list_run_ids(query.ending, query.source, query.checksum)
 
 
 @_runs.get("/bindings/{binding_id}/runs")
@@ -322,20 +322,20 @@ async def list_commands(
     await service.get_binding_row(binding_id)  # An unknown binding is a 404, not an empty list.
     scope = ["commands", binding_id]
     before = decode_cursor(query.cursor, scope, (int,))[0] if query.cursor else None
-    commands = await service.ledger.list_commands(binding_id, before=before, limit=query.limit + 1)
+    commands = await service.ledger.inbox.list_commands(binding_id, before=before, limit=query.limit + 1)
     return build_page(commands, query.limit, scope, lambda command: (command.inbox_id,))
 
 
 @_runs.get("/freezes")
 async def list_freezes(service: Service) -> list[Freeze]:
     """Return the freezes that are in force."""
-    return await service.ledger.list_freezes()
+    return await service.ledger.freezes.list_all()
 
 
 @_runs.get("/workers")
 async def list_workers(service: Service) -> list[LiveWorker]:
     """Return the workers that have sent a heartbeat recently."""
-    return await service.ledger.list_live_workers()
+    return await service.ledger.workers.list_live()
 
 
 @_runs.get("/syncs")
@@ -425,7 +425,7 @@ async def find_objects(service: Service, notices: Notices, query: Annotated[Obje
         raise UsageError("A search needs one of name, identity and object.", next_action="pass one, such as name=sw1")
     ledger = service.ledger
     # This comes before any search, so that an unknown binding gives 404 in each.
-    rows = await ledger.list_bindings() if query.binding is None else [await service.get_binding_row(query.binding)]
+    rows = await ledger.bindings.list_all() if query.binding is None else [await service.get_binding_row(query.binding)]
     if query.object is not None:
         selector = parse_selector([query.kind, query.object] if query.kind else [query.object])
         return await lookup.find_nodes(ledger, query.among or [row.id for row in rows], selector, notices.info)
@@ -609,7 +609,7 @@ async def list_refused_messages(service: Service, query: Annotated[Pagination, Q
     """Return the location, digest and reason of each refused Kafka message, newest first."""
     scope = ["refused-messages"]
     before = decode_cursor(query.cursor, scope, (datetime, str, int, int)) if query.cursor else None
-    messages = await service.ledger.list_refused_messages(before=before, limit=query.limit + 1)
+    messages = await service.ledger.inbox.list_refused_messages(before=before, limit=query.limit + 1)
     return build_page(
         messages, query.limit, scope, lambda item: (item.recorded_at, item.topic, item.partition, item.offset)
     )
@@ -636,7 +636,7 @@ async def _respond_with_events(
     after = query.after
     if query.cursor:
         after = max(after, decode_cursor(query.cursor, scope, (int,))[0])
-    events = await service.ledger.list_events(
+    events = await service.ledger.events.list_page(
         binding_id, after=after, until=None, limit=query.limit + 1, run_id=run_id, operation_id=operation_id
     )
     page = build_page(events, query.limit, scope, lambda event: (event.position,))
@@ -826,8 +826,8 @@ async def check_readiness(request: Request, response: Response) -> Readiness:
     """Check the database and the projections."""
     service = get_service(request)
     checks = {
-        "database": await _check(service.ledger.get_projection_lags()),
-        "projections": await _check(service.projector.catch_up()),
+        "database": await _check(service.ledger.projections.get_lags()),
+        "projections": await _check(service.projector.projections.catch_up()),
     }
     is_ready = all(result == "ok" for result in checks.values())
     if not is_ready:

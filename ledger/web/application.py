@@ -82,7 +82,7 @@ async def open_app(
         await open_ledger(dsns.writer, connections=4) as writer,
         nullcontext() if local else _open_sign_in(settings, dsns, writer, open_ledger) as sign_in,
     ):
-        app = create_app(settings.api, None if local else writer, sign_in)
+        app = create_app(settings.api, None if local else writer.tokens, sign_in)
         app.state.service = WebService(
             settings=settings,
             ledger=ledger,
@@ -108,17 +108,17 @@ async def _open_sign_in(
     advice = "run `create role NAME login in role ledger_sign_in`, and set APPLY_LEDGER_SIGN_IN_DSN for `serve` only"
     if settings.sign_in_dsn is None and settings.dsn is not None:
         raise ConfigurationError("Signing in needs a database login of its own.", next_action=advice)
-    if await writer.can_sign_in():
+    if await writer.tokens.can_sign_in():
         raise ConfigurationError(
             "The login of APPLY_LEDGER_DSN has the role ledger_sign_in, so whoever commits could also approve.",
             next_action="use a login for it that is no superuser and has only ledger_writer",
         )
     # The embedded database separates no duties.
     dsn = settings.sign_in_dsn.get_secret_value() if settings.sign_in_dsn else dsns.admin
-    async with await open_ledger(dsn, connections=1) as tokens:
-        if not await tokens.can_sign_in():
+    async with await open_ledger(dsn, connections=1) as ledger:
+        if not await ledger.tokens.can_sign_in():
             raise ConfigurationError("The login for signing in lacks the role ledger_sign_in.", next_action=advice)
-        yield SignIn(OidcClient(settings.oidc, settings.oidc_client_secret, settings.dashboard_url), tokens)
+        yield SignIn(OidcClient(settings.oidc, settings.oidc_client_secret, settings.dashboard_url), ledger.tokens)
 
 
 def create_app(settings: ApiSettings, tokens: TokenQueries | None, sign_in: SignIn | None = None) -> FastAPI:

@@ -70,7 +70,7 @@ async def paginate_runs(
     """Return a page of runs, newest first. ``messages`` includes the texts of their failures."""
     scope = ["runs", *astuple(filters)]
     before = decode_cursor(cursor, scope, (datetime, int, str)) if cursor else None
-    runs = list(await ledger.list_runs(filters, before=before, limit=limit + 1))
+    runs = list(await ledger.runs.list_all(filters, before=before, limit=limit + 1))
     if not messages:
         runs = [run.redact() for run in runs]
     return build_page(runs, limit, scope, lambda run: (run.committed_at, run.binding_id, run.run_id))
@@ -82,7 +82,7 @@ async def paginate_operations(
     """Return a page of a run's operations, in plan order."""
     scope = ["operations", run.binding_id, run.run_id, *astuple(filters)]
     after = decode_cursor(cursor, scope, (int,))[0] if cursor else -1
-    operations = await ledger.list_operations(run, filters, after=after, limit=limit + 1)
+    operations = await ledger.runs.list_operations(run, filters, after=after, limit=limit + 1)
     return build_page(operations, limit, scope, lambda operation: (operation.ordinal,))
 
 

@@ -138,7 +138,7 @@ class _Call(LogReporter):
         self._notices.append(Notice(level="warning", text=message))
 
     async def find_binding_id(self, binding: DestinationBinding) -> int:
-        row = await self.service.ledger.get_binding(binding)
+        row = await self.service.ledger.bindings.get(binding)
         return UNREGISTERED_ID if row is None else row.id
 
     async def answer(self, result: object) -> Response:
@@ -203,7 +203,9 @@ async def _read_state(call: Call, destination: Destination, query: StateQuery) -
 @_queries.post("/last-ownership")
 async def _read_last_ownership(call: Call, destination: Destination, node_ids: _Ids) -> Response:
     binding_id = await call.find_binding_id(destination.binding)
-    return await call.answer(encode_objects(await call.service.ledger.read_last_ownership(binding_id, node_ids)))
+    return await call.answer(
+        encode_objects(await call.service.ledger.servers.read_last_ownership(binding_id, node_ids))
+    )
 
 
 @_queries.post("/replaced-values")
@@ -211,7 +213,9 @@ async def _list_replaced_values(
     call: Call, destination: Destination, source: _Source, after: _Position, until: _Position
 ) -> Response:
     binding_id = await call.find_binding_id(destination.binding)
-    return await call.answer(await call.service.ledger.list_replaced_values(binding_id, source, after, until=until))
+    return await call.answer(
+        await call.service.ledger.servers.list_replaced_values(binding_id, source, after, until=until)
+    )
 
 
 @_queries.post("/delete-rule")
@@ -275,7 +279,7 @@ async def _read_access(
     unserved = []
     for binding in bindings:
         destination = await _find_destination(call, binding)
-        if await call.service.ledger.find_worker(destination.binding) is None:
+        if await call.service.ledger.workers.find(destination.binding) is None:
             unserved.append(binding)
     expiries = {token.token_id: token.expires_at for token in await list_expiring_tokens(call.service.ledger)}
     access = Access(
@@ -318,11 +322,11 @@ async def _read_progress(
     is_pending = await waiter.is_pending()
     if is_pending:
         await waiter.report_queue()
-        if worker := await ledger.find_worker(row.binding):
+        if worker := await ledger.workers.find(row.binding):
             call.info(f"The worker on {worker.host} applies this run.")
-        elif not await ledger.is_served(row):
+        elif not await ledger.workers.is_served(row):
             call.warning(describe_missing_worker(row.binding))
-    run = await ledger.get_run(row.id, run_id)
+    run = await ledger.runs.get(row.id, run_id)
     done = 0 if run is None else run.applied + run.skipped
     return await call.answer(RunProgress(binding_id=row.id, is_pending=is_pending, done=done))
 
@@ -408,7 +412,7 @@ async def upload_plan(
     """
     async with _read_upload(request, call) as (commit, files):
         receipt = await accept_upload(call.context, commit, files, will_publish=will_publish)
-    row = await call.service.ledger.get_binding(commit.binding)
+    row = await call.service.ledger.bindings.get(commit.binding)
     return await call.answer(UploadResult(commit=commit, binding_id=row.id if row else None, receipt=receipt))
 
 

@@ -68,7 +68,7 @@ class WebService:
 
     async def get_binding_row(self, binding_id: int) -> BindingRow:
         """Return a binding, or raise ``NotFoundError``."""
-        row = await self.ledger.get_binding_by_id(binding_id)
+        row = await self.ledger.bindings.get_by_id(binding_id)
         if row is None:
             raise NotFoundError(
                 f"Binding {binding_id} does not exist.", next_action="list the bindings with GET /api/v1/bindings"
@@ -107,7 +107,7 @@ class WebService:
         self, binding_id: int, run_id: str, *, messages: bool = False, with_operation_ids: bool = False
     ) -> Run:
         """Return a run, or raise ``NotFoundError``. ``messages`` includes the destination's error message."""
-        run = await self.ledger.get_run(binding_id, run_id, with_operation_ids=with_operation_ids)
+        run = await self.ledger.runs.get(binding_id, run_id, with_operation_ids=with_operation_ids)
         if run is None:
             raise NotFoundError(
                 f"Run '{run_id}' on binding {binding_id} does not exist.",
@@ -117,7 +117,7 @@ class WebService:
 
     async def get_operation(self, run: Run, ordinal: int) -> Operation:
         """Return an operation by its index in the plan, or raise ``NotFoundError``."""
-        operation = await self.ledger.get_operation(run, ordinal)
+        operation = await self.ledger.runs.get_operation(run, ordinal)
         if operation is None:
             raise NotFoundError(
                 f"Operation {ordinal} of run '{run.run_id}' does not exist.",
@@ -128,7 +128,7 @@ class WebService:
     async def get_event(self, binding_id: int, position: int) -> StoredEvent:
         """Return the event at a position, or raise ``NotFoundError``."""
         row = await self.get_binding_row(binding_id)
-        events = await self.ledger.list_events(binding_id, after=position - 1, until=position, limit=1)
+        events = await self.ledger.events.list_page(binding_id, after=position - 1, until=position, limit=1)
         if not events:
             raise NotFoundError(
                 f"Event {position} of binding {binding_id} does not exist.",
@@ -235,7 +235,7 @@ def get_service(request: Request) -> WebService:
 async def _get_current_service(request: Request) -> WebService:
     service = get_service(request)
     try:
-        await service.projector.catch_up()
+        await service.projector.projections.catch_up()
     except TamperingError as error:  # The pages with which an auditor investigates this must keep working.
         _log.warning("projections not updated", error=str(error))
     return service

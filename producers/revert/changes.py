@@ -28,7 +28,7 @@ async def read_changes(
     run: StoredRun, history: OwnershipHistory, reader: NodeReader, schema: DestinationSchema
 ) -> RunChanges:
     """Return the effects of a run. The destination decides whether an operation with an unknown outcome had any."""
-    lines = run.ledger.iter_plan_lines(run.manifest.plan_checksum)
+    lines = run.ledger.plans.iter_plan_lines(run.manifest.plan_checksum)
     planned = [run.renames.translate_operation(PlannedOperation.model_validate_json(line)) async for line in lines]
     attempted = [item for item in planned if item.operation_id in run.applied or item.operation_id in run.in_doubt]
     writes = [operation for operation in attempted if not operation.cascade]
@@ -56,7 +56,7 @@ async def read_changes(
 async def _read_update_lines(run: StoredRun) -> dict[str, CoverageLine]:
     """Return what the plan observed about the objects that it updates, by their recorded id."""
     lines: dict[str, CoverageLine] = {}
-    async for text in run.ledger.iter_coverage_lines(run.manifest.plan_checksum):
+    async for text in run.ledger.plans.iter_coverage_lines(run.manifest.plan_checksum):
         line = CoverageLine.model_validate_json(text)
         if line.destination_id and line.action == "update":
             kind, identity = run.renames.translate(line.kind), run.renames.translate_identity(line.identity)
@@ -129,7 +129,7 @@ async def _read_known_ids(
     """Return the current id of the node that a key meant to the run, by object key, where the ledger knows it."""
     # The peers that the run linked to, if they still exist.
     linked: dict[bytes, PeerPointer] = {}
-    for row in await run.ledger.list_written_links(run.binding_id, run.manifest.run_id):
+    for row in await run.ledger.history.list_written_links(run.binding_id, run.manifest.run_id):
         peers = list_peers(run.renames.translate_peers(row.new))
         for peer, recorded_id in zip(peers, row.peer_ids or (), strict=True):
             if recorded_id:
@@ -274,7 +274,7 @@ class _WriteCollector:
                 peer_ids.append(node_id)
                 continue
             key = object_key(peer["peer_kind"], peer["identity"])
-            if ids_by_key := await self._run.ledger.find_nodes_by_key(self._run.binding_id, [key]):
+            if ids_by_key := await self._run.ledger.ownership.find_nodes_by_key(self._run.binding_id, [key]):
                 peer_ids.append(ids_by_key[key][-1])
         return [self._history.get_current_id(peer_id) for peer_id in peer_ids]
 

@@ -88,9 +88,9 @@ class OwnershipHistory:
         cls, ledger: Ledger, binding_id: int, source: str, read_run: RunOwnershipReader, schema: DestinationSchema
     ) -> Self:
         """Read the present ownership. Call :meth:`fetch_versions` for the nodes that the run wrote next."""
-        await ledger.wait_for_ownership(binding_id)
-        recreated_ids = await ledger.list_restored_node_ids(binding_id)
-        recorded = await ledger.read_ownership(binding_id, recreated_ids)
+        await ledger.ownership.wait_until_current(binding_id)
+        recreated_ids = await ledger.history.list_restored_node_ids(binding_id)
+        recorded = await ledger.ownership.read(binding_id, recreated_ids)
         renames = recorded.field_history.find_kind_renames(schema)
         precedence = Precedence(
             sources=recorded.precedence.sources,
@@ -102,7 +102,7 @@ class OwnershipHistory:
 
     async def fetch(self, node_ids: Collection[str]) -> None:
         """Add the present ownership of some nodes to ``now``."""
-        found = await self._ledger.read_ownership(self._binding_id, node_ids)
+        found = await self._ledger.ownership.read(self._binding_id, node_ids)
         # Keep the first position, so that the plan never claims to be newer than a part of what it has read.
         self.now = replace(self.now, objects={**self.now.objects, **found.follow_renames(self._schema).objects})
 
@@ -114,7 +114,7 @@ class OwnershipHistory:
 
     async def fetch_referrers(self, node_ids: Collection[str]) -> None:
         """Add the present ownership of the nodes whose claims link to some nodes."""
-        await self.fetch(await self._ledger.list_linking_node_ids(self._binding_id, node_ids))
+        await self.fetch(await self._ledger.history.list_linking_node_ids(self._binding_id, node_ids))
 
     def get(self, node: PeerPointer) -> ObjectOwnership:
         """Return the present ownership of a node that has been fetched."""

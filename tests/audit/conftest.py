@@ -37,16 +37,16 @@ async def ledger(scenario_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
 @pytest.fixture
 async def row(ledger: Ledger) -> BindingRow:
     """Return the binding of the shared scenario."""
-    [binding] = await ledger.list_bindings()
+    [binding] = await ledger.bindings.list_all()
     return binding
 
 
 @pytest.fixture
 async def projected(scenario_dsns: dict[str, str], ledger: Ledger) -> Ledger:
     """Return the shared scenario with current projections, opened with the reader role."""
-    if any((await ledger.get_projection_lags()).values()):
+    if any((await ledger.projections.get_lags()).values()):
         async with await Ledger.open(scenario_dsns["writer"], allow_unsafe_fsync=True) as writer:
-            await writer.catch_up()
+            await writer.projections.catch_up()
     return ledger
 
 

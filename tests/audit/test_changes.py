@@ -44,8 +44,8 @@ def _small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def select(ledger: Ledger, where: ChangeFilter) -> list[Selection]:
-    await ledger.catch_up()
-    return await resolve_filter(ledger, (await ledger.list_bindings())[:1], where)
+    await ledger.projections.catch_up()
+    return await resolve_filter(ledger, (await ledger.bindings.list_all())[:1], where)
 
 
 async def read(ledger: Ledger, where: ChangeFilter = ALL) -> list[FieldChange]:
@@ -117,7 +117,7 @@ async def test_unconfirmed_create_is_listed_although_it_has_no_node(recording: R
 
 async def test_write_on_a_branch_belongs_to_the_period_of_its_merge(recording: Recorder) -> None:
     ledger, binding = recording.ledger, BINDING.with_branch("week1")
-    binding_id = await ledger.register_binding(binding)
+    binding_id = await ledger.bindings.register(binding)
     lease = await recording.writer.claim(binding_id, owner="tests", ttl=60, settle=0, host="host")
     branch = Tags(Recorder(ledger, recording.writer, binding_id, lease, binding))
     for name, merged in [("never", False), ("red", True)]:
@@ -226,12 +226,12 @@ async def test_approval_under_the_name_of_the_sources_author_is_an_exception(
 ) -> None:
     ledger, token = recording.ledger, generate_token()
     async with await Ledger.open(private_dsns["admin"], allow_unsafe_fsync=True) as admin:
-        await admin.create_token(token.token_id, name=approver, role="approver", digest=token.digest, seconds=None)
+        await admin.tokens.create(token.token_id, name=approver, role="approver", digest=token.digest, seconds=None)
     plan = make_covered_plan("run-1", "netbox", [delete_tags("red")], message="Tidying up")  # By ada.
     await commit(recording, plan, actor="cron", reason="")
     await recording.requested(plan, "approval_rule")
     secret = SecretStr(token.text)
-    await ledger.decide_plan(1, plan.run_id, EventKind.PLAN_APPROVED, plan.checksum, reason="fine", by=secret)
+    await ledger.approvals.decide_plan(1, plan.run_id, EventKind.PLAN_APPROVED, plan.checksum, reason="fine", by=secret)
     await recording.started(plan)
     await recording.outcome(plan, 0, "applied")
     await recording.ended(plan, "run.applied")
@@ -248,7 +248,7 @@ async def test_report_says_how_far_the_checkpoint_covers_it(
     tags, ledger = Tags(recording), recording.ledger
     await tags.run("a", tag("red"))
     assert "Checkpoint None." in (await read_report(ledger))["all"]
-    [row] = await ledger.list_bindings()
+    [row] = await ledger.bindings.list_all()
     await publish_checkpoint(ledger, row, keys, tmp_path)
     assert re.search(rf"{row.head_hash.hex()} key audit:\w+ It covers", (await read_report(ledger))["all"])
     assert "the whole period" not in (await read_report(ledger))["all"]
@@ -296,13 +296,13 @@ async def test_released_delete_is_an_exception_and_an_approved_one_is_not(
 ) -> None:
     ledger, token = recording.ledger, generate_token()
     async with await Ledger.open(private_dsns["admin"], allow_unsafe_fsync=True) as admin:
-        await admin.create_token(token.token_id, name="grace", role="approver", digest=token.digest, seconds=None)
+        await admin.tokens.create(token.token_id, name="grace", role="approver", digest=token.digest, seconds=None)
 
     async def delete(name: str, cause: HoldCause, by: SecretStr | Principal) -> None:
         plan = make_covered_plan(f"run-{name}", "a", [delete_tags(name, f"{name}-child")])
         await recording.commit(plan)
         await recording.requested(plan, cause)
-        await ledger.decide_plan(1, plan.run_id, EventKind.PLAN_APPROVED, plan.checksum, reason="fine", by=by)
+        await ledger.approvals.decide_plan(1, plan.run_id, EventKind.PLAN_APPROVED, plan.checksum, reason="fine", by=by)
         await recording.started(plan)
         await recording.outcome(plan, 0, "applied")
         await recording.ended(plan, "run.applied")
@@ -342,7 +342,7 @@ async def test_report_lists_what_was_refused_or_rejected(recording: Recorder) ->
     held = make_covered_plan("run-held", "b", [delete_tags("blue"), delete_tags("green")])
     await recording.commit(held)
     await recording.requested(held, "mass_delete")
-    await ledger.decide_plan(
+    await ledger.approvals.decide_plan(
         1,
         held.run_id,
         EventKind.PLAN_REJECTED,
@@ -361,7 +361,7 @@ async def test_report_lists_what_was_refused_or_rejected(recording: Recorder) ->
 
 async def test_merged_write_keeps_the_check_of_its_run_on_the_branch(recording: Recorder) -> None:
     ledger, binding = recording.ledger, BINDING.with_branch("week1")
-    binding_id = await ledger.register_binding(binding)
+    binding_id = await ledger.bindings.register(binding)
     lease = await recording.writer.claim(binding_id, owner="tests", ttl=60, settle=0, host="host")
     branch = Recorder(ledger, recording.writer, binding_id, lease, binding)
     await open_branch(branch, recording)

@@ -45,13 +45,13 @@ EDIT_LAST_COMMIT = "update ledger.event set body = replace(body, 'somebody', 'no
 
 
 async def publish(ledger: Ledger, keys: KeyFolder) -> PublishedCheckpoint:
-    [row] = await ledger.list_bindings()
+    [row] = await ledger.bindings.list_all()
     return await publish_checkpoint(ledger, row, keys, keys.path.parent / "checkpoints")
 
 
 async def append_commit(ledger: Ledger, run_id: str = "later") -> None:
-    [row] = await ledger.list_bindings()
-    await ledger.submit_commit(row.id, make_commit(make_plan(run_id)))
+    [row] = await ledger.bindings.list_all()
+    await ledger.inbox.submit_commit(row.id, make_commit(make_plan(run_id)))
 
 
 def list_signed_positions(folder: Path) -> list[int]:
@@ -126,7 +126,7 @@ def test_other_file_is_not_a_checkpoint(keys: KeyFolder) -> None:
 @pytest.mark.rules("G8")
 async def test_checkpoint_signs_the_head_with_every_active_key(copy: Ledger, keys: KeyFolder) -> None:
     keys.create("next")
-    [row] = await copy.list_bindings()
+    [row] = await copy.bindings.list_all()
 
     checkpoint = read_checkpoint((await publish(copy, keys)).path)
 
@@ -166,8 +166,8 @@ async def test_idle_log_is_signed_again_after_a_rotation(copy: Ledger, keys: Key
 async def test_server_finds_a_forged_signature_if_it_can_read_the_keys(copy: Ledger, keys: KeyFolder) -> None:
     forged = (await publish(copy, keys)).checkpoint.model_copy(update={"signed_at": "2020-01-01T00:00:00Z"})
     event = new_event(forged, url=forged.url, branch=forged.branch, key="forged")
-    await copy.append_control((await copy.list_bindings())[0].id, [event])
-    [row] = await copy.list_bindings()
+    await copy.events.append_control((await copy.bindings.list_all())[0].id, [event])
+    [row] = await copy.bindings.list_all()
 
     report = await verify_on_server(Settings(checkpoint_keys=keys.path), copy, row)
     assert [problem.check for problem in report.problems] == [Check.CHECKPOINTS]
@@ -180,7 +180,7 @@ async def test_tampered_log_does_not_keep_others_from_being_signed(
     await append_commit(copy)
     other = BINDING.model_copy(update={"branch": "other"})
     commit = make_commit(make_plan("other")).model_copy(update={"binding": other})
-    await copy.submit_commit(await copy.register_binding(other), commit)
+    await copy.inbox.submit_commit(await copy.bindings.register(other), commit)
     await edit(copy_dsns, EDIT_LAST_COMMIT)
     context = Context(Settings(checkpoint_keys=keys.path, cache_dir=keys.path.parent), ledger=copy)
 
@@ -195,7 +195,7 @@ async def test_tampered_log_does_not_keep_others_from_being_signed(
 
 async def test_filter_that_leaves_out_a_checkpoint_is_not_tampering(copy: Ledger, keys: KeyFolder) -> None:
     published = await publish(copy, keys)
-    await copy.register_binding(BINDING.model_copy(update={"branch": "other"}))
+    await copy.bindings.register(BINDING.model_copy(update={"branch": "other"}))
 
     context = Context(Settings(checkpoint_keys=keys.path, cache_dir=keys.path.parent), ledger=copy)
     with pytest.raises(UsageError, match="not among the destinations"):
@@ -203,9 +203,9 @@ async def test_filter_that_leaves_out_a_checkpoint_is_not_tampering(copy: Ledger
 
 
 async def test_empty_log_is_not_signed(copy: Ledger, keys: KeyFolder, tmp_path: Path) -> None:
-    await copy.register_binding(BINDING.model_copy(update={"branch": "empty"}))
+    await copy.bindings.register(BINDING.model_copy(update={"branch": "empty"}))
     with pytest.raises(ConflictError, match="empty"):
-        await publish_checkpoint(copy, (await copy.list_bindings())[-1], keys, tmp_path)
+        await publish_checkpoint(copy, (await copy.bindings.list_all())[-1], keys, tmp_path)
 
 
 @pytest.mark.rules("G8")
@@ -243,7 +243,7 @@ async def test_recorded_checkpoint_protects_the_log_if_the_files_are_lost(
 
 
 async def test_worker_publishes_after_enough_events(copy: Ledger, keys: KeyFolder, tmp_path: Path) -> None:
-    [row] = await copy.list_bindings()
+    [row] = await copy.bindings.list_all()
     scheduler = CheckpointScheduler(keys, tmp_path, every_events=2)
     for run_id in ("first", "second", "third"):
         await scheduler.publish_due(copy)
@@ -257,8 +257,8 @@ async def test_checkpoint_that_claims_a_later_position_postpones_no_other(
 ) -> None:
     await CheckpointScheduler(keys, tmp_path, every_events=1).publish_due(copy)
     await append_commit(copy, "later")
-    [row] = await copy.list_bindings()
-    event = await copy.get_last_checkpoint_event(row.id)
+    [row] = await copy.bindings.list_all()
+    event = await copy.events.get_last_checkpoint(row.id)
     assert event is not None
     forged_body = json.dumps(json.loads(event.body) | {"position": 10**9}).encode()
 
@@ -266,7 +266,7 @@ async def test_checkpoint_that_claims_a_later_position_postpones_no_other(
 
 
 async def test_worker_publishes_after_enough_time_unless_idle(copy: Ledger, keys: KeyFolder, tmp_path: Path) -> None:
-    [row] = await copy.list_bindings()
+    [row] = await copy.bindings.list_all()
     await CheckpointScheduler(keys, tmp_path, every_seconds=86_400).publish_due(copy)
     assert list_signed_positions(tmp_path) == []
 

@@ -53,9 +53,9 @@ class Story:
     async def read(self, name: str, where: ChangeFilter = ChangeFilter()) -> list[str]:  # noqa: B008
         """Return the steps in the history of an object, after checking that its changes agree with its attempts."""
         ledger = self.tags.ledger
-        await ledger.catch_up()
+        await ledger.projections.catch_up()
         where = where.with_object([name])
-        selected = await resolve_history(ledger, await ledger.list_bindings(), where, LogReporter())
+        selected = await resolve_history(ledger, await ledger.bindings.list_all(), where, LogReporter())
         assert where.selector is not None
         entries = []
         for history in await selected.list_attempts(where.selector):

@@ -71,7 +71,7 @@ class Scene:
 
     async def find(self, *terms: str) -> list[History]:
         ledger = self.real.ledger
-        await ledger.catch_up()
+        await ledger.projections.catch_up()
         nodes = await find_nodes(ledger, [await self.real.binding_id()], parse_selector(terms))
         return [await get_history(ledger, node) for node in nodes]
 
@@ -79,12 +79,12 @@ class Scene:
         return await get_blame(self.real.ledger, history.node)
 
     async def read_state(self) -> dict[str, dict[str, Any]]:
-        (row,) = [row for row in await self.real.ledger.list_bindings() if row.head_position]
+        (row,) = [row for row in await self.real.ledger.bindings.list_all() if row.head_position]
         states = await list_states(self.real.ledger, row.id, row.head_position)
         return {state.identity["name"]: state.to_dict() for state in states}
 
     async def diff(self, first: int, second: int) -> dict[str, str]:
-        (row,) = [row for row in await self.real.ledger.list_bindings() if row.head_position]
+        (row,) = [row for row in await self.real.ledger.bindings.list_all() if row.head_position]
         changes = await list_state_changes(self.real.ledger, row.id, first, second)
         return {item.after.node.name: item.change for item in changes}
 
@@ -181,9 +181,9 @@ async def test_delete_is_not_blamed_for_a_link_that_was_gone_before(scene: Scene
 @pytest.mark.slow
 async def test_delete_drops_claims_on_removed_nodes_and_on_links_to_them(scene: Scene) -> None:
     ledger, binding_id, campus = scene.real.ledger, await scene.real.binding_id(), scene.ids["ams"]
-    assert (await ledger.read_ownership(binding_id)).objects[campus].claims[SOURCE].peers
+    assert (await ledger.ownership.read(binding_id)).objects[campus].claims[SOURCE].peers
     await scene.apply("second", scene.delete)
-    owned = (await ledger.read_ownership(binding_id)).objects
+    owned = (await ledger.ownership.read(binding_id)).objects
     assert (list(owned), owned[campus].claims[SOURCE].peers) == ([campus], {})
 
 

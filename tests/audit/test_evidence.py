@@ -38,7 +38,7 @@ def edit_host(lab: Lab, account: str, **fields: Any) -> None:
 
 
 async def select(lab: Lab, ledger: Ledger, where: ChangeFilter = ALL) -> Selection:
-    row = await ledger.get_binding(lab.pipeline.binding)
+    row = await ledger.bindings.get(lab.pipeline.binding)
     assert row is not None
     [selection] = await resolve_filter(ledger, [row], where)
     return selection
@@ -98,7 +98,7 @@ async def test_each_attempt_of_a_run_has_its_own_check(lab: Lab, first: Policy, 
     expected = [first != UNCHECKED, second != UNCHECKED]
     assert [change.is_old_checked for change in changes] == expected
     async with lab.pipeline.open_ledger() as ledger:
-        [node] = await ledger.list_nodes([lab.pipeline.binding_id], [changes[-1].node_key])
+        [node] = await ledger.history.list_nodes([lab.pipeline.binding_id], [changes[-1].node_key])
         applied, failed, _ = (await get_history(ledger, node)).entries
     assert [entry.changes["note"].is_old_checked for entry in (failed, applied)] == expected
 

@@ -89,11 +89,11 @@ async def test_merge_during_a_freeze_is_an_exception_whenever_it_is_recorded(
         binding_id, ada = lab.pipeline.binding_id, Principal(name="ada")
         if merged == "before":
             merge(staging)
-        await ledger.freeze(binding_id, ada, "INC-1")
+        await ledger.freezes.freeze(binding_id, ada, "INC-1")
         if merged == "during":
             merge(staging)
         frozen_at = (await select(lab, ledger)).binding.head_position
-        await ledger.unfreeze(binding_id, ada, "over", position=frozen_at)
+        await ledger.freezes.unfreeze(binding_id, ada, "over", position=frozen_at)
         if merged == "after":
             merge(staging)
     await lab.admit_anything()
@@ -197,7 +197,7 @@ async def test_failed_delivery_of_an_earlier_release_is_shown_without_its_secret
 
         assert "(sensitive) is too short" in (await read_sections(lab))["refused_writes"]
         async with lab.pipeline.open_ledger() as ledger:  # Without the branch's own message, as in an export.
-            runs = await ledger._find_runs(RunFilter(lab.pipeline.binding_id), before=None, limit=1)
+            runs = await ledger.runs._find_runs(RunFilter(lab.pipeline.binding_id), before=None, limit=1)
         assert "(sensitive) is too short" in str(runs)
 
 

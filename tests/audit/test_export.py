@@ -38,8 +38,8 @@ def signed(postgres: PostgresServer, tmp_path_factory: pytest.TempPathFactory) -
 
     async def sign_and_export(dsn: str) -> None:
         async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
-            await publish_checkpoint(ledger, (await ledger.list_bindings())[0], keys, folder / "checkpoints")
-            await export_binding(ledger, (await ledger.list_bindings())[0], folder / "export")
+            await publish_checkpoint(ledger, (await ledger.bindings.list_all())[0], keys, folder / "checkpoints")
+            await export_binding(ledger, (await ledger.bindings.list_all())[0], folder / "export")
 
     for dsns in create_audit_database(postgres):
         asyncio.run(sign_and_export(dsns["writer"]))
@@ -140,7 +140,7 @@ async def test_tampered_ledger_can_be_exported_as_evidence(
         """update ledger.event set body = '{"commit": 1}' where position = 2""",
         "update ledger.event set kind = 'checkpoint.published' where position = 3",
     )
-    await export_binding(copy, (await copy.list_bindings())[0], tmp_path)
+    await export_binding(copy, (await copy.bindings.list_all())[0], tmp_path)
 
     assert json.loads((tmp_path / "events.ndjson").read_bytes().splitlines()[1])["body_text"] == '{"commit": 1}'
     first, *_ = (await verify_export(tmp_path)).problems
@@ -154,7 +154,7 @@ async def test_unusual_values_shared_plans_and_approvals_are_exported(recording:
     await commit(recording, second, actor="ada", reason="é\U0001f600")
     await recording.requested(second)
     await recording.refused(second)
-    [row] = await recording.ledger.list_bindings()
+    [row] = await recording.ledger.bindings.list_all()
     await export_binding(recording.ledger, row, tmp_path)
 
     assert (await verify_export(tmp_path)).problems == []

@@ -39,9 +39,9 @@ class Reader:
 
     async def read(self) -> Reader:
         ledger = self._recording.ledger
-        row = await ledger.get_binding(self._recording.binding)
+        row = await ledger.bindings.get(self._recording.binding)
         assert row is not None
-        events = [event async for event in ledger.iter_events(row.id, after=self._position)]
+        events = [event async for event in ledger.events.iter_all(row.id, after=self._position)]
         self._position = events[-1].position
         async for entries in iter_feed(ledger, row, events):
             for _, message in entries:
@@ -122,7 +122,7 @@ async def test_messages_have_the_ticket_of_the_approval(recording: Recorder) -> 
     plan = audit_scenario.make_covered_plan("held", "a", [tag("red")])
     await audit_scenario.commit(recording, plan, actor="ada", reason="Nightly sync")
     await recording.requested(plan, "mass_delete")
-    await recording.ledger.decide_plan(
+    await recording.ledger.approvals.decide_plan(
         1, plan.run_id, EventKind.PLAN_APPROVED, plan.checksum, reason="CHG-1007", by=Principal(name="grace")
     )
     await recording.started(plan)
@@ -177,7 +177,7 @@ async def test_retried_operation_counts_as_in_its_run(recording: Recorder, effec
     await recording.ended(plan, "run.stopped")
     await reader.read()
 
-    run = await recording.ledger.get_run(recording.binding_id, plan.run_id)
+    run = await recording.ledger.runs.get(recording.binding_id, plan.run_id)
     assert run is not None
     counts = {"applied": run.applied, "failed": run.failed, "unknown": run.unknown}
     assert Counter([reader.operations[-1].outcome]) == Counter(counts)
@@ -188,7 +188,7 @@ async def test_retried_operation_counts_as_in_its_run(recording: Recorder, effec
 
 async def test_merge_repeats_the_writes_of_its_branch_under_their_subjects(recording: Recorder) -> None:
     ledger, binding = recording.ledger, BINDING.with_branch("week1")
-    binding_id = await ledger.register_binding(binding)
+    binding_id = await ledger.bindings.register(binding)
     lease = await recording.writer.claim(binding_id, owner="tests", ttl=60, settle=0, host="host")
     branch = Tags(Recorder(ledger, recording.writer, binding_id, lease, binding))
     for name, merged in [("never", False), ("red", True)]:

@@ -15,8 +15,8 @@ from tests.support.ledgers.recorded_runs import Recorder
 
 
 async def find(ledger: Ledger, name: str) -> Node:
-    await ledger.catch_up()
-    [row] = await ledger.list_bindings()
+    await ledger.projections.catch_up()
+    [row] = await ledger.bindings.list_all()
     [node] = await find_nodes(ledger, [row.id], parse_selector([name]))
     return node
 

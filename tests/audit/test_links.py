@@ -93,18 +93,18 @@ class Network(RevertLab, DeliveryLab):
         return str(port_id)
 
     async def read_binding(self) -> BindingRow:
-        await self.ledger.catch_up(self.pipeline.binding_id)
-        row = await self.ledger.get_binding(self.pipeline.binding)
+        await self.ledger.projections.catch_up(self.pipeline.binding_id)
+        row = await self.ledger.bindings.get(self.pipeline.binding)
         assert row is not None
         return row
 
     async def blame(self, node_id: str, field: str, at: int | None = None) -> FieldBlame:
-        [node] = await self.ledger.list_nodes([(await self.read_binding()).id], [node_id])
+        [node] = await self.ledger.history.list_nodes([(await self.read_binding()).id], [node_id])
         return (await get_blame(self.ledger, node, at=at)).get_field(field)
 
     async def list_link_changes(self, node_id: str) -> list[tuple[str, str]]:
         """Return the run and the effect of each write from the other end in the history of an object, oldest first."""
-        [node] = await self.ledger.list_nodes([(await self.read_binding()).id], [node_id])
+        [node] = await self.ledger.history.list_nodes([(await self.read_binding()).id], [node_id])
         changes = []
         for item in reversed((await get_history(self.ledger, node)).entries):
             changes += [(item.run_id, change.link) for change in item.changes.values() if change.link]
@@ -314,7 +314,7 @@ async def test_switch_does_not_get_the_name_of_the_one_to_which_its_port_was_mov
 
     assert network.get_peers("eth0", "cable") == {"c2"}
     key = Name.build("LabHost", {"name": "by hand"}).key
-    holders = await network.ledger.find_nodes_by_key((await network.read_binding()).id, [key])
+    holders = await network.ledger.ownership.find_nodes_by_key((await network.read_binding()).id, [key])
     assert holders[key] == [network.find("by hand").id]
 
 
@@ -366,8 +366,8 @@ async def test_port_is_shown_under_the_name_that_its_switch_has_at_that_point(ne
     before = (await network.read_binding()).head_position
     await load_hosts(network, "b a c")
     ledger, row = network.ledger, await network.read_binding()
-    [host] = await ledger.list_nodes([row.id], [network.find("b").id])
-    [port] = await ledger.list_nodes([row.id], [network.find_port("b")])
+    [host] = await ledger.history.list_nodes([row.id], [network.find("b").id])
+    [port] = await ledger.history.list_nodes([row.id], [network.find_port("b")])
 
     assert (await get_blame(ledger, host, at=before)).node.name == "a"
     assert (await get_blame(ledger, port)).node.name == (await get_history(ledger, port)).node.name == "b / eth0"
@@ -380,7 +380,7 @@ async def test_port_is_shown_under_the_name_that_its_switch_has_at_that_point(ne
 @pytest.mark.rules("G12")
 async def test_masked_link_does_not_name_the_peer_from_which_it_was_written(network: Network) -> None:
     await network.sync_rows("sw1 sw2", [1, 2])
-    [port] = await network.ledger.list_nodes([(await network.read_binding()).id], [network.find_port("sw1")])
+    [port] = await network.ledger.history.list_nodes([(await network.read_binding()).id], [network.find_port("sw1")])
     plugged = (await get_history(network.ledger, port)).entries[0]
     secret = plugged.model_copy(update={"changes": {"snmp_community": plugged.changes["cable"]}})
 
@@ -441,7 +441,7 @@ async def read_host_ids(network: Network, port: str) -> list[str | None]:
     """Return the ids in the replayed link of a port to its switch. The log must verify and rebuild."""
     row = await network.read_binding()
     assert (await verify_binding(network.ledger, row.binding)).problems == []
-    assert (await network.ledger.rebuild(row.id)).changed_tables == []
+    assert (await network.ledger.projections.rebuild(row.id)).changed_tables == []
     states = await list_states(network.ledger, row.id, row.head_position)
     [state] = [state for state in states if state.node.key == network.find(port).id]
     return state.peer_ids["host"]

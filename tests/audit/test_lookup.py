@@ -47,7 +47,7 @@ async def record_names(recording: Recorder) -> None:
         await recording.started(plan)
         await recording.outcome(plan, 0, outcome, node_id="node-new")
         await recording.ended(plan, f"run.{outcome}")
-    await recording.ledger.update_projections(recording.binding_id)
+    await recording.ledger.projections.update(recording.binding_id)
 
 
 @pytest.fixture(scope="module")
@@ -90,7 +90,7 @@ async def test_search_lists_a_former_name_after_the_present_one(ledger: Ledger) 
 
 
 async def test_recent_objects_are_listed_once_and_newest_first(ledger: Ledger) -> None:
-    assert [item.node.name for item in await ledger.list_recent_nodes(2)] == ["red", "crimson"]
+    assert [item.node.name for item in await ledger.history.list_recent_nodes(2)] == ["red", "crimson"]
 
 
 @pytest.mark.rules("H16")

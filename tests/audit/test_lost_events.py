@@ -43,7 +43,7 @@ async def ledger(private_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
 async def grow(ledger: Ledger, count: int) -> None:
     for _ in range(count):
         commit = make_commit(uuid.uuid4().hex, "0" * 64, binding=BINDING)
-        await ledger.submit_commit(await ledger.register_binding(BINDING), commit)
+        await ledger.inbox.submit_commit(await ledger.bindings.register(BINDING), commit)
 
 
 async def replace_ledger(empty: Backup, *, is_newer: bool = True) -> None:
@@ -113,7 +113,7 @@ async def test_file_of_another_ledger_stops_only_its_finder(
     if left in ("checkpoint", "both"):
         keys = KeyFolder(tmp_path / "keys")
         keys.create("audit")
-        [row] = await ledger.list_bindings()
+        [row] = await ledger.bindings.list_all()
         path = (await publish_checkpoint(ledger, row, keys, pilot / "checkpoints")).path
     if left != "checkpoint":
         await Witness(pilot / "receipts").check(ledger, BINDING)
@@ -132,7 +132,7 @@ async def test_file_of_another_ledger_stops_only_its_finder(
     assert str(pilot) not in build_problem(raised.value).model_dump_json()
     if events:
         assert await finder.check_changed_logs(ledger)
-    assert await ledger.list_lost_heads() == []
+    assert await ledger.losses.list_lost_heads() == []
     await Witness().check(ledger, BINDING)
 
 
@@ -169,8 +169,8 @@ async def test_empty_database_in_place_of_a_used_one_needs_an_acceptance(
 
 
 async def test_waiting_command_is_told_of_a_reported_loss(ledger: Ledger, private_dsns: dict[str, str]) -> None:
-    binding_id = await ledger.register_binding(BINDING)
-    await ledger.submit_commit(binding_id, make_commit("queued", "0" * 64, binding=BINDING))
+    binding_id = await ledger.bindings.register(BINDING)
+    await ledger.inbox.submit_commit(binding_id, make_commit("queued", "0" * 64, binding=BINDING))
     backup, witness = await Backup.take(private_dsns["admin"]), Witness()
     await grow(ledger, 1)
     await witness.check(ledger, BINDING)
@@ -193,7 +193,7 @@ async def test_reader_stops_only_itself(ledger: Ledger, private_dsns: dict[str, 
     async with await Ledger.open(private_dsns["reader"], allow_unsafe_fsync=True) as reader:
         with pytest.raises(LostEventsError):
             await witness.check(reader, BINDING)
-    assert await ledger.list_lost_heads() == []
+    assert await ledger.losses.list_lost_heads() == []
 
 
 @pytest.mark.rules("G8")
@@ -203,7 +203,7 @@ async def test_fork_is_signed_only_after_the_acceptance_and_never_passes_the_old
     keys = KeyFolder(tmp_path / "keys")
     keys.create("audit")
     await grow(ledger, 1)
-    [row] = await ledger.list_bindings()
+    [row] = await ledger.bindings.list_all()
     backup = await Backup.take(private_dsns["admin"])
     await grow(ledger, 1)
     old = await publish_checkpoint(ledger, row, keys, tmp_path / "first", Witness())

@@ -34,7 +34,7 @@ MAIN_ID = 1
 async def record_merges(recording: Recorder) -> None:
     """Create red and blue. Then use one branch name three times: to recolor red twice, in vain, and to delete blue."""
     await Tags(recording).run("a", tag("red", color="1"), tag("blue"))
-    binding_id = await recording.ledger.register_binding(BRANCH)
+    binding_id = await recording.ledger.bindings.register(BRANCH)
     lease = await recording.writer.claim(binding_id, owner="tests", ttl=60, settle=0, host="host")
     branch = Tags(Recorder(recording.ledger, recording.writer, binding_id, lease, BRANCH), runs=10)
     for colors, merged in [(["2", "3"], True), (["never"], False)]:
@@ -45,7 +45,7 @@ async def record_merges(recording: Recorder) -> None:
     await open_branch(branch.recording, recording)
     await branch.run("a", delete_tags("blue"))
     await close_branch(branch.recording, recording)
-    await recording.ledger.catch_up()
+    await recording.ledger.projections.catch_up()
 
 
 @pytest.fixture
@@ -54,7 +54,7 @@ def copy_dsns(postgres: PostgresServer) -> Iterator[dict[str, str]]:
 
 
 async def test_history_has_each_merged_write_with_its_merge(copy: Ledger) -> None:
-    [red] = await copy.list_nodes([MAIN_ID], [RED])
+    [red] = await copy.history.list_nodes([MAIN_ID], [RED])
     history = await get_history(copy, red)
     assert [(entry.run_id, entry.changes["color"].new) for entry in history.entries] == [
         ("tags-12", "3"),
@@ -74,7 +74,7 @@ async def test_history_has_each_merged_write_with_its_merge(copy: Ledger) -> Non
 
 
 async def test_merged_delete_takes_effect_at_its_merge(copy: Ledger) -> None:
-    [blue] = await copy.list_nodes([MAIN_ID], [BLUE])
+    [blue] = await copy.history.list_nodes([MAIN_ID], [BLUE])
     deletion = (await get_blame(copy, blue)).deletion
     assert deletion is not None
     assert deletion.run_id == "tags-14"
@@ -101,7 +101,7 @@ async def test_tampering_with_a_merged_log_is_found_from_the_default_branch(
 
 @pytest.mark.rules("G8")
 async def test_merge_must_name_the_head_of_its_branch(copy: Ledger, copy_dsns: dict[str, str]) -> None:
-    first, _ = await copy.list_merges(MAIN_ID)
+    first, _ = await copy.history.list_merges(MAIN_ID)
     await edit(
         copy_dsns,
         f"""update ledger.event set body = regexp_replace(body, '"head_hash":"[^"]*"', '"head_hash":"00"')
@@ -110,11 +110,11 @@ async def test_merge_must_name_the_head_of_its_branch(copy: Ledger, copy_dsns: d
     problems = (await verify_binding(copy, BINDING)).problems
     assert [problem.position for problem in problems if problem.check == Check.MERGES] == [first.position]
     with pytest.raises(TamperingError):
-        await copy.rebuild(MAIN_ID)
+        await copy.projections.rebuild(MAIN_ID)
 
 
 async def test_export_includes_merged_logs_and_verifies_them_offline(copy: Ledger, tmp_path: Path) -> None:
-    main, _ = await copy.list_bindings()
+    main, _ = await copy.bindings.list_all()
     await export_binding(copy, main, tmp_path)
     report = await verify_export(tmp_path)
     assert (report.problems, report.runs) == ([], 5)

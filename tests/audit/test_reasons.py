@@ -38,7 +38,7 @@ async def record_reasons(recording: Recorder) -> None:
         await commit(recording, plan, actor="ada", reason=texts.get("reason", ""))
         if "approval" in texts:
             await recording.requested(plan, "mass_delete")
-            await recording.ledger.decide_plan(
+            await recording.ledger.approvals.decide_plan(
                 1,
                 plan.run_id,
                 EventKind.PLAN_APPROVED,
@@ -56,7 +56,7 @@ async def record_reasons(recording: Recorder) -> None:
     await recording.started(plan)
     await recording.outcome(plan, 0, "applied")
     await recording.ended(plan, "run.applied")
-    await recording.ledger.catch_up()
+    await recording.ledger.projections.catch_up()
 
 
 @pytest.fixture(scope="module")
@@ -72,7 +72,7 @@ async def ledger(dsns: dict[str, str]) -> AsyncIterator[Ledger]:
 
 async def select(ledger: Ledger, reason: str) -> SelectedHistory:
     where = ChangeFilter(reason=parse_reason(reason))
-    return await resolve_history(ledger, await ledger.list_bindings(), where, LogReporter())
+    return await resolve_history(ledger, await ledger.bindings.list_all(), where, LogReporter())
 
 
 @pytest.mark.parametrize(

@@ -92,7 +92,7 @@ class Sync:
         loaded = write_config(pipeline.folder, {}, mapping, source=source)
         options |= {"ownership": await self.lab.read_ownership(), "fingerprints": self.fingerprints}
         async with pipeline.open_reader() as reader, pipeline.open_ledger() as ledger:
-            find_read_times = partial(ledger.find_read_times, [pipeline.binding_id], loaded.config.name)
+            find_read_times = partial(ledger.changes.find_read_times, [pipeline.binding_id], loaded.config.name)
             request = replace(build_request(reader, pipeline.root, **options), find_read_times=find_read_times)
             return await make_plan(loaded, request, environ={})
 

@@ -23,7 +23,7 @@ async def _load_states(ledger: Ledger, row: BindingRow, until: int, **options: A
 
 
 async def _find_last_position(ledger: Ledger, row: BindingRow, run_id: str) -> int:
-    return max([event.position async for event in ledger.iter_events(row.id, run_id=run_id)])
+    return max([event.position async for event in ledger.events.iter_all(row.id, run_id=run_id)])
 
 
 @pytest.mark.rules("G6")
@@ -52,7 +52,7 @@ async def test_state_at_earlier_position_ignores_later_events(ledger: Ledger, ro
 @pytest.mark.rules("G5")
 async def test_applied_write_resolves_unknown_outcome(ledger: Ledger, row: BindingRow) -> None:
     in_doubt = [
-        event async for event in ledger.iter_events(row.id, run_id="run-update") if event.kind.endswith("unknown")
+        event async for event in ledger.events.iter_all(row.id, run_id="run-update") if event.kind.endswith("unknown")
     ]
     states = await _load_states(ledger, row, in_doubt[0].position)
     assert states["red"]["fields"]["description"] == "a"
@@ -88,7 +88,7 @@ async def test_diff_works_in_both_directions(ledger: Ledger, row: BindingRow) ->
 
 
 async def test_bounds_resolve_positions_and_timestamps(ledger: Ledger, row: BindingRow) -> None:
-    events = [event async for event in ledger.iter_events(row.id)]
+    events = [event async for event in ledger.events.iter_all(row.id)]
     for event in (events[0], events[7], events[-1]):
         assert await resolve_upper_bound(ledger, row, event.recorded_at) == event.position
         assert await resolve_lower_bound(ledger, row, event.recorded_at) == event.position - 1

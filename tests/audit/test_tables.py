@@ -182,7 +182,7 @@ async def test_many_differing_rows_are_counted(copy_dsns: dict[str, str]) -> Non
 
 async def test_lagging_tables_pass_and_are_reported(recording: Recorder, private_dsns: dict[str, str]) -> None:
     await recording.whole_run(make_covered_plan("run", "a", [tag("red"), tag("blue")]))
-    await recording.ledger.update_projections(recording.binding_id, until=4)
+    await recording.ledger.projections.update(recording.binding_id, until=4)
     report = await verify_as_reader(private_dsns)
     assert (report.problems, report.tables_position) == ([], 4)
     assert "The tables lack the last 2 events" in report.describe_limits()[0]
@@ -218,7 +218,7 @@ async def test_intact_ledger_passes_while_a_writer_works(
         await recording.store(queued)
         await recording.started(queued)
         await recording.outcome(queued, 0, "applied")
-        await recording.ledger.catch_up()
+        await recording.ledger.projections.catch_up()
         await recording.ended(queued, "run.applied")
         queued = next(plans)
         await recording.commit(queued, store=False)
@@ -227,7 +227,7 @@ async def test_intact_ledger_passes_while_a_writer_works(
     monkeypatch.setattr(snapshots, "_list_columns", write_first)
     report = await verify_as_reader(private_dsns)
     assert (report.problems, report.tables_position) == ([], report.head_position)
-    assert await recording.ledger.get_projected_position(recording.binding_id) > 4 * len(RELATIONS)
+    assert await recording.ledger.projections.get_position(recording.binding_id) > 4 * len(RELATIONS)
 
 
 HOLD_DATABASE = """
@@ -264,7 +264,7 @@ def original(postgres: PostgresServer, tmp_path_factory: pytest.TempPathFactory)
 
     async def export(dsn: str) -> None:
         async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
-            await export_binding(ledger, (await ledger.list_bindings())[0], folder)
+            await export_binding(ledger, (await ledger.bindings.list_all())[0], folder)
 
     for dsns in copy_scenario(postgres, record_merges):
         asyncio.run(export(dsns["reader"]))

@@ -39,7 +39,7 @@ async def record_values(recording: Recorder) -> None:
         claims=[claim("adopted", serial="SN-Kept", vid=4001, config=LONG + "c", api_key="k3y")],
     )
     await tags.run("b", delete_tags("gone"), claims=[claim("adopted", serial="SN-LOST")])
-    await recording.ledger.catch_up()
+    await recording.ledger.projections.catch_up()
 
 
 @pytest.fixture(scope="module")

@@ -119,10 +119,10 @@ class Log:
 def original(scenario_dsns: dict[str, str]) -> Log:
     async def load() -> Log:
         async with await Ledger.open(scenario_dsns["reader"], allow_unsafe_fsync=True) as ledger:
-            [row] = await ledger.list_bindings()
+            [row] = await ledger.bindings.list_all()
             return Log(
                 LogHead(url=row.url, branch=row.branch, head_position=row.head_position, head_hash=row.head_hash.hex()),
-                [event async for event in ledger.iter_events(row.id)],
+                [event async for event in ledger.events.iter_all(row.id)],
                 {plan.run_id: await load_plan_files(ledger, row.id, plan.run_id) for plan in SCENARIO_PLANS},
             )
 

@@ -60,19 +60,19 @@ async def count_rows_read(lab: DeliveryLab, dsn: str) -> dict[str, int]:
         await connection.execute(PREFER_INDEXES)
         ledger = Ledger(cast("PooledSession", PinnedSession(connection)), is_projector=True)
         reads: dict[str, Callable[[], Awaitable[object]]] = {
-            "status": ledger.list_syncs,
+            "status": ledger.syncs.list_all,
             "view of the syncs": lambda: connection.fetch("select * from ledger.sync"),
-            "runs": lambda: ledger.list_runs(limit=2),
-            "number of runs": ledger.count_runs,
+            "runs": lambda: ledger.runs.list_all(limit=2),
+            "number of runs": ledger.runs.count,
             "destinations": lambda: list_bindings(ledger),
             "destinations in use": lambda: select_bindings_in_use(ledger, None, None),
-            "conflicts": ledger.count_open_conflicts,
-            "open branches": lambda: ledger.list_open_lives(url),
-            "unserved branches": lambda: ledger.list_unserved_branches(url),
-            "open proposals": lambda: ledger.list_open_proposals(url),
-            "ownership": lambda: ledger.read_ownership(binding_id),
-            "last manifest": lambda: ledger.get_last_applied_manifest(binding_id, "netbox"),
-            "revision": lambda: ledger.get_source_revision(binding_id, "netbox"),
+            "conflicts": ledger.ownership.count_open_conflicts,
+            "open branches": lambda: ledger.branches.list_open_lives(url),
+            "unserved branches": lambda: ledger.branches.list_unserved(url),
+            "open proposals": lambda: ledger.proposals.list_open(url),
+            "ownership": lambda: ledger.ownership.read(binding_id),
+            "last manifest": lambda: ledger.sources.get_last_applied_manifest(binding_id, "netbox"),
+            "revision": lambda: ledger.sources.get_revision(binding_id, "netbox"),
             "witness": lambda: Witness().check_changed_logs(ledger),
         }
         counts = {}
@@ -86,7 +86,7 @@ async def count_rows_read(lab: DeliveryLab, dsn: str) -> dict[str, int]:
 
 async def list_active_branches(lab: DeliveryLab) -> list[str]:
     async with lab.pipeline.open_ledger() as ledger:
-        return [row.branch for row in await ledger.list_active_bindings()]
+        return [row.branch for row in await ledger.bindings.list_active()]
 
 
 async def test_rows_read_do_not_grow_with_merged_proposals(lab: DeliveryLab, private_dsns: dict[str, str]) -> None:
@@ -116,7 +116,7 @@ async def test_ended_branch_is_active_whenever_its_tables_are_behind(
             await admin.execute(statement)
         assert await list_active_branches(lab) == ["main", *lab.branches]
         async with lab.pipeline.open_ledger("projector") as ledger:
-            await ledger.catch_up()
+            await ledger.projections.catch_up()
         assert await list_active_branches(lab) == ["main"]
 
 

@@ -93,7 +93,7 @@ def test_freeze_of_the_default_branch_stops_only_agnostic_writes(
 async def test_schedule_skips_agnostic_writes_during_a_freeze_and_does_not_fail(site: Installation) -> None:
     before = await site.sync()
     ledger = await site.context.get_ledger()
-    await ledger.register_binding(DestinationBinding(url=site.cli.sandbox.url, branch="main"))
+    await ledger.bindings.register(DestinationBinding(url=site.cli.sandbox.url, branch="main"))
     site.cli.expect(0, "freeze", "--reason", "INC-1", "--branch", "main")
     site.write(description="new")
 

@@ -111,7 +111,7 @@ async def working(*entries: Pipeline) -> AsyncIterator[None]:
 
 async def has_rules(pipeline: Pipeline, require_approval: str, max_deletes: int) -> bool:
     async with pipeline.open_ledger() as ledger:
-        _, policy = await ledger.get_last_policy(pipeline.binding_id)
+        _, policy = await ledger.policies.get_last(pipeline.binding_id)
     return (policy.require_approval, policy.max_deletes) == (require_approval, max_deletes)
 
 

@@ -271,7 +271,9 @@ def test_token_that_expires_soon_is_reported_until_it_has_a_successor(
 
     async def sign_in(dsn: str) -> None:
         async with await Ledger.open(dsn) as ledger:
-            await ledger.sign_in("0" * 16, digest=bytes(32), name="ci", subject="s", roles=["reader"], seconds=3600)
+            await ledger.tokens.sign_in(
+                "0" * 16, digest=bytes(32), name="ci", subject="s", roles=["reader"], seconds=3600
+            )
 
     cli.data_dir = private_cli_database
     cli.declare()

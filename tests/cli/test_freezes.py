@@ -148,12 +148,12 @@ async def test_scheduled_pass_waits_for_the_end_of_a_freeze_and_does_not_fail(si
     site.write(description="new")
     await freeze_destination(site.context, reason="INC-1")
     await trigger_sync(site.context, NAME)
-    assert not await ledger.claim_pass(NAME, "a", 60, future)
+    assert not await ledger.schedules.claim_pass(NAME, "a", 60, future)
     status = await site.sync()  # It was claimed just before the freeze.
     assert (status.error, status.applying, site.read()["a"]) == (None, False, "old")
 
     await unfreeze_destination(site.context, reason="over")
-    assert await ledger.claim_pass(NAME, "a", 60, future)
+    assert await ledger.schedules.claim_pass(NAME, "a", 60, future)
 
 
 async def test_approval_is_refused_during_a_freeze_so_a_returned_object_keeps_its_node(site: Installation) -> None:

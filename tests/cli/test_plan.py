@@ -16,7 +16,9 @@ import pytest
 
 from ledger.database.errors import LedgerUnavailableError
 from ledger.infrahub.gateway import InfrahubGateway
-from ledger.store.ledger import Ledger
+from ledger.store.ownership import OwnershipQueries
+from ledger.store.policies import PolicyQueries
+from ledger.store.servers import ServerQueries
 from scripts.paths import ROOT
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import (
@@ -126,21 +128,21 @@ def test_only_show_works_without_the_ledger(cli: CommandLine, monkeypatch: pytes
     assert len(list(cli.folder.glob("runs/*/*/plan"))) == 1
 
 
-def _fail_once(monkeypatch: pytest.MonkeyPatch, method: str) -> None:
+def _fail_once(monkeypatch: pytest.MonkeyPatch, part: type, method: str) -> None:
     """Let the next call of a method of the ledger meet an outage, which ends at once."""
-    original = getattr(Ledger, method)
+    original = getattr(part, method)
 
     async def fail(*_arguments: Any, **_options: Any) -> None:
-        monkeypatch.setattr(Ledger, method, original)
+        monkeypatch.setattr(part, method, original)
         raise LedgerUnavailableError("The database is restarting.", next_action="try again")
 
-    monkeypatch.setattr(Ledger, method, fail)
+    monkeypatch.setattr(part, method, fail)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("method", ["read_policy", "read_ownership"])
+@pytest.mark.parametrize("part", [PolicyQueries, OwnershipQueries])
 def test_short_outage_neither_duplicates_a_renamed_object_nor_undoes_a_kept_edit(
-    cli: CommandLine, monkeypatch: pytest.MonkeyPatch, method: str
+    cli: CommandLine, monkeypatch: pytest.MonkeyPatch, part: type
 ) -> None:
     def write_source(names: str) -> None:
         cli.source(*make_tags(names))
@@ -154,7 +156,7 @@ def test_short_outage_neither_duplicates_a_renamed_object_nor_undoes_a_kept_edit
     cli.sandbox.store.update(ids["b"], {"description": "by hand"}, branch=cli.branch)
     write_source("zb")
 
-    _fail_once(monkeypatch, method)
+    _fail_once(monkeypatch, part, "read")
     cli.expect(8, *SYNC)
     cli.sync()
 
@@ -171,7 +173,7 @@ def test_moved_server_keeps_its_log_after_an_outage_at_the_start(
     moved = f'[[destination]]\nurl = "{new_url}"\nbranch = "{cli.branch}"\naliases = ["{cli.sandbox.url}"]'
     (cli.folder / "apply-ledger.toml").write_text(moved, encoding="utf-8")
 
-    _fail_once(monkeypatch, "find_first_log")
+    _fail_once(monkeypatch, ServerQueries, "find_first_log")
 
     assert cli.plan()["claims_count"] == 0
 

@@ -97,7 +97,7 @@ class Episode:
 
     async def _take_step(self) -> None:
         self._replace_lost_workers()
-        if not await self._real.ledger.list_open_commands(await self._real.binding_id()):
+        if not await self._real.ledger.inbox.list_open_commands(await self._real.binding_id()):
             await self._commit_plan()  # A fault is of most interest during a run.
         weights: dict[Callable[[], Awaitable[None]], int] = {
             self._commit_plan: 1,
@@ -111,7 +111,7 @@ class Episode:
         await action()
         await asyncio.sleep(self._random.uniform(0.0, 0.5))
         with suppress(LedgerUnavailableError):
-            row = await self._real.ledger.get_binding(self._real.binding)
+            row = await self._real.ledger.bindings.get(self._real.binding)
             if row is not None and row.head_position:
                 self._acknowledged.append((row.head_position, row.head_hash))
         for worker in self._workers:
@@ -221,7 +221,7 @@ class Episode:
                     await self._real.resume(run_id, run.commit.policy)
 
     async def _wait_for_free_lease(self) -> None:
-        while (row := await self._real.ledger.get_binding(self._real.binding)) and row.has_live_lease:  # noqa: ASYNC110
+        while (row := await self._real.ledger.bindings.get(self._real.binding)) and row.has_live_lease:  # noqa: ASYNC110
             await asyncio.sleep(0.05)
 
 

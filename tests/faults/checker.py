@@ -132,13 +132,13 @@ async def collect_evidence(scenario: Scenario, acknowledged: Sequence[tuple[int,
     evidence.problems += [
         f"G8: event {position} is lost" for position, seen in acknowledged if hashes.get(position) != seen
     ]
-    await real.ledger.update_projections(await real.binding_id())
-    rebuild = await real.ledger.rebuild(await real.binding_id())
+    await real.ledger.projections.update(await real.binding_id())
+    rebuild = await real.ledger.projections.rebuild(await real.binding_id())
     evidence.problems += [f"G9: the rebuilt table {table} differs" for table in rebuild.changed_tables]
-    row = await real.ledger.get_binding(real.binding)
+    row = await real.ledger.bindings.get(real.binding)
     if row is None or row.in_flight is not None:
         evidence.problems.append("at rest: an operation is still in flight")
-    for command in await real.ledger.list_open_commands(await real.binding_id()):
+    for command in await real.ledger.inbox.list_open_commands(await real.binding_id()):
         if command.kind != "stop":
             evidence.problems.append(f"at rest: the {command.kind} of {command.run_id} is still open")
     return evidence

@@ -91,9 +91,9 @@ async def test_export_verifies_against_its_checkpoint(release: Path) -> None:
 
     assert (report.problems, report.signed_position, report.unsigned_events) == ([], checkpoint.position, 0)
     async with open_export(release / "export") as ledger:
-        exported, *merged = await ledger.list_bindings()
+        exported, *merged = await ledger.bindings.list_all()
         assert (exported.binding, bool(merged)) == (checkpoint.binding, True)
-        assert await ledger.get_projected_position(exported.id) == report.head_position
+        assert await ledger.projections.get_position(exported.id) == report.head_position
         assert (await verify_binding(ledger, checkpoint.binding)).problems == []
 
 
@@ -108,12 +108,12 @@ async def test_ledger_migrates_verifies_and_rebuilds(release: Path, empty_dsn: s
 
     async with await Ledger.open(empty_dsn, allow_unsafe_fsync=True) as ledger:
         report = await verify_binding(ledger, checkpoint.binding, checkpoints=[checkpoint], keys=[key])
-        await ledger.catch_up()
+        await ledger.projections.catch_up()
         await verify_projections(ledger, [report])
         assert (report.problems, report.signed_position) == ([], checkpoint.position)
-        for row in await ledger.list_bindings():
+        for row in await ledger.bindings.list_all():
             assert (await verify_binding(ledger, row.binding)).problems == []
-            rebuild = await ledger.rebuild(row.id)
+            rebuild = await ledger.projections.rebuild(row.id)
             assert rebuild.changed_tables == [], (
                 "Add a migration that updates these tables, or empties all projections."
             )
@@ -127,8 +127,8 @@ async def test_migrated_ledger_has_its_last_writes_as_baselines(empty_dsn: str, 
     await migrate(empty_dsn)
 
     async with await Ledger.open(empty_dsn, allow_unsafe_fsync=True) as ledger:
-        await ledger.wait_for_ownership(1)
-        baselines = [owned.get_baseline() for owned in (await ledger.read_ownership(1)).objects.values()]
+        await ledger.ownership.wait_until_current(1)
+        baselines = [owned.get_baseline() for owned in (await ledger.ownership.read(1)).objects.values()]
     descriptions = sorted((baseline.values["name"], baseline.values["description"]) for baseline in baselines)
     # One tag was written on a merged branch. Its namesake was released, so no claim has its values.
     assert descriptions == [("a", "merged"), ("a", "stopped"), *((name, "plain") for name in "bcdexy")]

@@ -193,11 +193,11 @@ class Trial:
         requests = {}
         for source in SOURCES:
             if state == "waiting":
-                changes = await ledger.list_waiting_changes(_BINDING_ID, source)
-                claims = await ledger.list_waiting_claims(_BINDING_ID, source)
+                changes = await ledger.approvals.list_waiting_changes(_BINDING_ID, source)
+                claims = await ledger.approvals.list_waiting_claims(_BINDING_ID, source)
             else:
-                changes = await ledger.list_rejected_changes(_BINDING_ID, source)
-                claims = await ledger.list_rejected_claims(_BINDING_ID, source)
+                changes = await ledger.approvals.list_rejected_changes(_BINDING_ID, source)
+                claims = await ledger.approvals.list_rejected_claims(_BINDING_ID, source)
             for approval in [*(change.approval for change in changes), *(claim.approval for claim in claims)]:
                 if state == "rejected" or approval.state == "waiting":
                     requests[approval.run_id] = approval

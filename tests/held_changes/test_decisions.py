@@ -45,7 +45,7 @@ async def test_returned_row_leaves_its_request_although_another_row_is_invalid(s
     site.cli.source(*({"name": name, "description": "old"} for name in "abcd"), {"description": "has no name"})
     await site.sync()
     ledger = await site.context.get_ledger()
-    waiting = await ledger.list_waiting_changes(1, "tags")
+    waiting = await ledger.approvals.list_waiting_changes(1, "tags")
     assert ((await site.app.get_run(run)).state, [item.target for item in waiting]) == ("superseded", [site.find("e")])
 
 

@@ -14,7 +14,7 @@ from ledger.app.tokens import Role, create_token
 from ledger.core.exit_codes import ExitCode
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.lifecycle.servers import ServerChange
-from ledger.store.ledger import Ledger
+from ledger.store.servers import ServerQueries
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import CONFIGURATION, SYNC, make_tags
 from tests.support.harness.installation import Installation
@@ -34,7 +34,7 @@ def write_tracked(site: Installation, *rows: dict[str, object]) -> None:
 
 
 async def list_waiting(site: Installation) -> list[HeldChange]:
-    return await (await site.context.get_ledger()).list_waiting_changes(1, "tags")
+    return await (await site.context.get_ledger()).approvals.list_waiting_changes(1, "tags")
 
 
 async def describe_waiting(site: Installation) -> dict[str, str | None]:
@@ -44,7 +44,7 @@ async def describe_waiting(site: Installation) -> dict[str, str | None]:
 
 
 async def list_rejected(site: Installation) -> list[str]:
-    changes = await (await site.context.get_ledger()).list_rejected_changes(1, "tags")
+    changes = await (await site.context.get_ledger()).approvals.list_rejected_changes(1, "tags")
     return [change.operation.identity["name"] for change in changes]
 
 
@@ -161,14 +161,14 @@ async def test_request_of_claims_follows_the_source(
     other_installation = {"APPLY_LEDGER_DSN": ledger_dsns["writer"], "INFRAHUB_SYNC_CACHE_DIR": "other"}
     site.cli.expect(ExitCode.DONE, *SYNC, **other_installation)
     change = ServerChange("Infrahub was replaced", None, None)  # This holds a pass although it only claims objects.
-    monkeypatch.setattr(Ledger, "find_unrepaired_change", AsyncMock(return_value=change))
+    monkeypatch.setattr(ServerQueries, "find_unrepaired_change", AsyncMock(return_value=change))
     claims_only = await site.sync()
     assert claims_only.state == "waiting"
     assert (await site.sync()).last_run == claims_only.last_run
 
     site.write("ab")
     await site.sync(prune=False)
-    waiting = await (await site.context.get_ledger()).list_waiting_claims(1, "tags")
+    waiting = await (await site.context.get_ledger()).approvals.list_waiting_claims(1, "tags")
     assert sorted(claim.target for claim in waiting) == sorted(map(site.find, "ab"))
 
 
@@ -178,7 +178,7 @@ async def test_waiting_repair_gains_the_claim_on_an_object_that_needs_no_write(
 ) -> None:
     await site.sync()
     change = ServerChange("Infrahub was restored", None, None)
-    monkeypatch.setattr(Ledger, "find_unrepaired_change", AsyncMock(return_value=change))
+    monkeypatch.setattr(ServerQueries, "find_unrepaired_change", AsyncMock(return_value=change))
     site.cli.source(*make_tags("a", "new"), *make_tags("bc"))
     await site.sync()
 
@@ -188,7 +188,7 @@ async def test_waiting_repair_gains_the_claim_on_an_object_that_needs_no_write(
     assert (await site.sync()).waiting_run == request
     await decide(site, approve=True)
 
-    ownership = await (await site.context.get_ledger()).read_ownership(1, [site.find("d")])
+    ownership = await (await site.context.get_ledger()).ownership.read(1, [site.find("d")])
     assert [state.claimants for state in ownership.objects.values()] == [["tags"]]
 
 
@@ -469,6 +469,6 @@ async def test_waiting_swap_is_replaced_if_its_rows_get_names_that_cannot_be_wri
     write_tracked(site, *make_tags("zacde"))
     for _ in range(2):
         assert (await site.sync()).state == "waiting"
-    claims = await (await site.context.get_ledger()).list_waiting_claims(1, "tags")
+    claims = await (await site.context.get_ledger()).approvals.list_waiting_claims(1, "tags")
     assert await describe_waiting(site) == {}
     assert sorted(claim.target for claim in claims if claim.is_doubted_rename) == sorted(map(site.find, "ab"))

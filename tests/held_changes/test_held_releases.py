@@ -47,7 +47,7 @@ async def hold_releases(site: Installation, *, prune: bool = False) -> str:
 async def count_requests(site: Installation) -> tuple[int, int]:
     """Return how many requests wait, and how many are rejected."""
     ledger = await site.context.get_ledger()
-    return len(await ledger.list_pending_approvals(1)), len(await ledger.list_rejections(1))
+    return len(await ledger.approvals.list_pending(1)), len(await ledger.approvals.list_rejections(1))
 
 
 @pytest.mark.parametrize("prune", [False, True])

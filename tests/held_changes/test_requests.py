@@ -79,7 +79,7 @@ class ApprovalTeam:
     async def list_requests(self) -> dict[str, str]:
         """Return the names of the tags in each request, by run id."""
         requests: dict[str, list[str]] = {}
-        for change in await (await self.site.context.get_ledger()).list_waiting_changes(1, "tags"):
+        for change in await (await self.site.context.get_ledger()).approvals.list_waiting_changes(1, "tags"):
             requests.setdefault(change.approval.run_id, []).append(change.operation.identity["name"])
         return {run: "".join(sorted(names)) for run, names in requests.items()}
 

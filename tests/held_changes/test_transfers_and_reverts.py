@@ -183,8 +183,8 @@ async def test_run_of_the_old_name_is_reverted_under_the_new_one(sources: Source
     await sources.revert(bad)
     assert site.read() == dict.fromkeys("abcd")
     ledger = await site.context.get_ledger()
-    [row] = [row for row in await ledger.list_bindings() if row.branch == site.cli.branch]
-    assert [owned.claimants for owned in (await ledger.read_ownership(row.id)).objects.values()] == [["new"]] * 4
+    [row] = [row for row in await ledger.bindings.list_all() if row.branch == site.cli.branch]
+    assert [owned.claimants for owned in (await ledger.ownership.read(row.id)).objects.values()] == [["new"]] * 4
 
 
 # Nodes that a revert creates again

@@ -83,7 +83,7 @@ async def append_unknown_event(site: Installation, admin_dsn: str, branch: str) 
     ledger = await site.context.get_ledger()
     binding = DestinationBinding(url=site.cli.sandbox.url, branch=branch)
     event = NewEvent(derive_event_id(kind, url=binding.url, branch=branch, key=1), kind, b"{}", None)
-    await ledger.append_control(await ledger.register_binding(binding), [event])
+    await ledger.events.append_control(await ledger.bindings.register(binding), [event])
 
 
 # What a pass without changes does
@@ -128,7 +128,7 @@ async def test_problems_and_held_changes_are_repeated_until_they_are_decided(sit
     site.cli.source(*make_tags("a"), {"name": "b", "description": ["not text"]})
     repeated = await settle(site)
     assert (repeated.outcome, repeated.exit_code, len(repeated.plan.findings)) == ("duplicate", ExitCode(7), 1)
-    [status] = await (await site.context.get_ledger()).list_syncs("tags")
+    [status] = await (await site.context.get_ledger()).syncs.list_all("tags")
     assert (status.state, len(status.problems)) == ("waiting", 1)
 
     assert repeated.held_run is not None

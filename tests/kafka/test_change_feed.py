@@ -219,7 +219,7 @@ async def test_every_view_has_the_same_counts_and_the_feed_replays_to_the_state(
     async with connection_to(dsn) as connection, lab.pipeline.open_ledger() as ledger:  # Do not wait for the expiry.
         claims = "select binding_id, topic, owner, epoch, position from ledger.relay where owner is not null"
         for claim in await connection.fetch(claims):
-            await ledger.release_relay(RelayClaim(**claim))
+            await ledger.workers.release_relay(RelayClaim(**claim))
     await check_last_write(lab)
     await expect_counts(cli, lab, api, 6, 0, 0)
 

@@ -31,7 +31,7 @@ def intake(topic: Topic, ledger: Ledger) -> Intake:
 
 
 async def list_received(ledger: Ledger) -> list[str]:
-    commands = await ledger.list_open_commands(await ledger.register_binding(BINDING))
+    commands = await ledger.inbox.list_open_commands(await ledger.bindings.register(BINDING))
     return [command.run_id for command in commands]
 
 
@@ -53,7 +53,7 @@ async def test_duplicates_and_invalid_messages_do_not_disturb_the_others(
     await topic.put([COMMITS[0], poison, COMMITS[1], COMMITS[0], COMMITS[2]])
     async with keep_running(intake), keep_running(intake):
         await expect_commits(ledger, COMMITS[:3])
-    assert await ledger.count_refused_messages() == 1
+    assert await ledger.workers.count_refused_messages() == 1
 
 
 async def test_every_codec_is_read_and_no_bomb_stops_the_intake(topic: Topic, intake: Intake, ledger: Ledger) -> None:
@@ -65,7 +65,7 @@ async def test_every_codec_is_read_and_no_bomb_stops_the_intake(topic: Topic, in
                 await producer.send_and_wait(topic.name, value, message.key, headers=list(message.headers))
     async with keep_running(intake):
         await expect_commits(ledger, COMMITS[:4])
-    refused = await ledger.list_refused_messages(limit=10)
+    refused = await ledger.inbox.list_refused_messages(limit=10)
     assert [item.offset for item in refused if "cannot be read" in item.reason] == [6, 4, 2, 0]
 
 
@@ -80,14 +80,14 @@ async def test_fetched_messages_are_read_again_after_a_ledger_outage(
         await topic.wait_for_offset(1)
     await topic.put(COMMITS[1:3])
     with monkeypatch.context() as outage:
-        outage.setattr(ledger, "submit_commit", fail)
+        outage.setattr(ledger.inbox, "submit_commit", fail)
         with pytest.raises(UnavailableError, match="The database is down"):
             await intake.run(on_ready=lambda: None)
 
     await topic.put(COMMITS[3:])
     async with keep_running(intake):
         await expect_commits(ledger, COMMITS)
-    assert await ledger.count_refused_messages() == 0
+    assert await ledger.workers.count_refused_messages() == 0
 
 
 async def test_commits_survive_a_killed_broker(

@@ -80,7 +80,7 @@ def test_long_reason_is_refused_before_it_is_published() -> None:
 
 
 async def list_event_kinds(ledger: Ledger) -> list[str]:
-    return [event.kind async for event in ledger.iter_events(await ledger.register_binding(BINDING))]
+    return [event.kind async for event in ledger.events.iter_all(await ledger.bindings.register(BINDING))]
 
 
 @pytest.mark.rules("G7", "G10")
@@ -92,7 +92,7 @@ async def test_redelivered_messages_are_recorded_once_with_their_origin(ledger: 
         await intake.handle(conflicting, LOCATION)
 
     assert await list_event_kinds(ledger) == ["plan.committed", "plan.refused"]
-    assert str(LOCATION) in (await ledger.get_message_refusal(LOCATION) or "")
+    assert str(LOCATION) in (await ledger.inbox.get_message_refusal(LOCATION) or "")
 
 
 @pytest.mark.rules("G10")
@@ -101,8 +101,8 @@ async def test_commit_for_an_undeclared_destination_is_refused(ledger: Ledger) -
         encode_commit(make_commit(binding=UNDECLARED)), LOCATION
     )
 
-    assert "is not declared" in (await ledger.get_message_refusal(LOCATION) or "")
-    assert await ledger.get_binding(UNDECLARED) is None
+    assert "is not declared" in (await ledger.inbox.get_message_refusal(LOCATION) or "")
+    assert await ledger.bindings.get(UNDECLARED) is None
 
 
 @pytest.mark.rules("G10", "G12")
@@ -115,7 +115,7 @@ async def test_internal_error_refuses_the_message_without_its_text(
     monkeypatch.setattr("consumers.intake.decode_commit", fail)
     await Intake(KafkaSettings(), ledger, BINDING.same_as).handle(VALID, LOCATION)
 
-    reason = await ledger.get_message_refusal(LOCATION) or ""
+    reason = await ledger.inbox.get_message_refusal(LOCATION) or ""
     assert "KeyError" in reason
     assert SECRET not in reason
 
@@ -134,11 +134,11 @@ async def test_hostile_fields_stop_neither_the_intake_nor_the_projections(ledger
         message = replace(edit_body(**ids, **edit, binding=binding.model_dump()), key=encode_key(binding))
         await intake.handle(message, MessageLocation("commits", 0, offset))
 
-    await ledger.catch_up()
-    rows = await ledger.list_bindings()
-    commands = [command for row in rows for command in await ledger.list_open_commands(row.id)]
-    assert len(commands) + await ledger.count_refused_messages() == len(edits)
-    assert set((await ledger.get_projection_lags()).values()) == {0}
+    await ledger.projections.catch_up()
+    rows = await ledger.bindings.list_all()
+    commands = [command for row in rows for command in await ledger.inbox.list_open_commands(row.id)]
+    assert len(commands) + await ledger.workers.count_refused_messages() == len(edits)
+    assert set((await ledger.projections.get_lags()).values()) == {0}
     assert [row.branch for row in rows] == [BINDING.branch]
 
 
@@ -147,8 +147,8 @@ async def test_planner_does_not_wait_for_the_projection_of_a_refused_message(
     ledger: Ledger, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("ledger.store.ownership.PROJECTOR_TIMEOUT", 0)
-    binding_id = await ledger.register_binding(BINDING)
+    binding_id = await ledger.bindings.register(BINDING)
     await Intake(KafkaSettings(), ledger, BINDING.same_as).handle(INVALID["tombstone"], LOCATION)
     async with await Ledger.open(private_dsns["reader"], allow_unsafe_fsync=True) as reader:
-        await reader.wait_for_ownership(binding_id)
-    assert await ledger.get_projection_lags() == {binding_id: 1}
+        await reader.ownership.wait_until_current(binding_id)
+    assert await ledger.projections.get_lags() == {binding_id: 1}

@@ -17,7 +17,7 @@ from ledger.database.errors import FencedError, LeaseHeldError
 from ledger.kafka.messages import Message, encode_key
 from ledger.kafka.settings import KafkaSettings
 from ledger.store.ledger import Ledger
-from ledger.store.workers import RelayClaim
+from ledger.store.workers import RelayClaim, WorkerQueries
 from tests.kafka.topics import Topic, keep_running, make_commits
 from tests.support.ledgers.backups import Backup, accept_reported_losses
 from tests.support.ledgers.store import BINDING
@@ -28,9 +28,9 @@ OTHER = BINDING.model_copy(update={"branch": "other"})
 
 async def append_events(ledger: Ledger, count: int) -> int:
     """Fill the log up to ``count`` events, and return the binding's id."""
-    binding_id = await ledger.register_binding(BINDING)
+    binding_id = await ledger.bindings.register(BINDING)
     for commit in make_commits(BINDING, count):
-        await ledger.submit_commit(binding_id, commit)
+        await ledger.inbox.submit_commit(binding_id, commit)
     return binding_id
 
 
@@ -40,7 +40,7 @@ async def read_positions(topic: Topic) -> list[int]:
 
 async def wait_for_cursors(ledger: Ledger) -> None:
     async def is_relayed() -> bool:
-        return all(state.relay_position == state.head_position for state in await ledger.list_binding_states())
+        return all(state.relay_position == state.head_position for state in await ledger.workers.list_binding_states())
 
     await until_true(is_relayed)
 
@@ -52,12 +52,12 @@ async def test_events_of_all_bindings_are_published_as_they_are_stored(
     monkeypatch.setattr("consumers.relay._BATCH_SIZE", 2)
     async with keep_running(Relay(topic.settings, ledger)), keep_running(Relay(topic.settings, ledger)):
         binding_id = await append_events(ledger, 5)
-        await ledger.submit_commit(await ledger.register_binding(OTHER), make_commits(OTHER, 1)[0])
+        await ledger.inbox.submit_commit(await ledger.bindings.register(OTHER), make_commits(OTHER, 1)[0])
         await wait_for_cursors(ledger)
 
     messages = await topic.read()
     published = [message for message in messages if message.key == encode_key(BINDING)]
-    stored = [event async for event in ledger.iter_events(binding_id)]
+    stored = [event async for event in ledger.events.iter_all(binding_id)]
     assert len(messages) == 6
     for message, event in zip(published, stored, strict=True):
         headers = {name: value.decode() for name, value in message.headers}
@@ -112,7 +112,7 @@ async def test_log_that_lacks_the_end_of_the_topic_stops_only_its_own_relaying(
         await wait_for_cursors(ledger)
     await backup.restore()
     await append_events(ledger, 3)
-    await ledger.submit_commit(await ledger.register_binding(OTHER), make_commits(OTHER, 1)[0])
+    await ledger.inbox.submit_commit(await ledger.bindings.register(OTHER), make_commits(OTHER, 1)[0])
     await topic.put([Message(encode_key(BINDING), b"not an event", [("ledger_position", b"0")])])
 
     problems: asyncio.Queue[str] = asyncio.Queue()
@@ -131,34 +131,34 @@ async def test_log_that_lacks_the_end_of_the_topic_stops_only_its_own_relaying(
 
 async def test_relay_position_is_that_of_the_slowest_topic_in_use(ledger: Ledger) -> None:
     binding_id = await append_events(ledger, 3)
-    events = [event async for event in ledger.iter_events(binding_id)]
+    events = [event async for event in ledger.events.iter_all(binding_id)]
     for topic, event in zip(("former", "changes", "events"), events, strict=True):
-        claim = await ledger.claim_relay(binding_id, topic, owner="relay", ttl=600)
-        await ledger.advance_relay(claim, position=event.position, hash_=event.hash, ttl=600)
+        claim = await ledger.workers.claim_relay(binding_id, topic, owner="relay", ttl=600)
+        await ledger.workers.advance_relay(claim, position=event.position, hash_=event.hash, ttl=600)
 
-    [state] = await ledger.list_binding_states(["events", "changes"])
+    [state] = await ledger.workers.list_binding_states(["events", "changes"])
     assert state.relay_position == 2
 
 
 async def test_relay_that_lost_its_claim_cannot_move_the_cursor(ledger: Ledger) -> None:
     binding_id = await append_events(ledger, 1)
-    (event,) = [event async for event in ledger.iter_events(binding_id)]
-    frozen = await ledger.claim_relay(binding_id, "events", owner="first", ttl=600)
+    (event,) = [event async for event in ledger.events.iter_all(binding_id)]
+    frozen = await ledger.workers.claim_relay(binding_id, "events", owner="first", ttl=600)
     with pytest.raises(LeaseHeldError):
-        await ledger.claim_relay(binding_id, "events", owner="second", ttl=600)
-    await ledger.release_relay(frozen)
-    await ledger.claim_relay(binding_id, "events", owner="second", ttl=600)
+        await ledger.workers.claim_relay(binding_id, "events", owner="second", ttl=600)
+    await ledger.workers.release_relay(frozen)
+    await ledger.workers.claim_relay(binding_id, "events", owner="second", ttl=600)
 
     with pytest.raises(FencedError):
-        await ledger.advance_relay(frozen, position=1, hash_=event.hash, ttl=600)
+        await ledger.workers.advance_relay(frozen, position=1, hash_=event.hash, ttl=600)
 
 
 async def test_relay_that_is_cancelled_while_releasing_still_frees_its_claim(
     ledger: Ledger, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    release = Ledger.release_relay
+    release = WorkerQueries.release_relay
 
-    async def cancel_and_release(self: Ledger, claim: RelayClaim) -> None:
+    async def cancel_and_release(self: WorkerQueries, claim: RelayClaim) -> None:
         relaying.cancel()
         await asyncio.sleep(0)  # Without a shield, the cancellation arrives here.
         await release(self, claim)
@@ -168,12 +168,12 @@ async def test_relay_that_is_cancelled_while_releasing_still_frees_its_claim(
     monkeypatch.setattr("consumers.relay._TopicEnd.read", AsyncMock())
     monkeypatch.setattr(Relay, "_fetch_topic_id", AsyncMock(return_value=""))
     monkeypatch.setattr(Relay, "_send", AsyncMock())
-    monkeypatch.setattr(Ledger, "release_relay", cancel_and_release)
+    monkeypatch.setattr(WorkerQueries, "release_relay", cancel_and_release)
     binding_id = await append_events(ledger, 1)
     settings = KafkaSettings()
     relaying = asyncio.create_task(Relay(settings, ledger).run(on_ready=lambda _: None))
     with pytest.raises(asyncio.CancelledError):
         await relaying
 
-    claim = await ledger.claim_relay(binding_id, settings.events_topic, owner="next", ttl=600)
+    claim = await ledger.workers.claim_relay(binding_id, settings.events_topic, owner="next", ttl=600)
     assert claim.position == 1

@@ -55,7 +55,7 @@ async def test_refused_value_is_failed_in_every_view(site: Installation, private
     sync = await site.get_status()
     assert (sync.state, f"Run {run.run_id} failed." in str(sync.error)) == ("failing", True)
     ledger = await site.context.get_ledger()
-    assert [found.run_id for found in await ledger.list_runs(RunFilter(status=RunState.FAILED))] == [run.run_id]
+    assert [found.run_id for found in await ledger.runs.list_all(RunFilter(status=RunState.FAILED))] == [run.run_id]
     outbox = Outbox(since=run.committed_at)
     await collect_news(ledger, outbox, ["run_failed"])
     [message] = outbox.pending

@@ -57,7 +57,7 @@ def target(source: str) -> SyncTarget:
 async def record_unmapped(ledger: Ledger, source: str, *names: str) -> None:
     columns = tuple(UnmappedColumn(table="tags", name=name, cause="filled") for name in names)
     summary = PassSummary(unmapped=UnmappedValues(config_file="sheet.yml", columns=columns))
-    await ledger.record_pass(target(source), is_idle=True, summary=summary)
+    await ledger.syncs.record_pass(target(source), is_idle=True, summary=summary)
 
 
 @pytest.mark.slow
@@ -68,7 +68,7 @@ async def test_upgrade_repeats_and_loses_no_notification(ledger: Ledger, monkeyp
         assert await notifier.deliver(ledger, asyncio.Event())
         return [sent["title"] for sent in webhook.drain()]
 
-    _, document, _ = await ledger.read_outbox("ops")
+    _, document, _ = await ledger.workers.read_outbox("ops")
     denied = (await upgrade_outbox(ledger, document)).syncs[target("denied")]
     assert denied.run_failures == {RunFailure(operation_id="op_110ff11b32faef28")}
 
@@ -89,11 +89,11 @@ async def test_upgrade_repeats_and_loses_no_notification(ledger: Ledger, monkeyp
 
         # The first passes of the new version find the same, but record it with codes and columns.
         for source in ("down", "unsent", "unseen"):
-            await ledger.record_pass(target(source), error="The file is missing.", error_code="SourceError")
+            await ledger.syncs.record_pass(target(source), error="The file is missing.", error_code="SourceError")
         await record_unmapped(ledger, "sheet", "description")
         assert await poll() == []
 
-        await ledger.record_pass(target("down"), is_idle=True)
+        await ledger.syncs.record_pass(target("down"), is_idle=True)
         await record_unmapped(ledger, "owner", "colour")
         await record_unmapped(ledger, "sheet", "description", "colour")
         assert sorted(await poll()) == ["Sync recovered: down", "Values not mapped: owner", "Values not mapped: sheet"]

@@ -215,7 +215,7 @@ async def test_outage_is_reported_once_per_cause_whatever_its_wording(context: C
     await poll(context)
     ledger, target = await context.get_ledger(), SyncTarget("netbox", "https://infrahub.example", "main")
     for port, code in enumerate(["UnavailableError", "UnavailableError", "ConfigurationError", "UnavailableError"]):
-        await ledger.record_pass(target, error=f"Port {port} does not answer.", error_code=code)
+        await ledger.syncs.record_pass(target, error=f"Port {port} does not answer.", error_code=code)
         await poll(context)
     first, second = webhook.drain()
     assert "is failing with UnavailableError." in first["message"]
@@ -232,7 +232,7 @@ async def test_retries_of_refused_writes_are_not_reported_again(site: Installati
         await site.app.sync("config.yml", PlanOptions(continue_on_error=True), prompts=Prompts(confirm=lambda _: True))
         await poll(site.context, subjects=["run_failed"])
         counts.append(len(webhook.drain()))
-    assert len(await (await site.context.get_ledger()).list_runs(RunFilter(status=RunState.FAILED))) == 4
+    assert len(await (await site.context.get_ledger()).runs.list_all(RunFilter(status=RunState.FAILED))) == 4
     assert counts == [2, 0]
 
 
@@ -282,7 +282,7 @@ async def test_new_unmapped_columns_make_one_message_without_markup(context: Con
     )
     for config_file, columns in (("netbox.yml", (known,)), ("<!here>.yml", (known, *new))):
         summary = PassSummary(unmapped=UnmappedValues(config_file=config_file, columns=columns))
-        await ledger.record_pass(target, is_idle=True, summary=summary)
+        await ledger.syncs.record_pass(target, is_idle=True, summary=summary)
         await poll(context)
     first, second = (sent["message"] for sent in webhook.drain())
     assert "apply-ledger init --update --config-file netbox.yml\n" in first
@@ -332,7 +332,7 @@ async def test_message_is_kept_until_delivered(app: Application, context: Contex
     webhook.status = 503
     assert not await poll(context)
     [refused] = webhook.drain()
-    assert SECRET not in str(await (await context.get_ledger()).read_outbox("ops"))
+    assert SECRET not in str(await (await context.get_ledger()).workers.read_outbox("ops"))
     await app.sync(write_source(red="1"))
     webhook.status = 200
     assert await poll(context)

@@ -80,7 +80,7 @@ class LastWrites:
     async def require_same_copies(self, context: Context, nodes: Mapping[str, Node]) -> None:
         states = {item.state.node.key: item.to_dict() async for item in history.state(context, branch="main")}
         ledger = await context.get_ledger()
-        [binding] = [row for row in await ledger.list_bindings() if row.branch == "main"]
+        [binding] = [row for row in await ledger.bindings.list_all() if row.branch == "main"]
         copy = await build_copy(ledger, binding)
 
         expected, sent_names = self._select_intact(nodes), self._list_sent_names()

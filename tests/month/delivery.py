@@ -157,7 +157,7 @@ class Delivery:
     async def apply_queued_runs(self) -> None:
         ledger = await self._context.get_ledger()
         async with self._restarting_after_crash():
-            for command in await ledger.list_open_commands(BINDING_ID):
+            for command in await ledger.inbox.list_open_commands(BINDING_ID):
                 await self._app.wait(command.run_id)
 
     def crash_at(self, failpoint: Failpoint) -> None:
@@ -172,7 +172,7 @@ class Delivery:
         if status.proposal is None:
             return []
         ledger = await self._context.get_ledger()
-        return await ledger.list_proposed_changes(await self._app.get_run(status.proposal.run_id))
+        return await ledger.approvals.list_proposed_changes(await self._app.get_run(status.proposal.run_id))
 
     async def _plan_and_read_coverage(
         self, context: Context, source: ResolvedSource, *arguments: Any, **options: Any

@@ -76,19 +76,19 @@ class Person:
 
     async def list_waiting(self, source: str) -> list[Held]:
         ledger, name = await self._context.get_ledger(), self._model.sources[source].sync_name
-        changes = await ledger.list_waiting_changes(BINDING_ID, name)
-        return [*changes, *await ledger.list_waiting_claims(BINDING_ID, name)]
+        changes = await ledger.approvals.list_waiting_changes(BINDING_ID, name)
+        return [*changes, *await ledger.approvals.list_waiting_claims(BINDING_ID, name)]
 
     async def list_rejected(self, source: str) -> list[Held]:
         ledger, name = await self._context.get_ledger(), self._model.sources[source].sync_name
-        changes = await ledger.list_rejected_changes(BINDING_ID, name)
-        return [*changes, *await ledger.list_rejected_claims(BINDING_ID, name)]
+        changes = await ledger.approvals.list_rejected_changes(BINDING_ID, name)
+        return [*changes, *await ledger.approvals.list_rejected_claims(BINDING_ID, name)]
 
     async def get_ending(self, run_id: str) -> tuple[str, bool]:
         """Return the state of a run's proposal, and whether the ledger counts the writes on its branch as merged."""
         proposal = (await self._api.get_run(run_id)).proposal
         assert proposal is not None
-        return proposal.state, bool(await (await self._context.get_ledger()).was_branch_merged(proposal))
+        return proposal.state, bool(await (await self._context.get_ledger()).proposals.was_branch_merged(proposal))
 
     async def trigger(self, source: str) -> None:
         await trigger_sync(self._context, source)
@@ -199,7 +199,7 @@ class Person:
     async def _look_up_owners(self, changes: Iterable[Held]) -> None:
         if node_ids := [member.id for change in changes for member in change.change.cascade]:
             ledger = await self._context.get_ledger()
-            self._owned = (await ledger.read_ownership(BINDING_ID, node_ids)).objects
+            self._owned = (await ledger.ownership.read(BINDING_ID, node_ids)).objects
 
     def _needs_node(self, source: str, identity: Identity, nodes: Nodes) -> bool:
         is_only_node = sum(node.identity == identity for node in nodes.values()) == 1

@@ -144,7 +144,7 @@ async def test_recorded_blank_keeps_no_value_out(lab: Lab, order: tuple[str, str
             await lab.sync("assets", inventories["assets"], **on_drift("hold"))
     assert lab.find("h").values["note"] == ""
     async with lab.pipeline.open_ledger() as ledger:
-        assert await ledger.list_conflicts(lab.pipeline.binding_id) == []
+        assert await ledger.ownership.list_conflicts(lab.pipeline.binding_id) == []
 
     for source in order:
         run = await lab.sync(source, inventories[source], **on_drift("hold"))

@@ -34,7 +34,7 @@ def host(**fields: Any) -> Inventory:
 async def choose(lab: Lab, source: str, field: str = "note", name: str = "h") -> None:
     selected = SelectedValue(node_id=lab.find(name).id, field=field, source=source)
     async with lab.pipeline.open_ledger() as ledger:
-        row = await ledger.get_binding(lab.pipeline.binding)
+        row = await ledger.bindings.get(lab.pipeline.binding)
         assert row is not None
         context = Context(Settings(), ledger=ledger).acting_as("ada")
         await resolve_conflicts(context, row, [selected], shown_at=row.head_position, reason="checked")
@@ -156,11 +156,11 @@ async def test_writer_refuses_to_force_an_overruled_value(lab: Lab) -> None:
 async def test_choice_has_no_effect_if_a_run_changes_its_values_just_before_it_is_recorded(lab: Lab) -> None:
     await disagree(lab)
     async with lab.pipeline.open_ledger() as ledger:
-        shown_at = (await ledger.read_ownership(lab.pipeline.binding_id)).position
+        shown_at = (await ledger.ownership.read(lab.pipeline.binding_id)).position
     await lab.sync("b", host(note="unseen"))
     chosen = ChosenValue(kind="LabHost", node_id=lab.find("h").id, field="note", source="b")
     async with lab.pipeline.open_ledger() as ledger:
-        await ledger.record_choices(
+        await ledger.ownership.record_choices(
             lab.pipeline.binding_id, ConflictResolved(choices=[chosen], shown_at=shown_at, actor="ada", reason="x")
         )
     assert (await lab.plan("b", host(note="unseen"))).conflicts == {"open": 1}

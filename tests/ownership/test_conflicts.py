@@ -48,7 +48,7 @@ async def test_owner_keeps_its_field_and_tags_are_merged(lab: Lab) -> None:
     assert '* LabHost \'h\' note: this source has "b", the owner a has "a"' in text
     assert "1 update affects an object shared with another source: a (1)" in text
     async with lab.pipeline.open_ledger() as ledger:
-        assert (await ledger.count_open_conflicts())[lab.pipeline.binding] == 1
+        assert (await ledger.ownership.count_open_conflicts())[lab.pipeline.binding] == 1
     assert is_settled(await lab.plan("a", host(note="a", tags=["red", "both"])))
     await lab.sync("a", host(note="a", tags=[]))
     assert lab.get_peers("h", "tags") == {"both", "blue"}
@@ -170,8 +170,8 @@ async def test_forced_request_lasts_until_the_source_gives_the_link_up(lab: Lab,
     await lab.pipeline.request_approval(request, ledger_position=len(lab.pipeline.log))
     async with lab.pipeline.open_ledger() as ledger:
         state: dict[str, Any] = {
-            "waiting": await ledger.list_waiting_changes(lab.pipeline.binding_id, "b"),
-            "waiting_claims": await ledger.list_waiting_claims(lab.pipeline.binding_id, "b"),
+            "waiting": await ledger.approvals.list_waiting_changes(lab.pipeline.binding_id, "b"),
+            "waiting_claims": await ledger.approvals.list_waiting_claims(lab.pipeline.binding_id, "b"),
         }
 
     assert (await lab.plan("b", wanted, **state)).manifest.withdraws is None

@@ -31,8 +31,9 @@ async def test_manual_edit_is_drift_until_the_source_follows_it(lab: Lab) -> Non
 @pytest.mark.parametrize(("has_live_lease", "advice"), [(True, "try again"), (False, "continue the run")])
 async def test_write_in_flight_is_awaited_only_while_its_writer_lives(has_live_lease: bool, advice: str) -> None:
     row = mock.Mock(in_flight=mock.Mock(run_id="run-1"), has_live_lease=has_live_lease, head_position=1)
-    ledger = mock.Mock(get_binding=mock.AsyncMock(return_value=row))
-    ledger.list_runs = mock.AsyncMock(return_value=[])
+    ledger = mock.Mock()
+    ledger.bindings.get = mock.AsyncMock(return_value=row)
+    ledger.runs.list_all = mock.AsyncMock(return_value=[])
     with pytest.raises(UnavailableError) as raised:
         await find_drift(ledger, row, mock.AsyncMock(), None)
     assert advice in raised.value.next_action

@@ -45,7 +45,7 @@ async def test_sources_are_silent_after_first_round(
     for expected in ["committed"] + ["unchanged"] * 2:
         for config in configs:
             assert (await app.sync(config)).outcome == expected
-        binding = await ledger.get_binding(example.binding)
+        binding = await ledger.bindings.get(example.binding)
         assert binding is not None
         totals.add((len(example.mutations()), binding.head_position))
     assert len(totals) == 1

@@ -186,7 +186,7 @@ class History:
             await self.commit(planned)
         self.pipeline.hooks = WriterHooks()
         async with self.pipeline.open_ledger() as ledger:
-            row = await ledger.get_binding(self.pipeline.binding)
+            row = await ledger.bindings.get(self.pipeline.binding)
         run_id = planned.run.manifest.run_id
         if row and row.in_flight and self.random.random() < 0.6:
             await self.pipeline.stop(run_id)

@@ -46,8 +46,8 @@ async def test_owner_keeps_a_renamed_field(lab: Lab) -> None:
     assert (run.counts["update"], run.conflicts) == (0, {"open": 1})
     assert (await lab.get_state("a")).owners == {"name": "inventory", "community": "inventory", "mtu": "inventory"}
     async with lab.pipeline.open_ledger() as ledger:
-        assert not (await ledger.rebuild(lab.pipeline.binding_id)).changed_tables
-        (node,) = await ledger.list_nodes([lab.pipeline.binding_id], [lab.find("a").id])
+        assert not (await ledger.projections.rebuild(lab.pipeline.binding_id)).changed_tables
+        (node,) = await ledger.history.list_nodes([lab.pipeline.binding_id], [lab.find("a").id])
         blame = await get_blame(ledger, node)
     fields = [(item.field, item.value, item.former_name, item.is_removed) for item in blame.fields]
     assert fields == [("community", "x", "note", False), ("mtu", "1500", None, True), ("name", "a", None, False)]

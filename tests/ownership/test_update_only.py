@@ -86,7 +86,9 @@ class AssetTeam:
         loaded = write_config(self.lab.pipeline.folder, endpoints, mapping, name=source, **options.pop("config", {}))
         pipeline = self.lab.pipeline
         async with pipeline.open_ledger() as ledger:
-            options.setdefault("list_former_values", partial(ledger.list_former_values, [pipeline.binding_id], source))
+            options.setdefault(
+                "list_former_values", partial(ledger.ownership.list_former_values, [pipeline.binding_id], source)
+            )
             return await pipeline.plan_loaded(loaded, ownership=await self.lab.read_ownership(), **options)
 
     async def sync(self, source: str, rows: Rows | Mapping[str, Rows], mapping: Rows, **options: Any) -> Plan:

@@ -47,7 +47,7 @@ async def reject(lab: DocumentLab, run: Plan) -> list[HeldChange]:
     assert outcome.exit_code is ExitCode.APPROVAL_MISSING
     await lab.pipeline.decide("plan.rejected", run.run_id)
     async with lab.pipeline.open_ledger() as ledger:
-        return await ledger.list_rejected_changes(lab.pipeline.binding_id, "git")
+        return await ledger.approvals.list_rejected_changes(lab.pipeline.binding_id, "git")
 
 
 def get_skips(run: Plan) -> dict[str, str]:
@@ -108,7 +108,7 @@ async def test_waiting_update_outlasts_a_conflict_only_if_it_is_forced(lab: Docu
         run = await lab.plan("git", ours, **options)
         await lab.pipeline.request_approval(run, ledger_position=len(lab.pipeline.log))
         async with lab.pipeline.open_ledger() as ledger:
-            return await ledger.list_waiting_changes(lab.pipeline.binding_id, "git")
+            return await ledger.approvals.list_waiting_changes(lab.pipeline.binding_id, "git")
 
     ours: Inventory = {"Host": {"h": {"note": "ours"}}}
     await lab.sync("git", {"Host": {"h": {}}})

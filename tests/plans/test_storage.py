@@ -45,7 +45,7 @@ async def ledger(ledger_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
 
 @pytest.fixture
 async def binding_id(ledger: Ledger, binding: DestinationBinding) -> int:
-    return await ledger.register_binding(binding)
+    return await ledger.bindings.register(binding)
 
 
 @pytest.fixture
@@ -66,13 +66,13 @@ async def test_plan_round_trips_exactly_without_its_unchanged_lines(
     ledger: Ledger, binding_id: int, artifact: PlanArtifact, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(plans, "PAGE_SIZE", 2)
-    await asyncio.gather(*(ledger.store_plan(binding_id, artifact, source="netbox") for _ in range(3)))
+    await asyncio.gather(*(ledger.plans.store(binding_id, artifact, source="netbox") for _ in range(3)))
 
-    stored = await ledger.get_artifact(binding_id, RUN_ID)
+    stored = await ledger.plans.get_artifact(binding_id, RUN_ID)
     assert stored is not None
-    operations = [line async for line in ledger.iter_plan_lines(stored.checksum)]
-    coverage = [line async for line in ledger.iter_coverage_lines(stored.checksum)]
-    claims = [line async for line in ledger.iter_claim_lines(stored.checksum)]
+    operations = [line async for line in ledger.plans.iter_plan_lines(stored.checksum)]
+    coverage = [line async for line in ledger.plans.iter_coverage_lines(stored.checksum)]
+    claims = [line async for line in ledger.plans.iter_claim_lines(stored.checksum)]
     assert (stored.manifest, operations) == (artifact.raw.manifest_bytes, artifact.lines)
     assert len(coverage) == len(COVERAGE) - 20
     assert check_stored_plan(stored.manifest, operations, coverage, claims) == []
@@ -81,12 +81,12 @@ async def test_plan_round_trips_exactly_without_its_unchanged_lines(
 async def test_step_shares_the_observed_values_of_its_update(
     ledger: Ledger, binding_id: int, artifact: PlanArtifact
 ) -> None:
-    await ledger.store_plan(binding_id, artifact, source="netbox")
+    await ledger.plans.store(binding_id, artifact, source="netbox")
     checksum = artifact.manifest.plan_checksum
 
     for operation in (UPDATE, STEP):
-        assert await ledger.find_coverage(checksum, operation.record()) == COVERAGE[3].record()
-    assert await ledger.find_coverage(checksum, step(CREATES[0], {}).record()) is None
+        assert await ledger.plans.find_coverage(checksum, operation.record()) == COVERAGE[3].record()
+    assert await ledger.plans.find_coverage(checksum, step(CREATES[0], {}).record()) is None
 
 
 @pytest.mark.rules("G1", "G8")
@@ -96,27 +96,27 @@ async def test_plan_that_does_not_match_its_checksum_is_not_stored(
     reordered = replace_file(artifact, OPERATIONS_FILE, b"".join(artifact.lines[::-1]))
 
     with pytest.raises(IntegrityError, match="checksum"):
-        await ledger.store_plan(binding_id, reordered, source="netbox")
+        await ledger.plans.store(binding_id, reordered, source="netbox")
 
-    assert await ledger.get_artifact(binding_id, RUN_ID) is None
-    for iter_lines in (ledger.iter_plan_lines, ledger.iter_claim_lines):
+    assert await ledger.plans.get_artifact(binding_id, RUN_ID) is None
+    for iter_lines in (ledger.plans.iter_plan_lines, ledger.plans.iter_claim_lines):
         with pytest.raises(StoreError, match="is not stored"):
             await anext(iter_lines(artifact.manifest.plan_checksum))
 
 
 @pytest.mark.rules("G1")
 async def test_run_cannot_get_another_manifest(ledger: Ledger, binding_id: int, artifact: PlanArtifact) -> None:
-    await ledger.store_plan(binding_id, artifact, source="netbox")
+    await ledger.plans.store(binding_id, artifact, source="netbox")
 
     with pytest.raises(IntegrityError, match="another artifact"):
-        await ledger.store_plan(binding_id, replace_file(artifact, MANIFEST_FILE, b"{}"), source="netbox")
+        await ledger.plans.store(binding_id, replace_file(artifact, MANIFEST_FILE, b"{}"), source="netbox")
     with pytest.raises(IntegrityError, match="another artifact"):
-        await ledger.store_plan(binding_id, artifact, source="other")
+        await ledger.plans.store(binding_id, artifact, source="other")
 
 
 @pytest.mark.rules("G7")
 async def test_detail_is_stored_once_by_digest(ledger: Ledger) -> None:
     data = b"[" + b"1," * 200_000 + b"1]"
-    digests = await asyncio.gather(*(ledger.store_detail(data) for _ in range(3)))
+    digests = await asyncio.gather(*(ledger.plans.store_detail(data) for _ in range(3)))
 
     assert set(digests) == {hashlib.sha256(data).hexdigest()}

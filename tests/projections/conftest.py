@@ -19,5 +19,5 @@ async def tags(
     monkeypatch.setattr("ledger.projections.plan_lines.BATCH_SIZE", 2)
     async with recorder(ledger_dsns, binding) as recording:
         yield Tags(recording)
-        await recording.ledger.update_projections(recording.binding_id)
-        assert (await recording.ledger.rebuild(recording.binding_id, page_size=1)).changed_tables == []
+        await recording.ledger.projections.update(recording.binding_id)
+        assert (await recording.ledger.projections.rebuild(recording.binding_id, page_size=1)).changed_tables == []

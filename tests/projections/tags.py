@@ -83,13 +83,13 @@ class Tags:
 
     async def read_owned(self) -> dict[str, ObjectOwnership]:
         """Return the ownership of all objects, after checking that exactly the disputed ones are conflicts."""
-        objects = dict((await self.ledger.read_ownership(self.binding_id)).objects)
+        objects = dict((await self.ledger.ownership.read(self.binding_id)).objects)
         disputed = {node: owned for node, owned in objects.items() if any(owned.iter_conflicts())}
-        assert (await self.ledger.read_conflicts(self.binding_id)).objects == disputed
+        assert (await self.ledger.ownership.read_conflicts(self.binding_id)).objects == disputed
         return objects
 
     async def select(self, columns: str, table: str, order: str, where: str = "true") -> list[tuple[Any, ...]]:
-        await self.ledger.update_projections(self.binding_id)
+        await self.ledger.projections.update(self.binding_id)
         query = f"select {columns} from ledger.{table} where binding_id = $1 and {where} order by {order}"
         rows = await self.ledger._session.run(lambda db: db.fetch(query, self.binding_id), action="read a table")
         return [tuple(row) for row in rows]

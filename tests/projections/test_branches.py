@@ -55,13 +55,13 @@ async def server(tags: Tags, ledger_dsns: dict[str, str], binding: DestinationBi
 
         ledger, binding_ids = tags.ledger, [tags.binding_id, one.binding_id, two.binding_id]
         for binding_id in binding_ids:
-            await ledger.update_projections(binding_id)
+            await ledger.projections.update(binding_id)
         expected = [await ledger._session.fetch_all("digest_projections", binding_id) for binding_id in binding_ids]
         for binding_id in binding_ids:
             await ledger._session.fetch_all("delete_projections", binding_id)
             await ledger._session.fetch_all("move_cursor", binding_id, 0, bytes(32))
         for binding_id in reversed(binding_ids):
-            await ledger.rebuild(binding_id)
+            await ledger.projections.rebuild(binding_id)
         assert [await ledger._session.fetch_all("digest_projections", item) for item in binding_ids] == expected
 
 
@@ -71,7 +71,7 @@ async def create(tags: Tags, source: str, name: str, **values: Any) -> None:
 
 
 async def read_values(tags: Tags, source: str = "a") -> dict[str, dict[str, Any]]:
-    objects = (await tags.ledger.read_ownership(tags.binding_id)).objects
+    objects = (await tags.ledger.ownership.read(tags.binding_id)).objects
     return {node_id: owned.claims[source].values for node_id, owned in objects.items() if source in owned.claims}
 
 
@@ -85,12 +85,12 @@ async def test_branch_inherits_what_it_has_not_changed(server: Server) -> None:
     await server.one.run("b", claims=[claim("red", color="2")])
     await server.main.run("a", claims=[claim("blue", color="3")])
 
-    ownership = await server.one.ledger.read_ownership(server.one.binding_id)
+    ownership = await server.one.ledger.ownership.read(server.one.binding_id)
     red = ownership.objects[RED]
     assert (red.claimants, red.owners["color"], red.created_by) == (["a", "b"], "a", "a")
     assert (ownership.objects[BLUE].get_value("color"), ownership.inherited) == ("3", {BLUE})
     assert await read_values(server.main, "b") == await read_values(server.two, "b") == {}
-    assert await server.one.ledger.has_other_sources(server.one.binding_id, "b")
+    assert await server.one.ledger.sources.has_others(server.one.binding_id, "b")
 
 
 @pytest.mark.slow
@@ -100,9 +100,9 @@ async def test_delete_on_a_branch_hides_the_node_its_name_and_links_to_it(server
     await server.one.run("a", delete_tags("red"), claims=[ClaimChange(kind=TAG, node=RED)])
 
     ledger, keys = server.one.ledger, [object_key(TAG, {"name": name}) for name in ("red", "blue")]
-    objects = (await ledger.read_ownership(server.one.binding_id, [RED, BLUE])).objects
+    objects = (await ledger.ownership.read(server.one.binding_id, [RED, BLUE])).objects
     assert (list(objects), objects[BLUE].claims["b"].links) == ([BLUE], {})
-    assert list((await ledger.find_nodes_by_key(server.one.binding_id, keys)).values()) == [[BLUE]]
+    assert list((await ledger.ownership.find_nodes_by_key(server.one.binding_id, keys)).values()) == [[BLUE]]
     assert RED in await server.main.read_owned()
 
     await server.close(server.one)
@@ -125,7 +125,7 @@ async def test_merge_brings_creations_names_and_every_write(server: Server) -> N
     for old, new in [("1", "2"), ("2", "3")]:
         update = changed_tag("green", color=new)
         await server.one.run("b", update, observed={"green": {"color": old}}, claims=[claim("green", color=new)])
-    revision = await server.main.ledger.get_source_revision(server.main.binding_id, "b")
+    revision = await server.main.ledger.sources.get_revision(server.main.binding_id, "b")
     position = await server.close(server.one)
 
     green = (await server.main.read_owned())[GREEN]
@@ -134,8 +134,10 @@ async def test_merge_brings_creations_names_and_every_write(server: Server) -> N
     is_merged_color = "field = 'color' and branch_position > 0"
     writes = await server.main.select("position, new", "field_write", "branch_position", is_merged_color)
     assert writes == [(position, '"1"'), (position, '"2"'), (position, '"3"')]
-    assert await server.main.ledger.get_source_revision(server.main.binding_id, "b") != revision
-    assert b'"tags-103"' in (await server.main.ledger.get_last_applied_manifest(server.main.binding_id, "b") or b"")
+    assert await server.main.ledger.sources.get_revision(server.main.binding_id, "b") != revision
+    assert b'"tags-103"' in (
+        await server.main.ledger.sources.get_last_applied_manifest(server.main.binding_id, "b") or b""
+    )
 
 
 @pytest.mark.slow
@@ -150,12 +152,12 @@ async def test_last_merge_of_a_quiet_source_is_found_behind_many_others(server: 
 
     ledger, binding_id = server.main.ledger, server.main.binding_id
     for _ in range(22):
-        assert (await ledger.get_source_revision(binding_id, "b")).last_merge == position
+        assert (await ledger.sources.get_revision(binding_id, "b")).last_merge == position
         await server.open(server.one)
         await server.close(server.one)
 
-    assert b'"tags-101"' in (await ledger.get_last_applied_manifest(binding_id, "b") or b"")
-    assert (await ledger.get_source_revision(binding_id, "a")).last_merge is None
+    assert b'"tags-101"' in (await ledger.sources.get_last_applied_manifest(binding_id, "b") or b"")
+    assert (await ledger.sources.get_revision(binding_id, "a")).last_merge is None
 
 
 async def test_first_merge_owns_a_field_that_two_branches_claim(server: Server) -> None:
@@ -217,15 +219,15 @@ async def test_merge_of_a_branch_from_before_a_rename_gets_the_new_kind(server: 
     await main.recording.writer.append(main.recording.lease, [event])
     await server.close(server.one)
 
-    objects = (await main.ledger.read_ownership(main.binding_id)).objects
+    objects = (await main.ledger.ownership.read(main.binding_id)).objects
     assert [owned.kind for owned in objects.values()] == ["LabLabel"] * 3
-    assert await main.ledger.list_node_kinds([main.binding_id]) == ["LabLabel"]
+    assert await main.ledger.history.list_node_kinds([main.binding_id]) == ["LabLabel"]
 
 
 async def test_write_in_doubt_follows_a_renamed_field(tags: Tags) -> None:
     async def read_doubts() -> dict[str, list[Any]]:
-        await tags.ledger.update_projections(tags.binding_id)
-        [node] = await tags.ledger.list_nodes([tags.binding_id], [RED])
+        await tags.ledger.projections.update(tags.binding_id)
+        [node] = await tags.ledger.history.list_nodes([tags.binding_id], [RED])
         fields = [item for item in (await get_blame(tags.ledger, node)).fields if item.field != "name"]
         return {item.field: [entry.changes[item.field].new for entry in item.in_doubt] for item in fields}
 
@@ -242,10 +244,10 @@ async def test_write_in_doubt_follows_a_renamed_field(tags: Tags) -> None:
 async def test_state_and_diff_show_a_renamed_field_once(tags: Tags) -> None:
     await record_fields(tags, {}, f1="color")
     await create(tags, "a", "red", color="1")
-    before = await tags.ledger.update_projections(tags.binding_id)
+    before = await tags.ledger.projections.update(tags.binding_id)
     await record_fields(tags, {"color": "shade"}, f1="shade")
     await tags.run("a", changed_tag("red", shade="2"), observed={"red": {"shade": "1"}})
-    await tags.ledger.update_projections(tags.binding_id)
+    await tags.ledger.projections.update(tags.binding_id)
 
     [earlier] = await list_states(tags.ledger, tags.binding_id, before)
     [later] = await list_states(tags.ledger, tags.binding_id, END_OF_LOG)
@@ -256,8 +258,8 @@ async def test_state_and_diff_show_a_renamed_field_once(tags: Tags) -> None:
 
 async def test_blame_follows_fields_that_swap_names(tags: Tags) -> None:
     async def read_values() -> dict[str, tuple[Any, str | None]]:
-        await tags.ledger.update_projections(tags.binding_id)
-        [node] = await tags.ledger.list_nodes([tags.binding_id], [RED])
+        await tags.ledger.projections.update(tags.binding_id)
+        [node] = await tags.ledger.history.list_nodes([tags.binding_id], [RED])
         fields = [item for item in (await get_blame(tags.ledger, node)).fields if item.field != "name"]
         return {item.field: (item.value, item.former_name) for item in fields}
 

@@ -19,7 +19,7 @@ async def list_writes(tags: Tags, field: str, columns: str = "old, new", node: s
 
 async def find_nodes(tags: Tags, name: str) -> list[str]:
     key = object_key(TAG, {"name": name})
-    return (await tags.ledger.find_nodes_by_key(tags.binding_id, [key])).get(key, [])
+    return (await tags.ledger.ownership.find_nodes_by_key(tags.binding_id, [key])).get(key, [])
 
 
 async def test_old_value_is_what_the_plan_observed_or_the_run_wrote(tags: Tags) -> None:

@@ -21,7 +21,7 @@ from tests.support.plans.operations import create, many, one, step
 async def transfer(tags: Tags, source: str, to: str | None) -> None:
     body = OwnershipTransferred(source=source, to=to, actor="ada", reason="retired")
     event = tags.recording.build_event("ownership.transferred", body, key=source)
-    await tags.ledger.append_control(tags.binding_id, [event])
+    await tags.ledger.events.append_control(tags.binding_id, [event])
 
 
 async def test_field_passes_to_next_claimant_and_last_one_leaves_orphan(tags: Tags) -> None:
@@ -30,7 +30,7 @@ async def test_field_passes_to_next_claimant_and_last_one_leaves_orphan(tags: Ta
     await tags.run("b", claims=[claim("red", color="2")])
     assert list((await tags.read_owned())[RED].iter_conflicts()) == [Conflict("color", "a", "1", "b", "2")]
     await tags.run("a", claims=[ClaimChange(kind=TAG, node=RED)])
-    assert not (await tags.ledger.read_conflicts(tags.binding_id)).objects
+    assert not (await tags.ledger.ownership.read_conflicts(tags.binding_id)).objects
     assert (await tags.read_owned())[RED].owners == {"color": "b"}
     await tags.run("b", claims=[ClaimChange(kind=TAG, node=RED)])
     [orphan] = (await tags.read_owned()).values()
@@ -76,7 +76,7 @@ async def test_plan_without_claims_owns_what_it_writes(tags: Tags) -> None:
     objects = await tags.read_owned()
     assert objects[RED].owners == {"name": "a", "color": "b", "size": "a", "parent": "a"}
     assert objects[RED].claims["a"].peers == {"related": [BLUE]}
-    assert list((await tags.ledger.read_ownership(tags.binding_id, [RED, "other"])).objects) == [RED]
+    assert list((await tags.ledger.ownership.read(tags.binding_id, [RED, "other"])).objects) == [RED]
 
 
 @pytest.mark.rules("G9")
@@ -112,7 +112,7 @@ async def test_ownership_before_and_after_a_run_survives_later_runs(tags: Tags) 
     plan = await tags.run("b", delete_tags("blue"), claims=claims)
     await tags.run("a", claims=[claim("red", color="3", forced=["color"])])
 
-    before, after, changed = await tags.ledger.read_run_ownership(tags.binding_id, plan.run_id, ["node-green"])
+    before, after, changed = await tags.ledger.ownership.read_for_run(tags.binding_id, plan.run_id, ["node-green"])
     assert changed == {RED, BLUE, "node-pink"}
     assert (list(before), list(after)) == ([BLUE, "node-green", RED], ["node-green", "node-pink", RED])
     assert (before[RED].get_value("color"), after[RED].get_value("color")) == ("1", "2")
@@ -140,13 +140,13 @@ async def test_read_only_login_does_not_decide_on_tables_that_are_behind(
     await tags.run("a", tag("red"))
     async with await Ledger.open(ledger_dsns["reader"], allow_unsafe_fsync=True) as reader:
         with pytest.raises(UnavailableError):
-            await reader.wait_for_ownership(tags.binding_id)
-        await tags.ledger.wait_for_ownership(tags.binding_id)
+            await reader.ownership.wait_until_current(tags.binding_id)
+        await tags.ledger.ownership.wait_until_current(tags.binding_id)
         refused = make_plan("never-started")
         await tags.recording.commit(refused)
         await tags.recording.refused(refused)
-        await reader.wait_for_ownership(tags.binding_id)
-        assert list((await reader.read_ownership(tags.binding_id)).objects) == [RED]
+        await reader.ownership.wait_until_current(tags.binding_id)
+        assert list((await reader.ownership.read(tags.binding_id)).objects) == [RED]
 
 
 def test_edited_row_is_reported_without_its_values() -> None:

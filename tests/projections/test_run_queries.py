@@ -30,7 +30,7 @@ async def ledger(dsns: dict[str, str]) -> AsyncIterator[Ledger]:
 
 
 async def get_run(ledger: Ledger, run_id: str) -> Run:
-    run = await ledger.get_run(1, run_id, with_operation_ids=True)
+    run = await ledger.runs.get(1, run_id, with_operation_ids=True)
     assert run is not None
     return run
 
@@ -73,7 +73,7 @@ async def test_runs_are_filtered_and_searched(ledger: Ledger) -> None:
         (RunFilter(binding_id=2), []),
     ]
     for filters, expected in cases:
-        assert [run.run_id for run in await ledger.list_runs(filters)] == expected
+        assert [run.run_id for run in await ledger.runs.list_all(filters)] == expected
 
     searches = [
         ("SOMEBODY", {"run-applied", "run-refused", "run-rejected"}),
@@ -81,11 +81,11 @@ async def test_runs_are_filtered_and_searched(ledger: Ledger) -> None:
         ("%", set()),
     ]
     for text, run_ids in searches:
-        assert {run.run_id for run in await ledger.search_runs(text)} == run_ids
+        assert {run.run_id for run in await ledger.runs.search(text)} == run_ids
 
 
 async def test_status_of_each_source_comes_from_its_own_runs(ledger: Ledger) -> None:
-    library, netbox = await ledger.list_syncs()
+    library, netbox = await ledger.syncs.list_all()
     assert (library.last_run, library.last_change_run, library.last_success) == ("run-rejected", "run-rejected", None)
     assert (netbox.last_run, netbox.last_change_run) == ("run-refused", "run-applied")
     assert netbox.last_success == (await get_run(ledger, "run-empty")).committed_at
@@ -100,12 +100,12 @@ async def test_operations_are_filtered_by_outcome(ledger: Ledger) -> None:
         (OperationFilter("not_attempted"), [3]),
     ]
     for filters, expected in cases:
-        assert [operation.ordinal for operation in await ledger.list_operations(run, filters)] == expected
+        assert [operation.ordinal for operation in await ledger.runs.list_operations(run, filters)] == expected
 
 
 @pytest.mark.rules("G5")
 async def test_chart_counts_an_unchecked_refusal_as_in_doubt(ledger: Ledger) -> None:
-    assert await ledger.count_operations(LONG_AGO, timedelta(days=100_000)) == [
+    assert await ledger.runs.count_operations(LONG_AGO, timedelta(days=100_000)) == [
         (LONG_AGO, "library", 2, 0, 1),
         (LONG_AGO, "netbox", 3, 0, 0),
     ]

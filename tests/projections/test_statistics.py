@@ -24,7 +24,7 @@ async def test_rows_are_expected_in_an_empty_table_and_for_a_second_destination(
         for url in ("http://first.example", "http://second.example"):
             async with recorder(private_dsns, DestinationBinding(url=url, branch="main")) as recording:
                 await Tags(recording).run("a", claims=[claim(f"t{number}") for number in range(NODES)])
-                await recording.ledger.update_projections(recording.binding_id)
+                await recording.ledger.projections.update(recording.binding_id)
 
             for table in TABLES:
                 query = f"explain (format json) select from ledger.{table} where binding_id = {recording.binding_id}"

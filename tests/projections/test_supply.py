@@ -26,7 +26,7 @@ async def set_precedence(tags: Tags, **lists: Any) -> None:
 
 
 async def blame_red(tags: Tags, at: int | None = None) -> Blame:
-    await tags.ledger.catch_up(tags.binding_id)
+    await tags.ledger.projections.catch_up(tags.binding_id)
     return await get_blame(tags.ledger, await get_node(tags.ledger, tags.binding_id, RED), at=at)
 
 
@@ -35,7 +35,7 @@ def list_claims(blame: Blame, field: str) -> list[tuple[str, Any, str]]:
 
 
 async def count(tags: Tags) -> Supply:
-    row = await tags.ledger.get_binding_by_id(tags.binding_id)
+    row = await tags.ledger.bindings.get_by_id(tags.binding_id)
     assert row is not None
     return await read_supply(tags.ledger, row)
 
@@ -63,7 +63,7 @@ async def test_conflicts_can_be_counted_alone(tags: Tags) -> None:
     await tags.run("netbox", claims=[claim("red", color="1", size=1), claim("blue", color="1")])
     await tags.run("sheet", claims=[enrich("red", color="2", size=1), enrich("blue", color="1")])
 
-    conflicts = await tags.ledger.count_claimed_values(tags.binding_id, only_conflicts=True)
+    conflicts = await tags.ledger.ownership.count_claimed_values(tags.binding_id, only_conflicts=True)
 
     assert conflicts == (await count(tags)).select("open")
     assert [(item.field, item.source, item.number) for item in conflicts] == [("color", "sheet", 1)]
@@ -156,7 +156,7 @@ async def test_branch_counts_only_its_own_conflicts(
         assert await list_names(branch, "owned", field="color") == ["red"]
         assert (await blame_red(branch)).get_field("color").owner_reason == "taken"
 
-        assert branch.binding_id in await tags.ledger.list_binding_ids_with_claims()
+        assert branch.binding_id in await tags.ledger.ownership.list_binding_ids_with_claims()
         await close_branch(recording, tags.recording)
-        assert branch.binding_id not in await tags.ledger.list_binding_ids_with_claims()
+        assert branch.binding_id not in await tags.ledger.ownership.list_binding_ids_with_claims()
         assert await list_names(tags, "open") == ["red", "red"]

@@ -273,7 +273,7 @@ async def test_merge_of_a_link_is_recorded_after_its_branch_and_events_are_gone(
     site.cli.sandbox.store.delete_branch(run.proposal.branch)
     site.cli.sandbox.store.events.clear()
     assert (await propose(site, "abc", a={"parent": "c"})).outcome == "unchanged"
-    assert await (await site.context.get_ledger()).was_branch_merged(run.proposal)
+    assert await (await site.context.get_ledger()).proposals.was_branch_merged(run.proposal)
 
 
 async def test_direct_pass_closes_the_proposal_that_it_repeats(site: Installation) -> None:
@@ -658,7 +658,7 @@ async def test_request_loses_the_delete_that_is_now_blocked(site: Installation) 
     await sync(site, "a")
     site.cli.sandbox.store.create("LabTag", {"name": "hand-made", "parent": site.find("c")}, branch="main")
     await sync(site, "a")
-    waiting = await (await site.context.get_ledger()).list_waiting_changes(1, "tags")
+    waiting = await (await site.context.get_ledger()).approvals.list_waiting_changes(1, "tags")
     assert [change.target for change in waiting] == [site.find("b")]
 
 

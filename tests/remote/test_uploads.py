@@ -222,7 +222,7 @@ async def test_producer_can_report_a_whole_inventory_as_missed(uploader: Uploade
         assert (await client.post(f"{BASE}/producer/missed-nodes", json=body)).is_success
     ledger = await uploader.site.context.get_ledger()
     target = SyncTarget(commit.source, commit.binding.url, commit.binding.branch)
-    assert await ledger.read_missed_nodes(target) == fingerprints
+    assert await ledger.syncs.read_missed_nodes(target) == fingerprints
 
 
 @pytest.mark.parametrize("token_end", ["revoked_at", "expires_at"])
@@ -239,7 +239,7 @@ async def test_only_an_equal_message_commits_an_upload(uploader: Uploader, token
     async def publish(commit: PlanCommit, **changes: Any) -> str:
         message, location = encode_commit(commit.model_copy(update=changes)), MessageLocation("t", 0, next(offsets))
         await Intake(settings.kafka, ledger, settings.declares).handle(message, location)
-        refusal = await ledger.get_message_refusal(location, message.value)
+        refusal = await ledger.inbox.get_message_refusal(location, message.value)
         return refusal or str((await uploader.site.app.get_run(commit.run_id)).committer)
 
     assert "valid token" in await publish(commits[0], policy=Policy(allow_deletes=True))
@@ -324,9 +324,9 @@ async def test_command_without_a_worker_removes_its_upload(uploader: Uploader) -
     commit = (await uploader.site.app.get_run(run_id)).commit
     assert commit is not None
     ledger = await uploader.site.context.get_ledger()
-    assert await ledger.has_uploaded_files(commit)
+    assert await ledger.uploads.has_files(commit)
     await uploader.site.app.wait(run_id)
-    assert not await ledger.has_uploaded_files(commit)
+    assert not await ledger.uploads.has_files(commit)
 
 
 @pytest.mark.slow

@@ -59,8 +59,8 @@ async def reject(lab: Lab, run: Plan) -> list[HeldChange]:
     assert await lab.apply(run) is ExitCode.APPROVAL_MISSING
     await pipeline.decide("plan.rejected", run.run_id)
     async with pipeline.open_ledger() as ledger:
-        await ledger.catch_up(pipeline.binding_id)
-        return await ledger.list_rejected_changes(pipeline.binding_id, "a")
+        await ledger.projections.catch_up(pipeline.binding_id)
+        return await ledger.approvals.list_rejected_changes(pipeline.binding_id, "a")
 
 
 async def test_rename_keeps_node_id_and_children(lab: Lab) -> None:
@@ -261,8 +261,8 @@ async def test_history_does_not_call_a_link_to_a_namesake_unchanged(lab: Lab) ->
     await lab.sync("a", after, config=TRACKED)
 
     async with lab.pipeline.open_ledger() as ledger:
-        await ledger.catch_up()
-        [node] = await ledger.list_nodes([lab.pipeline.binding_id], [lab.find("edge").id])
+        await ledger.projections.catch_up()
+        [node] = await ledger.history.list_nodes([lab.pipeline.binding_id], [lab.find("edge").id])
         history = await get_history(ledger, node)
     assert label_equal_values(history.entries[0].changes["twin"]) == "same name"
 
@@ -334,7 +334,7 @@ async def test_rejected_id_does_not_lead_to_an_object_that_got_its_key_later(lab
     await lab.sync("a", numbered("spare", first_id=2), config=TRACKED)
     rejected = await reject(lab, await lab.plan("a", numbered("new", "spare"), config=TRACKED))
     async with lab.pipeline.open_ledger() as ledger:
-        matches = await ledger.list_rejected_matches(lab.pipeline.binding_id, rejected)
+        matches = await ledger.approvals.list_rejected_matches(lab.pipeline.binding_id, rejected)
     await lab.sync("a", numbered("new", first_id=2), config=TRACKED)  # The spare takes the name.
 
     run = await lab.plan("a", numbered("newer", "new"), config=TRACKED, rejected=rejected, rejected_matches=matches)
@@ -401,8 +401,8 @@ async def test_transfer_moves_ids_only_to_a_source_without_any(lab: Lab, has_own
     body = OwnershipTransferred(source="old", to="new", actor="ada", reason="")
     async with lab.pipeline.open_ledger() as ledger:
         event = new_event(body, url=lab.pipeline.sandbox.url, branch=lab.pipeline.branch, key=1)
-        await ledger.append_control(lab.pipeline.binding_id, [event])
-        await ledger.catch_up(lab.pipeline.binding_id)
+        await ledger.events.append_control(lab.pipeline.binding_id, [event])
+        await ledger.projections.catch_up(lab.pipeline.binding_id)
     run = await lab.plan("new", {"Host": {"x": {"id": 1}, "fresh": {"id": 3}}}, config=TRACKED)
     assert (run.counts[action], list_causes(run)) == (1, [])
 
@@ -499,7 +499,7 @@ async def test_reused_id_of_an_invalid_row_holds_its_children(lab: Lab) -> None:
 
     rejected = await reject(lab, run)
     async with lab.pipeline.open_ledger() as ledger:
-        claims = await ledger.list_rejected_claims(lab.pipeline.binding_id, "a")
+        claims = await ledger.approvals.list_rejected_claims(lab.pipeline.binding_id, "a")
     decided: dict[str, Any] = {"config": TRACKED, "rejected": rejected, "rejected_claims": claims}
     assert is_settled(await lab.plan("a", reused, continue_on_error=True, **decided))
     await lab.sync("a", numbered("new"), **decided)
@@ -521,7 +521,7 @@ async def plan_unwritten_rename(lab: Lab, inventory: Inventory) -> Plan:
 async def test_rejected_rename_without_a_write_is_matched_by_key(lab: Lab, reused: Inventory) -> None:
     rejected = await reject(lab, await plan_unwritten_rename(lab, reused))
     async with lab.pipeline.open_ledger() as ledger:
-        claims = await ledger.list_rejected_claims(lab.pipeline.binding_id, "a")
+        claims = await ledger.approvals.list_rejected_claims(lab.pipeline.binding_id, "a")
     await lab.sync("a", reused, config=TRACKED, rejected=rejected, rejected_claims=claims)
     assert [(await lab.get_state(name)).claimants for name in ("old", "new")] == [["b"], ["a"]]
 
@@ -568,7 +568,7 @@ async def test_doubted_renames_that_cannot_be_written_can_be_rejected(lab: Lab) 
     before = lab.find("x").id, lab.find("y").id
     rejected = await reject(lab, run)
     async with lab.pipeline.open_ledger() as ledger:
-        claims = await ledger.list_rejected_claims(lab.pipeline.binding_id, "a")
+        claims = await ledger.approvals.list_rejected_claims(lab.pipeline.binding_id, "a")
     run = await lab.sync("a", numbered("y", "x"), config=TRACKED, rejected=rejected, rejected_claims=claims)
     assert (count_changes(run), run.findings) == ({}, ())
     assert (lab.find("x").id, lab.find("y").id) == before

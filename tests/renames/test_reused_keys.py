@@ -47,8 +47,8 @@ async def test_name_stays_outgoing_from_a_lifted_rejection_until_the_next_pass(
 ) -> None:
     async def list_claimants() -> list[str]:
         ledger = await site.context.get_ledger()
-        await ledger.wait_for_ownership(1)
-        return sorted((await ledger.read_ownership(1)).objects[site.find("a")].claimants)
+        await ledger.ownership.wait_until_current(1)
+        return sorted((await ledger.ownership.read(1)).objects[site.find("a")].claimants)
 
     original = {"a": "first", "b": "second"}
     await sync(site, "east", original)
@@ -80,8 +80,8 @@ async def test_object_that_moves_to_another_source_keeps_its_node(site: Installa
     await sync(site, "east", {})
     await sync(site, "west", {"a": text}, force=force)
     ledger = await site.context.get_ledger()
-    await ledger.wait_for_ownership(1)
-    assert "west" in (await ledger.read_ownership(1)).objects[site.find("a")].claimants
+    await ledger.ownership.wait_until_current(1)
+    assert "west" in (await ledger.ownership.read(1)).objects[site.find("a")].claimants
 
 
 async def test_row_id_that_is_reused_after_a_denied_delete_is_held(site: Installation) -> None:

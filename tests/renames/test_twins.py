@@ -152,7 +152,7 @@ async def test_child_behind_an_outgoing_key_does_not_give_its_id_to_a_node(lab: 
     renamed = build_north() | {"Host": {"sw1 ": {"id": 1, "note": "north"}}}  # It is held as a similar key.
     await lab.apply(await lab.plan("b", renamed, **TRACKED))
     async with lab.pipeline.open_ledger() as ledger:
-        [request] = await ledger.list_pending_approvals(lab.pipeline.binding_id)
+        [request] = await ledger.approvals.list_pending(lab.pipeline.binding_id)
     newcomer: Inventory = {"Host": {"sw1": {"id": 2, "note": "south"}}, "Port": port(2, "eth0", 2)}
     await lab.sync("a", newcomer, outgoing_keys={lab.find("sw1").id: request}, **TRACKED)
     assert (await lab.get_state("eth0")).claims["a"].rows == {}

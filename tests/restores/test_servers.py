@@ -292,7 +292,7 @@ async def test_branch_and_proposal_outlast_a_wrong_server(site: Installation, st
     store.deployment_id = known_id
     assert (await sync(site, "ab", "new", deliver="proposed_change")).exit_code is ExitCode.DONE
     assert (await site.app.get_run(proposed.plan.run_id)).status == "proposed"
-    assert len(await (await site.context.get_ledger()).list_open_lives(site.cli.sandbox.url)) == 2
+    assert len(await (await site.context.get_ledger()).branches.list_open_lives(site.cli.sandbox.url)) == 2
 
 
 async def test_proposal_is_lost_once_the_other_server_is_approved(site: Installation, store: SandboxStore) -> None:
@@ -339,7 +339,7 @@ async def old_url(site: Installation, store: SandboxStore, monkeypatch: pytest.M
 
 
 async def list_logs(site: Installation) -> set[tuple[str, str]]:
-    return {(row.url, row.branch) for row in await (await site.context.get_ledger()).list_bindings()}
+    return {(row.url, row.branch) for row in await (await site.context.get_ledger()).bindings.list_all()}
 
 
 async def test_logs_continue_at_a_new_address(site: Installation, store: SandboxStore, old_url: str) -> None:

@@ -43,7 +43,7 @@ class RevertLab(DocumentLab):
     async def plan_revert(self, run: Plan | Path) -> Plan:
         run_id = run.name if isinstance(run, Path) else run.run_id
         async with self.pipeline.open_reader() as reader, self.pipeline.open_ledger() as ledger:
-            row = await ledger.get_binding_by_id(self.pipeline.binding_id)
+            row = await ledger.bindings.get_by_id(self.pipeline.binding_id)
             assert row is not None
             return await save_revert_plan(
                 ledger, RevertedRun(run_id, row, row), PlanRequest(reader, self.pipeline.root, clock=CLOCK)

@@ -38,7 +38,7 @@ async def test_links_deletes_and_owners_are_restored(tmp_path: Path) -> None:
         assert is_settled(await main.plan("a", changed))
 
         async with main.pipeline.open_reader() as reader, main.pipeline.open_ledger() as ledger:
-            rows = {row.binding: row for row in await ledger.list_bindings()}
+            rows = {row.binding: row for row in await ledger.bindings.list_all()}
             reverted = RevertedRun(run.run_id, rows[branch.pipeline.binding], rows[main.pipeline.binding])
             request = PlanRequest(reader, main.pipeline.root)
             revert = await save_revert_plan(ledger, reverted, request)

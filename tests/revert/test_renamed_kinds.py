@@ -64,7 +64,7 @@ class MigratingLab(RevertLab):
 
     async def describe_drift(self) -> list[tuple[str, str, str]]:
         async with self.pipeline.open_reader() as reader, self.pipeline.open_ledger() as ledger:
-            row = await ledger.get_binding(self.pipeline.binding)
+            row = await ledger.bindings.get(self.pipeline.binding)
             assert row is not None
             return [(item.kind, item.name, item.status) for item in await find_drift(ledger, row, reader, None)]
 
@@ -95,8 +95,8 @@ async def test_reports_and_row_ids_follow_a_renamed_kind(lab: MigratingLab) -> N
         [node] = await find_nodes(ledger, [binding_id], parse_selector(["DcimServer", "name=a"]))
         assert [node] == await find_nodes(ledger, [binding_id], parse_selector(["LabHost", "a"]))
         assert (node.kind, (await get_blame(ledger, node)).get_field("note").value) == ("DcimServer", "1")
-        assert [item.owned.kind for item in await ledger.list_conflicts(binding_id)] == ["DcimServer"]
-        assert not (await ledger.rebuild(binding_id)).changed_tables
+        assert [item.owned.kind for item in await ledger.ownership.list_conflicts(binding_id)] == ["DcimServer"]
+        assert not (await ledger.projections.rebuild(binding_id)).changed_tables
 
 
 async def test_edit_that_another_source_keeps_stays_after_a_rename(lab: MigratingLab) -> None:
@@ -168,11 +168,11 @@ async def test_request_is_withdrawn_and_a_rejection_holds_after_a_rename(lab: Mi
     lab.migrate(RENAMES)
 
     async with pipeline.open_ledger() as ledger:
-        waiting = await ledger.list_waiting_changes(pipeline.binding_id, "inventory")
+        waiting = await ledger.approvals.list_waiting_changes(pipeline.binding_id, "inventory")
         again = await lab.plan("inventory", wanted, prune=True, waiting=waiting, approval="always")
         assert len((again.manifest.withdraws or {})[request.run_id]) == len(waiting)
         await pipeline.decide("plan.rejected", request.run_id)
-        rejected = await ledger.list_rejected_changes(pipeline.binding_id, "inventory")
+        rejected = await ledger.approvals.list_rejected_changes(pipeline.binding_id, "inventory")
     run = await lab.plan("inventory", wanted, prune=True, rejected=rejected)
     assert (run.manifest.operations_count, run.manifest.withdraws) == (0, None)
 

@@ -303,7 +303,7 @@ async def test_run_must_have_started_and_ended(lab: RevertLab) -> None:
         await lab.plan_revert(run)
     await lab.execute(run, fail_at=1)
     async with lab.pipeline.open_ledger() as ledger:
-        await ledger.submit_resume(
+        await ledger.inbox.submit_resume(
             lab.pipeline.binding_id, run_id=run.run_id, principal=Principal(name="ada"), reason="", policy=Policy()
         )
     with pytest.raises(UnavailableError):
@@ -395,8 +395,8 @@ async def test_id_that_stands_in_for_a_key_is_not_a_former_name(lab: RevertLab) 
     lab.pipeline.add("LabCable", name="cable")
     await lab.revert(await lab.run(destroy("Cable", name="cable")))
     async with lab.pipeline.open_ledger() as ledger:
-        await ledger.catch_up(lab.pipeline.binding_id)
-        [node] = await ledger.list_nodes([lab.pipeline.binding_id], [lab.find("cable").id])
+        await ledger.projections.catch_up(lab.pipeline.binding_id)
+        [node] = await ledger.history.list_nodes([lab.pipeline.binding_id], [lab.find("cable").id])
         assert (await get_history(ledger, node)).former_names == []
 
 

@@ -21,69 +21,69 @@ TARGET = SyncTarget("tags", "http://infrahub", "main")
 async def ledger(private_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
     """Yield a ledger with a schedule that has missed many passes."""
     async with await Ledger.open(private_dsns["writer"], allow_unsafe_fsync=True) as opened:
-        await opened.declare_schedule("tags", TARGET, "* * * * *", PAST)
+        await opened.schedules.declare("tags", TARGET, "* * * * *", PAST)
         yield opened
 
 
 async def count_due_passes(ledger: Ledger) -> int:
     for count in range(5):
-        if not await ledger.claim_pass("tags", "counter", 3600, FUTURE):
+        if not await ledger.schedules.claim_pass("tags", "counter", 3600, FUTURE):
             return count
-        await ledger.release_pass("tags", "counter", repeat=False)
+        await ledger.schedules.release_pass("tags", "counter", repeat=False)
     raise AssertionError("a pass is always due")
 
 
 async def test_one_worker_claims_a_pass(ledger: Ledger) -> None:
-    assert sum(await asyncio.gather(*(ledger.claim_pass("tags", name, 3600, FUTURE) for name in "abcd"))) == 1
-    assert (await ledger.list_syncs())[0].running
+    assert sum(await asyncio.gather(*(ledger.schedules.claim_pass("tags", name, 3600, FUTURE) for name in "abcd"))) == 1
+    assert (await ledger.syncs.list_all())[0].running
 
 
 async def test_missed_passes_coalesce_after_restart_and_pause(ledger: Ledger) -> None:
-    await ledger.control_schedule("tags", "pause", Principal(name="ada"))
-    await ledger.declare_schedule("tags", TARGET, "* * * * *", FUTURE)
+    await ledger.schedules.control("tags", "pause", Principal(name="ada"))
+    await ledger.schedules.declare("tags", TARGET, "* * * * *", FUTURE)
     assert await count_due_passes(ledger) == 0
-    await ledger.control_schedule("tags", "unpause")
+    await ledger.schedules.control("tags", "unpause")
     assert await count_due_passes(ledger) == 1
 
 
 async def test_changed_expression_replaces_next_pass(ledger: Ledger) -> None:
-    await ledger.declare_schedule("tags", TARGET, "0 2 * * *", FUTURE)
+    await ledger.schedules.declare("tags", TARGET, "0 2 * * *", FUTURE)
     assert await count_due_passes(ledger) == 0
 
 
 async def test_restart_corrects_the_times_of_a_clock_that_was_ahead(
     ledger: Ledger, private_dsns: dict[str, str]
 ) -> None:
-    assert await ledger.claim_pass("tags", "stopped", 30, FUTURE)
+    assert await ledger.schedules.claim_pass("tags", "stopped", 30, FUTURE)
     soon = datetime.now(UTC) + timedelta(hours=1)
     async with connection_to(private_dsns["admin"]) as admin:
         await admin.execute("update ledger.schedule set polled_at = $1, lease_expires_at = $1", FUTURE)
-        await ledger.declare_schedule("tags", TARGET, "* * * * *", soon)
-        assert (await ledger.list_syncs())[0].next_pass == soon
+        await ledger.schedules.declare("tags", TARGET, "* * * * *", soon)
+        assert (await ledger.syncs.list_all())[0].next_pass == soon
         assert await admin.fetchval("select greatest(polled_at, lease_expires_at) from ledger.schedule") < soon
     assert await count_due_passes(ledger) == 0  # The holder may still be running.
 
 
 async def test_late_declaration_does_not_repeat_a_pass(ledger: Ledger) -> None:
     assert await count_due_passes(ledger) == 1
-    await ledger.declare_schedule("tags", TARGET, "* * * * *", PAST)
+    await ledger.schedules.declare("tags", TARGET, "* * * * *", PAST)
     assert await count_due_passes(ledger) == 0
 
 
 async def test_triggers_during_a_pass_cause_one_more(ledger: Ledger) -> None:
-    assert await ledger.claim_pass("tags", "a", 3600, FUTURE)
+    assert await ledger.schedules.claim_pass("tags", "a", 3600, FUTURE)
     for _ in range(3):
-        await ledger.control_schedule("tags", "trigger")
+        await ledger.schedules.control("tags", "trigger")
     assert await count_due_passes(ledger) == 0
-    await ledger.release_pass("tags", "a", repeat=False)
+    await ledger.schedules.release_pass("tags", "a", repeat=False)
     assert await count_due_passes(ledger) == 1
 
 
 async def test_pass_of_dead_worker_is_repeated(ledger: Ledger) -> None:
-    assert await ledger.claim_pass("tags", "dead", 0, FUTURE)
-    assert await ledger.claim_pass("tags", "b", 3600, FUTURE)
-    assert not await ledger.renew_pass("tags", "dead", 3600)
-    await ledger.release_pass("tags", "dead", repeat=False)
-    assert await ledger.renew_pass("tags", "b", 3600)
-    await ledger.release_pass("tags", "b", repeat=True)
+    assert await ledger.schedules.claim_pass("tags", "dead", 0, FUTURE)
+    assert await ledger.schedules.claim_pass("tags", "b", 3600, FUTURE)
+    assert not await ledger.schedules.renew_pass("tags", "dead", 3600)
+    await ledger.schedules.release_pass("tags", "dead", repeat=False)
+    assert await ledger.schedules.renew_pass("tags", "b", 3600)
+    await ledger.schedules.release_pass("tags", "b", repeat=True)
     assert await count_due_passes(ledger) == 1

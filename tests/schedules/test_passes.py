@@ -36,6 +36,7 @@ from ledger.app.tokens import Role, create_token
 from ledger.app.worker.scheduler import Scheduler, run_pass
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import ApprovalRules
+from ledger.store.inbox import InboxQueries
 from ledger.store.syncs import SyncStatus
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import SYNC
@@ -52,7 +53,7 @@ async def test_idle_passes_grow_neither_log_nor_cache(site: Installation) -> Non
 
     async def list_heads() -> list[int]:
         ledger = await site.context.get_ledger()
-        return [row.head_position for row in await ledger.list_bindings()]
+        return [row.head_position for row in await ledger.bindings.list_all()]
 
     heads = await list_heads()
     for _ in range(3):
@@ -77,7 +78,7 @@ async def test_delete_waits_in_one_request(site: Installation) -> None:
     site.write("ab")
     waiting = await site.sync()
     assert (waiting.state, waiting.waiting_run, len(site.read())) == ("waiting", waiting.last_run, 3)
-    commit = await (await site.context.get_ledger()).get_run_commit(1, str(waiting.last_run))
+    commit = await (await site.context.get_ledger()).inbox.get_run_commit(1, str(waiting.last_run))
     assert commit is not None
     assert (commit.actor, commit.authenticated) == ("scheduler", True)
     site.cli.sandbox.store.create("BuiltinTag", {"name": "added by hand"}, branch=site.cli.branch)
@@ -127,7 +128,7 @@ async def test_schedule_makes_the_deletes_of_a_manual_sync_wait(site: Installati
     result = site.cli.run("sync", "--config-file", "config.yml", "--yes", "--prune")
 
     assert (result.returncode, len(site.read())) == (ExitCode.APPROVAL_MISSING, 3), result.stderr
-    _, policy = await (await site.context.get_ledger()).get_last_policy(1)
+    _, policy = await (await site.context.get_ledger()).policies.get_last(1)
     assert policy.approve_deletes == ["tags"]
     assert policy.get_approval_policy("another source") == "never"
 
@@ -229,7 +230,7 @@ async def test_pass_waits_for_queued_run_and_stop_pauses(site: Installation) -> 
     assert queued.state == "syncing"
     await trigger_sync(site.context, NAME)
     ledger = await site.context.get_ledger()
-    assert not await ledger.claim_pass(NAME, "a", 60, datetime(2999, 1, 1, tzinfo=UTC))
+    assert not await ledger.schedules.claim_pass(NAME, "a", 60, datetime(2999, 1, 1, tzinfo=UTC))
     await site.app.acting_as("ada").stop(str(queued.last_run))
     await site.app.wait(str(queued.last_run))
     status = await site.get_status()
@@ -241,7 +242,7 @@ async def test_stop_that_is_not_stored_does_not_pause(site: Installation, monkey
         raise ApplyLedgerError("Simulated refusal.", next_action="try again")
 
     queued = await site.queue()
-    monkeypatch.setattr("ledger.store.ledger.Ledger.submit_stop", refuse)
+    monkeypatch.setattr(InboxQueries, "submit_stop", refuse)
     with pytest.raises(ApplyLedgerError, match="Simulated"):
         await site.app.stop(str(queued.last_run))
     assert not (await site.get_status()).paused_by

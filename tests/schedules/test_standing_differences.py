@@ -63,7 +63,7 @@ async def test_latest_run_lists_its_problems_on_any_host_and_older_ones_count_th
     assert older is not None
     assert latest is not None
     ledger = await site.context.get_ledger()
-    assert len([line async for line in ledger.iter_coverage_lines(latest.plan_checksum)]) == 1
+    assert len([line async for line in ledger.plans.iter_coverage_lines(latest.plan_checksum)]) == 1
     await remove_expired_uploads(site.context)
     shutil.rmtree(site.context.settings.cache_dir)
 

@@ -183,5 +183,5 @@ async def test_only_destination_and_absent_kafka_are_not_mentioned(site: Install
     assert "Kafka" not in (await operator.get("/status")).text
 
     ledger = await site.context.get_ledger()
-    await ledger.record_pass(SyncTarget("other", "http://other.example", "main"), is_idle=True)
+    await ledger.syncs.record_pass(SyncTarget("other", "http://other.example", "main"), is_idle=True)
     assert [path for path in paths if mention not in (await operator.get(path)).text] == []

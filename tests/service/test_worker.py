@@ -17,6 +17,7 @@ from ledger.app.worker.monitoring import Component, Monitor, run_components
 from ledger.app.worker.service import ServiceOptions, run_service
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.store.ledger import Ledger
+from ledger.store.syncs import SyncQueries
 from scripts.servers.kafka_broker import free_ports
 from tests.projections.scenario import record_runs
 from tests.service.span_collector import span_collector
@@ -64,11 +65,11 @@ def test_worker_applies_and_counts_while_it_reports_unreachable_brokers(
 
 async def test_worker_projects_what_another_process_has_appended(private_dsns: dict[str, str], tmp_path: Path) -> None:
     async with await Ledger.open(private_dsns["writer"], allow_unsafe_fsync=True) as ledger:
-        binding_id = await ledger.register_binding(BINDING)
-        await ledger.submit_commit(binding_id, make_commit())
+        binding_id = await ledger.bindings.register(BINDING)
+        await ledger.inbox.submit_commit(binding_id, make_commit())
 
         async def is_projected() -> bool:
-            return await ledger.get_projected_position(binding_id) == 1
+            return await ledger.projections.get_position(binding_id) == 1
 
         context = Context(Settings(dsn=SecretStr(private_dsns["writer"]), cache_dir=tmp_path), ledger=ledger)
         stop = asyncio.Event()
@@ -113,10 +114,10 @@ async def test_each_series_has_one_sample(ledger: Ledger) -> None:
 
 
 async def test_slow_query_is_not_an_outage(ledger: Ledger, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def time_out(_ledger: Ledger) -> NoReturn:
+    async def time_out(_syncs: SyncQueries) -> NoReturn:
         raise TimeoutError
 
-    monkeypatch.setattr(Ledger, "list_syncs", time_out)
+    monkeypatch.setattr(SyncQueries, "list_all", time_out)
     assert {"apply_ledger_database_up 1.0", "apply_ledger_scrape_complete 0.0"} <= set(await scrape(ledger))
 
 

@@ -42,7 +42,7 @@ class Analyst:
 
     async def look(self) -> SyncStatus:
         """Assert that the view agrees with ``status``, and return the first sync."""
-        statuses = await (await self.site.context.get_ledger()).list_syncs()
+        statuses = await (await self.site.context.get_ledger()).syncs.list_all()
         rows = await self.connection.fetch("select * from ledger.sync order by name")
         for status, row in zip(statuses, rows, strict=True):
             shown = dict(status, problems=len(status.problems))
@@ -174,7 +174,7 @@ async def test_source_without_passes_fails_from_its_first_failed_run_until_one_i
     async with connection_to(private_dsns["admin"]) as admin:
         await admin.execute("truncate ledger.run, ledger.projection_cursor")
     async with await Ledger.open(private_dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        [status] = await ledger.list_syncs()
+        [status] = await ledger.syncs.list_all()
     assert status.last_success == applied.committed_at
 
 

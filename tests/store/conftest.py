@@ -49,7 +49,7 @@ async def admin(dsns: dict[str, str]) -> AsyncIterator[Any]:
 
 @pytest.fixture
 async def binding_id(ledger: Ledger, binding: DestinationBinding) -> int:
-    return await ledger.register_binding(binding)
+    return await ledger.bindings.register(binding)
 
 
 @pytest.fixture

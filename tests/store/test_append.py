@@ -25,7 +25,7 @@ def build_event(kind: str, body: bytes = b"{}", **fields: Any) -> NewEvent:
 
 
 async def get_marker(ledger: Ledger, lease: Lease) -> InFlight | None:
-    row = await ledger.get_binding_by_id(lease.binding_id)
+    row = await ledger.bindings.get_by_id(lease.binding_id)
     assert row is not None
     return row.in_flight
 
@@ -36,7 +36,7 @@ async def test_events_are_stored_byte_for_byte(writer: WriterStore, lease: Lease
     large = replace(applied(lease, 2**40, attempt=2**31 - 1), body=body)
     result = await writer.append(lease, [large, applied(lease, 1)])
 
-    first, second = [event async for event in ledger.iter_events(lease.binding_id, after=1, page_size=1)]
+    first, second = [event async for event in ledger.events.iter_all(lease.binding_id, after=1, page_size=1)]
     assert (first.body, first.ordinal, first.attempt, first.writer_epoch) == (body, 2**40, 2**31 - 1, lease.epoch)
     assert first.recorded_at.utcoffset() == timedelta(0)
     assert (result.first_position, result.last_position, result.head_hash) == (2, 3, second.hash)
@@ -50,7 +50,7 @@ async def test_concurrent_appends_leave_no_gaps(dsns: dict[str, str], lease: Lea
             for ordinal in range(start, start + 10):
                 await writer.append(lease, [applied(lease, ordinal)])
 
-    controls = [ledger.append_control(lease.binding_id, [build_event("plan.refused")]) for _ in range(10)]
+    controls = [ledger.events.append_control(lease.binding_id, [build_event("plan.refused")]) for _ in range(10)]
     await asyncio.gather(append_as_writer(0), append_as_writer(10), *controls)
     assert await assert_chain_intact(ledger, lease.binding_id) == 31
 
@@ -58,7 +58,7 @@ async def test_concurrent_appends_leave_no_gaps(dsns: dict[str, str], lease: Lea
 async def test_bindings_have_separate_chains(
     writer: WriterStore, lease: Lease, ledger: Ledger, binding: DestinationBinding
 ) -> None:
-    other = await claim(writer, await ledger.register_binding(binding.model_copy(update={"url": "http://other"})))
+    other = await claim(writer, await ledger.bindings.register(binding.model_copy(update={"url": "http://other"})))
     for each in (lease, other):
         await writer.append(each, [applied(each, 0)])
         assert await assert_chain_intact(ledger, each.binding_id) == 2
@@ -66,7 +66,7 @@ async def test_bindings_have_separate_chains(
 
 async def test_equivalent_urls_register_one_binding(ledger: Ledger, binding: DestinationBinding) -> None:
     spellings = [binding, binding.model_copy(update={"url": "HTTP://Infrahub.Example/"})] * 2
-    assert len(set(await asyncio.gather(*map(ledger.register_binding, spellings)))) == 1
+    assert len(set(await asyncio.gather(*map(ledger.bindings.register, spellings)))) == 1
 
 
 @pytest.mark.rules("G7")
@@ -171,14 +171,14 @@ async def test_reserved_kinds_cannot_be_forged(writer: WriterStore, lease: Lease
     with pytest.raises(StoreError, match="does not append"):
         await writer.append(lease, [event])
     with pytest.raises(StoreError, match="does not append"):
-        await ledger.append_control(lease.binding_id, [event])
+        await ledger.events.append_control(lease.binding_id, [event])
 
 
 @pytest.mark.rules("G2")
 async def test_runs_cannot_be_changed_without_the_lease(
     ledger: Ledger, lease: Lease, binding: DestinationBinding
 ) -> None:
-    await ledger.submit_commit(lease.binding_id, make_commit(binding=binding))
+    await ledger.inbox.submit_commit(lease.binding_id, make_commit(binding=binding))
     attempts = {
         "does not append": applied(lease, 0),
         "only its writer ends": build_event("plan.refused", run_id=RUN),
@@ -186,13 +186,13 @@ async def test_runs_cannot_be_changed_without_the_lease(
     }
     for message, event in attempts.items():
         with pytest.raises(StoreError, match=message):
-            await ledger.append_control(lease.binding_id, [event])
+            await ledger.events.append_control(lease.binding_id, [event])
 
 
 async def test_control_event_can_require_an_unchanged_head(ledger: Ledger, binding_id: int) -> None:
     event = build_event("ownership.transferred")
-    first = await ledger.append_control(binding_id, [event], expected_head=bytes(32))
-    assert await ledger.append_control(binding_id, [event], expected_head=bytes(32)) == first
+    first = await ledger.events.append_control(binding_id, [event], expected_head=bytes(32))
+    assert await ledger.events.append_control(binding_id, [event], expected_head=bytes(32)) == first
     with pytest.raises(StoreError) as caught:
-        await ledger.append_control(binding_id, [build_event("ownership.transferred")], expected_head=bytes(32))
+        await ledger.events.append_control(binding_id, [build_event("ownership.transferred")], expected_head=bytes(32))
     assert caught.value.sqlstate == HEAD_MOVED

@@ -182,7 +182,7 @@ async def test_every_write_happens_once_although_its_commit_is_lost(
             assert proxy.triggered.is_set()
             return result
 
-        receipt = await interrupt(client.submit_commit(binding_id, make_commit(binding=binding)), after_reads=1)
+        receipt = await interrupt(client.inbox.submit_commit(binding_id, make_commit(binding=binding)), after_reads=1)
         lease = await interrupt(claim(writer, binding_id), after_reads=1)
         await interrupt(writer.append(lease, [], in_flight=InFlight(RUN, 0, 1)))
         await interrupt(writer.append(lease, [applied(lease, 0)], in_flight=InFlight(RUN, 1, 1)))
@@ -192,10 +192,10 @@ async def test_every_write_happens_once_although_its_commit_is_lost(
         )
         await interrupt(writer.release(lease))
 
-    row = await ledger.get_binding(binding)
+    row = await ledger.bindings.get(binding)
     assert row is not None
     assert (row.writer_epoch, row.lease_owner, row.in_flight) == (1, None, None)
-    assert await ledger.list_open_commands(binding_id) == []
+    assert await ledger.inbox.list_open_commands(binding_id) == []
     assert await assert_chain_intact(ledger, binding_id) == 4
 
 
@@ -236,12 +236,12 @@ async def test_cancelled_query_returns_its_connection(
 ) -> None:
     async with await Ledger.open(dsns["writer"], connections=1, allow_unsafe_fsync=True) as ledger, rolled_back(admin):
         await admin.execute(LOCK_BINDING, binding_id)
-        blocked = asyncio.create_task(ledger.submit_commit(binding_id, make_commit(binding=binding)))
+        blocked = asyncio.create_task(ledger.inbox.submit_commit(binding_id, make_commit(binding=binding)))
         await wait_for_blocked_backend(admin)
         blocked.cancel()
         with pytest.raises(asyncio.CancelledError):
             await blocked
-        assert await ledger.list_open_commands(binding_id) == []
+        assert await ledger.inbox.list_open_commands(binding_id) == []
 
 
 async def test_cancellation_that_the_driver_swallows_is_raised() -> None:

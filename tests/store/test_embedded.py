@@ -89,14 +89,14 @@ async def test_server_is_private_and_needs_passwords(created_folder: Path) -> No
 async def test_stopped_server_starts_again_with_its_data(created_folder: Path, binding: DestinationBinding) -> None:
     server = EmbeddedPostgres(created_folder)
     async with await Ledger.open((await server.ensure_running()).writer) as ledger:
-        await ledger.register_binding(binding)
+        await ledger.bindings.register(binding)
 
     assert await server.stop()
     assert (server.status().exists, server.status().pid) == (True, None)
     assert not await server.stop()
 
     async with await Ledger.open((await server.ensure_running()).reader) as ledger:
-        assert await ledger.get_binding(binding) is not None
+        assert await ledger.bindings.get(binding) is not None
 
 
 @pytest.mark.slow
@@ -105,7 +105,7 @@ async def test_killed_server_recovers_although_its_process_id_was_reused(
 ) -> None:
     server, cluster = EmbeddedPostgres(created_folder), Cluster(created_folder)
     async with await Ledger.open((await server.ensure_running()).writer) as ledger:
-        await ledger.register_binding(binding)
+        await ledger.bindings.register(binding)
     for pid in cluster.find_processes():
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)
@@ -115,7 +115,7 @@ async def test_killed_server_recovers_although_its_process_id_was_reused(
 
     assert server.status().pid is None
     async with await Ledger.open((await server.ensure_running()).reader) as ledger:
-        assert await ledger.get_binding(binding) is not None
+        assert await ledger.bindings.get(binding) is not None
 
 
 @pytest.mark.slow

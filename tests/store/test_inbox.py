@@ -38,7 +38,7 @@ def commit(binding: DestinationBinding) -> PlanCommit:
 
 @pytest.fixture
 async def receipt(ledger: Ledger, binding_id: int, commit: PlanCommit) -> StoredCommand:
-    return await ledger.submit_commit(binding_id, commit)
+    return await ledger.inbox.submit_commit(binding_id, commit)
 
 
 async def resume(ledger: Ledger, binding_id: int, **changes: Any) -> StoredCommand:
@@ -48,26 +48,26 @@ async def resume(ledger: Ledger, binding_id: int, **changes: Any) -> StoredComma
         "reason": "",
         "policy": Policy(),
     } | changes
-    return await ledger.submit_resume(binding_id, **arguments)
+    return await ledger.inbox.submit_resume(binding_id, **arguments)
 
 
 async def stop(ledger: Ledger, binding_id: int) -> StoredCommand:
-    return await ledger.submit_stop(binding_id, run_id=RUN, principal=Principal(name="ada"), reason="enough")
+    return await ledger.inbox.submit_stop(binding_id, run_id=RUN, principal=Principal(name="ada"), reason="enough")
 
 
 @pytest.mark.rules("G7")
 async def test_duplicate_commits_make_one_command_and_one_event(
     ledger: Ledger, binding_id: int, commit: PlanCommit
 ) -> None:
-    receipts = await asyncio.gather(*(ledger.submit_commit(binding_id, commit) for _ in range(4)))
+    receipts = await asyncio.gather(*(ledger.inbox.submit_commit(binding_id, commit) for _ in range(4)))
     later = commit.model_copy(update={"actor": "other", "reason": "again", "committed_at": "2027-01-01T00:00:00+00:00"})
-    receipts.append(await ledger.submit_commit(binding_id, later))
+    receipts.append(await ledger.inbox.submit_commit(binding_id, later))
 
     assert [receipt.first for receipt in receipts].count(True) == 1
-    (command,) = await ledger.list_open_commands(binding_id)
+    (command,) = await ledger.inbox.list_open_commands(binding_id)
     assert {receipt.command_id for receipt in receipts} == {command.command_id}
-    assert await ledger.get_run_commit(binding_id, RUN) == commit
-    bodies = [event.body async for event in ledger.iter_events(binding_id)]
+    assert await ledger.inbox.get_run_commit(binding_id, RUN) == commit
+    bodies = [event.body async for event in ledger.events.iter_all(binding_id)]
     assert bodies == [PlanCommitted(commit=commit).canonical_bytes()]
 
 
@@ -93,15 +93,15 @@ async def test_repeated_commit_must_not_differ(
 ) -> None:
     changed = commit.model_copy(update=change)
     with pytest.raises(CommandRefusedError, match=message) as caught:
-        await ledger.submit_commit(lease.binding_id, changed)
+        await ledger.inbox.submit_commit(lease.binding_id, changed)
     assert all((caught.value.checked, caught.value.expected, caught.value.found, caught.value.next_action))
 
     await writer.append(lease, [run_started(lease), run_applied(lease)], close_commands=[(receipt.inbox_id, "done")])
     if is_refused_after_the_end:
         with pytest.raises(CommandRefusedError, match=message):
-            await ledger.submit_commit(lease.binding_id, changed)
+            await ledger.inbox.submit_commit(lease.binding_id, changed)
     else:
-        assert not (await ledger.submit_commit(lease.binding_id, changed)).first
+        assert not (await ledger.inbox.submit_commit(lease.binding_id, changed)).first
 
 
 @pytest.mark.rules("G7")
@@ -132,8 +132,8 @@ async def test_invalid_commit_is_not_stored(
     ledger: Ledger, binding_id: int, commit: PlanCommit, change: dict[str, Any], message: str
 ) -> None:
     with pytest.raises(ApplyLedgerError, match=message):
-        await ledger.submit_commit(binding_id, commit.model_copy(update=change))
-    assert await ledger.list_open_commands(binding_id) == []
+        await ledger.inbox.submit_commit(binding_id, commit.model_copy(update=change))
+    assert await ledger.inbox.list_open_commands(binding_id) == []
 
 
 async def test_only_a_committed_run_can_be_resumed_or_stopped(ledger: Ledger, binding_id: int) -> None:
@@ -154,7 +154,7 @@ async def test_run_is_stopped_while_open_and_resumed_after_it_ended(
     await writer.append(lease, [run_started(lease), run_stopped(lease)], close_commands=[(receipt.inbox_id, "done")])
     command_id = uuid.uuid4()
     resumed = await resume(ledger, binding_id, command_id=command_id)
-    assert [command.kind for command in await ledger.list_open_commands(binding_id)] == ["resume"]
+    assert [command.kind for command in await ledger.inbox.list_open_commands(binding_id)] == ["resume"]
     assert not (await resume(ledger, binding_id)).first
     with pytest.raises(CommandRefusedError, match="conflicting command"):
         await resume(ledger, binding_id, policy=Policy(allow_stale=True))
@@ -197,7 +197,7 @@ async def test_command_wakes_its_listener_also_after_a_lost_connection(
         await woken.wait()
         woken.clear()
         await admin.execute("notify apply_ledger_commands, 'junk'")
-        await ledger.submit_commit(binding_id, commit)
+        await ledger.inbox.submit_commit(binding_id, commit)
         await woken.wait()
         shutdown.set()
 
@@ -208,7 +208,7 @@ async def test_login_proves_its_own_name_but_not_for_a_message(
 ) -> None:
     login = "ledger_writer"
     async with await Ledger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger:
-        await ledger.submit_commit(binding_id, commit.attribute_to(Principal(name=login, via=via)))
-        await ledger.submit_stop(binding_id, run_id=RUN, principal=Principal(name=login, via=via), reason="")
-        commands = await ledger.list_open_commands(binding_id)
+        await ledger.inbox.submit_commit(binding_id, commit.attribute_to(Principal(name=login, via=via)))
+        await ledger.inbox.submit_stop(binding_id, run_id=RUN, principal=Principal(name=login, via=via), reason="")
+        commands = await ledger.inbox.list_open_commands(binding_id)
     assert [(command.principal.proof, command.principal.via) for command in commands] == [(proof, via or login)] * 2

@@ -41,7 +41,7 @@ async def test_replaced_writer_can_do_nothing(writer: WriterStore, lease: Lease,
         with pytest.raises(FencedError):
             await call(lease)
 
-    events = [event async for event in ledger.iter_events(lease.binding_id)]
+    events = [event async for event in ledger.events.iter_all(lease.binding_id)]
     assert [(event.kind, event.writer_epoch) for event in events] == [
         ("writer.opened", 1),
         ("operation.applied", 1),
@@ -142,16 +142,16 @@ async def test_settle_period_is_never_shortened(writer: WriterStore, lease: Leas
 
 @pytest.mark.rules("G8")
 async def test_replaced_relay_cannot_move_the_cursor(ledger: Ledger, lease: Lease) -> None:
-    (event,) = [event async for event in ledger.iter_events(lease.binding_id)]
-    old = await ledger.claim_relay(lease.binding_id, "events", owner="a", ttl=3600)
+    (event,) = [event async for event in ledger.events.iter_all(lease.binding_id)]
+    old = await ledger.workers.claim_relay(lease.binding_id, "events", owner="a", ttl=3600)
     with pytest.raises(LeaseHeldError):
-        await ledger.claim_relay(lease.binding_id, "events", owner="b", ttl=3600)
-    await ledger.release_relay(old)
-    current = await ledger.claim_relay(lease.binding_id, "events", owner="a", ttl=3600)
+        await ledger.workers.claim_relay(lease.binding_id, "events", owner="b", ttl=3600)
+    await ledger.workers.release_relay(old)
+    current = await ledger.workers.claim_relay(lease.binding_id, "events", owner="a", ttl=3600)
 
     with pytest.raises(FencedError):
-        await ledger.advance_relay(old, position=1, hash_=event.hash, ttl=3600)
-    await ledger.advance_relay(current, position=1, hash_=event.hash, ttl=3600)
+        await ledger.workers.advance_relay(old, position=1, hash_=event.hash, ttl=3600)
+    await ledger.workers.advance_relay(current, position=1, hash_=event.hash, ttl=3600)
     for position, event_hash in ((0, bytes(32)), (1, bytes(32)), (2, event.hash)):
         with pytest.raises(IntegrityError):
-            await ledger.advance_relay(current, position=position, hash_=event_hash, ttl=3600)
+            await ledger.workers.advance_relay(current, position=position, hash_=event_hash, ttl=3600)

@@ -84,7 +84,7 @@ async def test_sessions_are_durable_and_time_out(private_dsns: dict[str, str], p
         await connection.close()
 
         async with await Ledger.open(pooled_dsn, timeouts=timeouts, retry_for=0, allow_unsafe_fsync=True) as ledger:
-            binding_id = await ledger.register_binding(BINDING)
+            binding_id = await ledger.bindings.register(BINDING)
             await admin.execute("begin; select from ledger.binding for update")
             with pytest.raises(LedgerUnavailableError, match="lock timeout"):
-                await ledger.submit_commit(binding_id, make_commit("run", "0" * 64, binding=BINDING))
+                await ledger.inbox.submit_commit(binding_id, make_commit("run", "0" * 64, binding=BINDING))

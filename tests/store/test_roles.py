@@ -177,10 +177,10 @@ async def test_hostile_session_cannot_change_what_is_recorded(admin: Any, lease:
 async def test_triggers_block_a_superuser_in_replica_mode(
     admin: Any, ledger: Ledger, lease: Lease, binding: DestinationBinding
 ) -> None:
-    await ledger.submit_commit(lease.binding_id, make_commit(binding=binding))
-    await ledger.claim_relay(lease.binding_id, "events", owner="relay", ttl=60)
+    await ledger.inbox.submit_commit(lease.binding_id, make_commit(binding=binding))
+    await ledger.workers.claim_relay(lease.binding_id, "events", owner="relay", ttl=60)
     token_id = uuid.uuid4().hex[:16]
-    await ledger.create_token(token_id, name=token_id, role="reader", digest=token_id.encode() * 2, seconds=None)
+    await ledger.tokens.create(token_id, name=token_id, role="reader", digest=token_id.encode() * 2, seconds=None)
     await admin.execute("set session_replication_role = replica")
 
     changes = {
@@ -210,11 +210,11 @@ async def test_every_table_of_records_is_protected(admin: Any) -> None:
 async def test_token_keeps_who_revoked_it_first(admin: Any, ledger: Ledger) -> None:
     expired, revoked = uuid.uuid4().hex[:16], uuid.uuid4().hex[:16]
     for token_id, seconds in ((expired, 1e-6), (revoked, None)):
-        await ledger.create_token(token_id, name=expired, role="reader", digest=token_id.encode() * 2, seconds=seconds)
+        await ledger.tokens.create(token_id, name=expired, role="reader", digest=token_id.encode() * 2, seconds=seconds)
     for actor in ("ada", "eve"):
-        await ledger.revoke_token(revoked, actor=actor)
+        await ledger.tokens.revoke(revoked, actor=actor)
 
-    tokens = [token for token in await ledger.list_tokens() if token.name == expired]
+    tokens = [token for token in await ledger.tokens.list_all() if token.name == expired]
     assert [(token.state, token.revoked_actor) for token in tokens] == [("expired", None), ("revoked", "ada")]
     async with rolled_back(admin):
         forgery = "update ledger.api_token set revoked_actor = 'eve' where revoked_actor = 'ada'"
@@ -225,7 +225,7 @@ async def _create_token(ledger: Ledger, name: str, role: TokenRole = "operator",
     token_id = uuid.uuid4().hex[:16]
     digest = token_id.encode() * 2
     for _ in range(2):  # As after a lost response.
-        await ledger.create_token(token_id, name=name, role=role, digest=digest, seconds=None, sources=sources or None)
+        await ledger.tokens.create(token_id, name=name, role=role, digest=digest, seconds=None, sources=sources or None)
     return token_id
 
 
@@ -240,7 +240,7 @@ async def test_name_has_at_most_two_tokens_with_the_same_rights(ledger: Ledger) 
     await _create_token(ledger, name, "operator", "b", "a")
     with pytest.raises(CommandRefusedError, match="two active tokens"):
         await _create_token(ledger, name, "operator", "a", "b")
-    await ledger.revoke_token(first)
+    await ledger.tokens.revoke(first)
     await _create_token(ledger, name, "operator", "a", "b")
 
 
@@ -265,7 +265,7 @@ async def test_concurrent_creation_cannot_give_a_name_other_rights(admin: Any, d
 
 async def test_only_an_administrator_creates_an_approver(ledger: Ledger) -> None:
     with pytest.raises(LedgerPermissionError, match="administrator"):
-        await ledger.create_token("1" * 16, name="me", role="approver", digest=bytes(32), seconds=None)
+        await ledger.tokens.create("1" * 16, name="me", role="approver", digest=bytes(32), seconds=None)
 
 
 async def test_owner_cannot_log_in(dsns: dict[str, str], server: PostgresServer, admin: Any) -> None:
@@ -291,4 +291,4 @@ async def test_migrate_restores_dropped_privileges(private_dsns: dict[str, str],
         await Ledger.open(private_dsns["writer"], allow_unsafe_fsync=True)
     await migrate(private_dsns["admin"])
     async with await Ledger.open(private_dsns["writer"], allow_unsafe_fsync=True) as ledger:
-        await ledger.register_binding(binding)
+        await ledger.bindings.register(binding)

@@ -39,10 +39,10 @@ class Recorder:
         """Record a run and return the position of its write."""
         plan, binding_id = TinyPlan.of([run_id.removesuffix(".again")]), self.lease.binding_id
         await plan.store(self.ledger)
-        await self.ledger.submit_commit(
+        await self.ledger.inbox.submit_commit(
             binding_id, make_commit(run_id, plan.checksum, source=source, binding=self.binding)
         )
-        await self.ledger.store_artifact(
+        await self.ledger.plans.store_artifact(
             binding_id=binding_id,
             run_id=run_id,
             checksum=plan.checksum,
@@ -55,7 +55,7 @@ class Recorder:
         return (await self.writer.append(self.lease, [write, end(self.lease, run_id=run_id)])).first_position
 
     async def get_baseline(self) -> str | None:
-        manifest = await self.ledger.get_baseline_manifest(self.lease.binding_id, "one")
+        manifest = await self.ledger.sources.get_baseline_manifest(self.lease.binding_id, "one")
         return None if manifest is None else manifest.run_id
 
 
@@ -65,7 +65,7 @@ def recorder(ledger: Ledger, writer: WriterStore, lease: Lease, binding: Destina
 
 
 async def test_revision_follows_the_effects_of_one_source_and_never_recurs(recorder: Recorder, ledger: Ledger) -> None:
-    get_revision = partial(ledger.get_source_revision, recorder.lease.binding_id, "one")
+    get_revision = partial(ledger.sources.get_revision, recorder.lease.binding_id, "one")
     a, b = (TinyPlan.of([name]).checksum for name in "ab")
     assert await get_revision() == SourceRevision()
 
@@ -89,14 +89,14 @@ async def test_revision_does_not_depend_on_how_far_the_tables_are(
     for number, run_id in enumerate("abc", start=1):
         await recorder.run(run_id, ended=False)
         if number == projected_runs:
-            await ledger.update_projections(lease.binding_id)
-    get_revision = partial(ledger.get_source_revision, lease.binding_id, "one")
+            await ledger.projections.update(lease.binding_id)
+    get_revision = partial(ledger.sources.get_revision, lease.binding_id, "one")
     b, c = (SourceRevision(last_plan=TinyPlan.of([name]).checksum, progress=1) for name in "bc")
 
     # The oldest run becomes the most recently active one, but has no further effect.
     await recorder.writer.append(lease, [run_applied(lease, run_id="a")])
     assert (await get_revision(), await get_revision(without_run="c")) == (c, b)
-    await ledger.update_projections(lease.binding_id)
+    await ledger.projections.update(lease.binding_id)
     assert (await get_revision(), await get_revision(without_run="c")) == (c, b)
 
 

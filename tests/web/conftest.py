@@ -61,7 +61,7 @@ class WritableSite:
 
     async def list_commands(self, run_id: str, kind: str) -> list[RunCommand]:
         """Return the open commands of one kind for a run."""
-        commands = await self.recording.ledger.list_open_commands(1)
+        commands = await self.recording.ledger.inbox.list_open_commands(1)
         return [command for command in commands if (command.run_id, command.kind) == (run_id, kind)]
 
 

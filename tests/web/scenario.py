@@ -66,16 +66,16 @@ async def record_dashboard_scenario(recording: Recorder) -> None:
     other_binding = DestinationBinding(
         url="http://other.example/instance", branch=f"{SCRIPT} {PICTURE} {REVERSED}"[:200]
     )
-    other = await ledger.register_binding(other_binding)
+    other = await ledger.bindings.register(other_binding)
     lost = make_commit(make_plan("run-lost", creates=1)).model_copy(
         update={"binding": other_binding.normalised(), "actor": HOSTILE_ACTOR, "reason": ALL_HOSTILE}
     )
-    await ledger.submit_commit(other, lost)
+    await ledger.inbox.submit_commit(other, lost)
     for offset, text in enumerate(HOSTILE):
         location = MessageLocation("plan-commits", 0, offset)
-        await ledger.refuse_message(location, digest=bytes(32), findings=[_make_finding(text)], binding=None)
-    await ledger.send_heartbeat("worker-1", host=PICTURE, serves=[other_binding], ttl=86_400.0)
-    row = next(row for row in await ledger.list_bindings() if row.id == recording.binding_id)
+        await ledger.inbox.refuse_message(location, digest=bytes(32), findings=[_make_finding(text)], binding=None)
+    await ledger.workers.send_heartbeat("worker-1", host=PICTURE, serves=[other_binding], ttl=86_400.0)
+    row = next(row for row in await ledger.bindings.list_all() if row.id == recording.binding_id)
     with TemporaryDirectory() as folder:
         keys = KeyFolder(Path(folder))
         keys.create("shown")
@@ -115,7 +115,7 @@ async def _record_refused_run(recording: Recorder) -> None:
     findings = [_make_finding(text) for text in HOSTILE] * 3
     all_findings = [finding.model_dump(mode="json") for finding in findings] * 5
     cut = Truncation(
-        total=len(all_findings), sha256=await recording.ledger.store_detail(canonical_json_bytes(all_findings))
+        total=len(all_findings), sha256=await recording.ledger.plans.store_detail(canonical_json_bytes(all_findings))
     )
     await recording.event("plan.refused", PlanRefused(findings=findings, truncation=cut), REFUSED_RUN.run_id, n=0)
 

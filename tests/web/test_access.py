@@ -13,6 +13,7 @@ from fastapi.routing import APIRoute, iter_route_contexts
 from ledger.app.settings import ApiSettings, Settings
 from ledger.app.tokens import Caller, Role, generate_token, verify_token
 from ledger.core.principal import Principal
+from ledger.database.log import BindingQueries
 from ledger.store.ledger import Ledger
 from ledger.web import dashboard
 from ledger.web.application import MAX_BODY_BYTES, SECURITY_HEADERS
@@ -55,7 +56,7 @@ def _fill(path: str) -> str:
 async def _create_token(dsns: dict[str, str], name: str, seconds: float | None = None) -> tuple[str, str]:
     token = generate_token()
     async with await Ledger.open(dsns["admin"], allow_unsafe_fsync=True) as ledger:
-        await ledger.create_token(token.token_id, name=name, role="reader", digest=token.digest, seconds=seconds)
+        await ledger.tokens.create(token.token_id, name=name, role="reader", digest=token.digest, seconds=seconds)
     return token.token_id, token.text
 
 
@@ -106,7 +107,7 @@ async def test_revoking_a_token_ends_its_requests_and_sessions(site: Served, sce
         assert (await user.get("/runs")).status_code == 200
         assert (await user.get(f"{BASE}/runs", headers=headers)).status_code == 200
         async with await Ledger.open(scenario_dsns["admin"], allow_unsafe_fsync=True) as ledger:
-            await ledger.revoke_token(token_id)
+            await ledger.tokens.revoke(token_id)
         assert (await user.get("/runs")).status_code == 303
         assert (await user.get(f"{BASE}/runs", headers=headers)).status_code == 401
 
@@ -142,7 +143,7 @@ async def test_unexpected_error_hides_its_text(site: Served, monkeypatch: pytest
     async def fail(*_: Any) -> NoReturn:
         raise RuntimeError(password)
 
-    monkeypatch.setattr(Ledger, "list_bindings", fail)
+    monkeypatch.setattr(BindingQueries, "list_all", fail)
     with structlog.testing.capture_logs() as logs:
         async with site.client() as client:
             response = await client.get(f"{BASE}/bindings")
@@ -194,35 +195,37 @@ async def test_session_can_only_read_the_api_from_the_same_site(writable: Writab
 
 async def _begin_session(ledger: Ledger, parent: str, seconds: float = 3600) -> str:
     session = generate_token()
-    await ledger.begin_session(session.token_id, digest=session.digest, parent=parent, seconds=seconds)
+    await ledger.tokens.begin_session(session.token_id, digest=session.digest, parent=parent, seconds=seconds)
     return session.text
 
 
 async def test_sessions_expire_and_are_limited_per_token(site: Served, scenario_dsns: dict[str, str]) -> None:
     ledger = site.service.ledger
     _, token = await _create_token(scenario_dsns, "busy")
-    assert await verify_token(ledger, await _begin_session(ledger, token, seconds=0)) is None
+    assert await verify_token(ledger.tokens, await _begin_session(ledger, token, seconds=0)) is None
 
     other = await _begin_session(ledger, site.tokens[Role.READER])
     oldest, *newer = [await _begin_session(ledger, token) for _ in range(21)]
-    assert await verify_token(ledger, oldest) is None
+    assert await verify_token(ledger.tokens, oldest) is None
     for session in (other, *newer):
-        assert await verify_token(ledger, session)
+        assert await verify_token(ledger.tokens, session)
 
 
 async def test_session_has_no_more_rights_or_time_than_its_token(site: Served) -> None:
     ledger, token = site.service.projector, generate_token()
-    expires_at = await ledger.create_token(
+    expires_at = await ledger.tokens.create(
         token.token_id, name="bound", role="operator", digest=token.digest, seconds=600, sources=["netbox"]
     )
     session = await _begin_session(ledger, token.text)
     principal = Principal(name="bound", proof="token", via=token.token_id)
-    assert await verify_token(ledger, session) == Caller(principal, frozenset({Role.OPERATOR}), frozenset({"netbox"}))
-    stored = await ledger.get_token(session[4:20])
+    assert await verify_token(ledger.tokens, session) == Caller(
+        principal, frozenset({Role.OPERATOR}), frozenset({"netbox"})
+    )
+    stored = await ledger.tokens.get(session[4:20])
     assert stored is not None
     assert stored.expires_at == expires_at
     for parent in (session, token.token_id, token.digest.hex()):
-        assert await verify_token(ledger, await _begin_session(ledger, parent)) is None
+        assert await verify_token(ledger.tokens, await _begin_session(ledger, parent)) is None
 
 
 async def test_session_works_and_ends_on_another_server(site: Served, scenario_dsns: dict[str, str]) -> None:

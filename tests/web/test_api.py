@@ -10,7 +10,7 @@ import pytest
 
 from ledger.app.tokens import Role
 from ledger.core.errors import UnavailableError
-from ledger.store.ledger import Ledger
+from ledger.projections.projector import Projector
 from ledger.web.pagination import encode_cursor
 from tests.support.ledgers.audit_scenario import TAG
 from tests.support.ledgers.recorded_runs import make_plan
@@ -135,7 +135,7 @@ async def test_operation_has_old_and_new_values(site: Served) -> None:
 
 @pytest.mark.rules("G8")
 async def test_events_are_returned_byte_for_byte(site: Served) -> None:
-    stored = [event async for event in site.service.ledger.iter_events(1)]
+    stored = [event async for event in site.service.ledger.events.iter_all(1)]
     async with site.client() as client:
         page = await client.get(f"{BASE}/bindings/1/events?limit=500")
         event = await client.get(f"{BASE}/bindings/1/events/2")
@@ -234,7 +234,7 @@ async def test_probes_are_public_and_report_an_outage(site: Served, monkeypatch:
 
     async with site.client(None) as client:
         assert (await client.get("/readyz")).status_code == 200
-        monkeypatch.setattr(Ledger, "get_projection_lags", fail)
+        monkeypatch.setattr(Projector, "get_lags", fail)
         unready = await client.get("/readyz")
         assert (unready.status_code, unready.json()["checks"]["database"]) == (503, "UnavailableError")
         assert (await client.get("/healthz")).status_code == 200

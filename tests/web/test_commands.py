@@ -18,7 +18,9 @@ from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.tokens import Role, generate_token
 from ledger.core.errors import UnavailableError
 from ledger.events.commit import Policy
+from ledger.store.inbox import InboxQueries
 from ledger.store.ledger import Ledger
+from ledger.store.runs import RunQueries
 from ledger.store.syncs import SyncTarget
 from tests.support.harness.cli import CommandLine
 from tests.support.ledgers.recorded_runs import make_plan
@@ -72,11 +74,11 @@ async def test_bound_token_acts_only_for_its_sources(saved: SavedPlan) -> None:
     ledger, headers = saved.server.service.projector, {}
     for source in ("tags", "other"):
         token = generate_token()
-        await ledger.create_token(
+        await ledger.tokens.create(
             token.token_id, name=source, role="operator", digest=token.digest, seconds=None, sources=[source]
         )
         headers[source] = {"Authorization": f"Bearer {token.text}"}
-    await ledger.declare_schedule("other", SyncTarget("tags"), "0 0 * * *", datetime.now(UTC), approve_deletes=True)
+    await ledger.schedules.declare("other", SyncTarget("tags"), "0 0 * * *", datetime.now(UTC), approve_deletes=True)
     run, reviewed = f"bindings/1/runs/{saved.run.split('/')[1]}", {"expected_checksum": saved.checksum}
     requests = {"commits": reviewed | {"run": saved.run}}
     requests |= {f"syncs/other/{action}": {} for action in ("trigger", "pause", "unpause")}
@@ -176,7 +178,7 @@ async def test_commit_form_keeps_its_values_after_an_error_and_commits_once(save
         for _ in range(2):
             accepted = await user.send("/commit", form)
         assert "The plan is committed" in (await user.get(accepted.headers["location"])).text
-    [command] = await saved.server.service.ledger.list_open_commands(1)
+    [command] = await saved.server.service.ledger.inbox.list_open_commands(1)
     assert (command.body["reason"], command.body["policy"]["allow_stale"]) == ("CHG-1", True)
 
 
@@ -185,7 +187,7 @@ async def test_form_can_be_sent_again_after_a_lost_response(
     writable: WritableSite, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = await writable.record_interrupted_run("run-retried") + "/resume"
-    submit_resume = Ledger.submit_resume
+    submit_resume = InboxQueries.submit_resume
 
     async def fail(*_: Any, **__: Any) -> NoReturn:
         raise UnavailableError("The database is down.", next_action="start it")
@@ -197,8 +199,8 @@ async def test_form_can_be_sent_again_after_a_lost_response(
     async with visitor(writable.server, Role.OPERATOR) as user:
         form = await user.form(path)
         with monkeypatch.context() as outage:
-            outage.setattr(Ledger, "submit_resume", store_and_fail)
-            outage.setattr(Ledger, "get_run", fail)
+            outage.setattr(InboxQueries, "submit_resume", store_and_fail)
+            outage.setattr(RunQueries, "get", fail)
             lost = await user.send(path, form)
         assert (lost.status_code, hidden_fields(lost.text)) == (503, form)
         assert "may have been stored" in lost.text
@@ -269,7 +271,7 @@ async def test_freeze_is_set_and_lifted_in_the_dashboard_and_shown_on_every_page
 
 async def test_bound_token_may_neither_freeze_nor_unfreeze(saved: SavedPlan) -> None:
     token = generate_token()
-    await saved.server.service.projector.create_token(
+    await saved.server.service.projector.tokens.create(
         token.token_id, name="team", role="operator", digest=token.digest, seconds=None, sources=["tags"]
     )
     headers = {"Authorization": f"Bearer {token.text}"}

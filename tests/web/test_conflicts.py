@@ -52,7 +52,7 @@ async def shared(postgres: PostgresServer) -> AsyncIterator[Served]:
         await tags.run("sheet", claims=[enrich("red", color="2", cost=5, **{HOSTILE_FIELD: SCRIPT})])
         problems = [_make_problem(number) for number in range(12)]
         target = SyncTarget("sheet", BINDING.url, BINDING.branch)
-        await recording.ledger.record_pass(target, problems=problems, warnings=["A column is empty."])
+        await recording.ledger.syncs.record_pass(target, problems=problems, warnings=["A column is empty."])
     async with served(dsns) as server:
         yield server
     postgres.drop_database(database)

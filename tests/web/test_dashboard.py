@@ -167,7 +167,7 @@ async def test_outline_has_the_totals_and_first_changes_of_the_review(
 async def test_chart_counts_the_operations_of_its_period(
     site: Served, days_later: int, chosen: Period | None, period: Period, applied: int
 ) -> None:
-    await site.service.projector.catch_up()
+    await site.service.projector.projections.catch_up()
     activity = await load_activity(site.service.ledger, chosen, datetime.now(UTC) + timedelta(days=days_later))
     assert activity is not None
     library = activity.sum_by_source().get("library", Counter())
@@ -185,7 +185,7 @@ async def test_empty_ledger_has_every_page(private_dsns: dict[str, str]) -> None
 @pytest.mark.slow
 async def test_objects_name_their_last_change_and_sources_keep_their_colours(private_dsns: dict[str, str]) -> None:
     async def read_keys(path: str) -> dict[str, str]:
-        await recording.ledger.update_projections(recording.binding_id)
+        await recording.ledger.projections.update(recording.binding_id)
         async with visitor(site, Role.AUDITOR) as user:
             page = (await user.get(path)).text
         keys = re.findall(r'class="key (series-\d)".*?(netbox|cmdb|assets)', page)
@@ -201,7 +201,7 @@ async def test_objects_name_their_last_change_and_sources_keep_their_colours(pri
 
         assert await read_keys("/") == {"netbox": "series-0", "cmdb": "series-1", "assets": "series-2"}
         assert await read_keys("/objects") == {"netbox": "series-0", "cmdb": "series-1"}
-        red, blue = await site.service.ledger.list_recent_nodes(10)
+        red, blue = await site.service.ledger.history.list_recent_nodes(10)
     assert (red.node.name, red.source, red.run_id) == ("red", "cmdb", changed.run_id)
     assert (blue.node.name, blue.source) == ("blue", "netbox")
 

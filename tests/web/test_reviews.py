@@ -149,10 +149,10 @@ async def test_failed_decision_keeps_the_filter_and_the_page(writable: WritableS
 async def test_plan_that_was_committed_twice_leads_to_its_latest_run(writable: WritableSite) -> None:
     ledger = writable.recording.ledger
     first = make_commit(make_plan("run-twice"))
-    other = (await ledger.list_bindings())[1]
+    other = (await ledger.bindings.list_all())[1]
     second = first.model_copy(update={"binding": other.binding, "committed_at": "2026-11-30T12:00:00.000000+00:00"})
-    await ledger.submit_commit(1, first)
-    await ledger.submit_commit(other.id, second)
+    await ledger.inbox.submit_commit(1, first)
+    await ledger.inbox.submit_commit(other.id, second)
     async with visitor(writable.server, Role.OPERATOR) as user:
         response = await user.get("/plans/netbox/run-twice")
     assert response.headers["location"] == f"/bindings/{other.id}/runs/run-twice/review"

@@ -168,7 +168,7 @@ async def _resolve_and_freeze(lab: Lab, server: Served) -> None:
     async with server.client() as client:
         (await client.post(f"{BASE}/bindings/1/conflicts/resolve", json=decision)).raise_for_status()
         (await client.post(f"{BASE}/freeze", json={"reason": "INC-1"})).raise_for_status()
-    await server.service.projector.catch_up()
+    await server.service.projector.projections.catch_up()
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
@@ -188,7 +188,7 @@ async def trouble(postgres: PostgresServer, tmp_path_factory: pytest.TempPathFac
     ):
         await _resolve_and_freeze(lab, server)
         log = lab.pipeline.log
-        log += [event async for event in ledger.iter_events(1, after=len(log))]
+        log += [event async for event in ledger.events.iter_all(1, after=len(log))]
         yield Trouble(lab, server, runs)
     postgres.drop_database(database)
 
@@ -269,7 +269,7 @@ async def test_texts_of_an_export_can_be_left_out_but_not_changed(trouble: Troub
     await export_binding(service.ledger, await service.get_binding_row(1), tmp_path)
     assert PASTED not in (tmp_path / "events.ndjson").read_text()
     async with open_export(tmp_path) as ledger:
-        assert f"{PASTED}-typed" in str(await ledger.get_run(1, trouble.runs["stale"]))
+        assert f"{PASTED}-typed" in str(await ledger.runs.get(1, trouble.runs["stale"]))
 
     for path in (tmp_path / "details").iterdir():
         path.write_text(path.read_text().replace(PASTED, "forged"))

@@ -84,7 +84,7 @@ async def test_sign_in_spans_servers_and_logout_revokes_it(server: Served, scena
 
         user.client.cookies = elsewhere.client.cookies
         assert (await user.get("/runs")).status_code == 200
-        token = (await server.service.ledger.list_tokens())[-1]
+        token = (await server.service.ledger.tokens.list_all())[-1]
         assert (str(token.principal), token.roles) == ("ada (signed in)", ["approver", "operator"])
         assert token.expires_at is not None
 

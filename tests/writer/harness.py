@@ -55,8 +55,8 @@ class Harness(WriterOnLedger):
     ) -> list[str]:
         """Save and commit a plan, and return its operation ids. ``commit`` overrides fields of the commit."""
         manifest.setdefault("binding", self.binding)
-        binding_id = await self.ledger.register_binding(self.binding)
-        revision = await self.ledger.get_source_revision(binding_id, manifest.get("source") or SOURCE)
+        binding_id = await self.ledger.bindings.register(self.binding)
+        revision = await self.ledger.sources.get_revision(binding_id, manifest.get("source") or SOURCE)
         manifest.setdefault("source_revision", revision)
         run_dir = save(self.root, run_id, in_order(operations), **manifest)
         fields = {"ledger_position": await self.head()} | (commit or {})
@@ -117,13 +117,13 @@ class Harness(WriterOnLedger):
 
     async def row(self) -> BindingRow:
         """Return the binding's state."""
-        row = await self.ledger.get_binding(self.binding)
+        row = await self.ledger.bindings.get(self.binding)
         assert row is not None
         return row
 
     async def open_commands(self) -> Sequence[str]:
         """Return the kinds of the open commands."""
-        return [command.kind for command in await self.ledger.list_open_commands(await self.binding_id())]
+        return [command.kind for command in await self.ledger.inbox.list_open_commands(await self.binding_id())]
 
     def _reach(self, point: Failpoint) -> None:
         if point in self.at_failpoint:

@@ -72,7 +72,7 @@ async def test_files_that_are_replaced_after_the_read_are_never_applied(harness:
 
     assert harness.scripted.received == planned
     checksum = (await harness.last("run.started"))["plan_checksum"]
-    assert [line async for line in harness.ledger.iter_plan_lines(checksum)] == [tag("reviewed").line()]
+    assert [line async for line in harness.ledger.plans.iter_plan_lines(checksum)] == [tag("reviewed").line()]
 
 
 @pytest.mark.rules("G1")
@@ -197,7 +197,7 @@ async def test_plan_with_a_password_is_refused_and_not_stored(harness: Harness) 
     assert "SecretValueRefusedError" in describe(await refuse(harness))
     assert b"hunter2" not in b"".join(event.body for event in await harness.events())
     checksum = (await harness.last("plan.committed"))["commit"]["plan_checksum"]
-    assert await harness.ledger.get_plan_body(checksum) is None
+    assert await harness.ledger.plans.get_body(checksum) is None
 
 
 @pytest.mark.rules("G11")

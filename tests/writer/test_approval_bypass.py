@@ -52,12 +52,12 @@ class Site:
 
     async def create_token(self, name: str, role: Any = "approver", seconds: float | None = None) -> str:
         token = generate_token()
-        await self.admin.create_token(token.token_id, name=name, role=role, digest=token.digest, seconds=seconds)
+        await self.admin.tokens.create(token.token_id, name=name, role=role, digest=token.digest, seconds=seconds)
         return token.text
 
     async def sign_in(self, name: str, subject: str) -> str:
         token = generate_token()
-        await self.admin.sign_in(
+        await self.admin.tokens.sign_in(
             token.token_id, digest=token.digest, name=name, subject=subject, roles=["operator", "approver"], seconds=600
         )
         return token.text
@@ -69,7 +69,7 @@ class Site:
 
     async def request(self, run: str = "run", host: str = "a", **fields: Any) -> PlanCommit:
         commit = self.plan(run, host, **fields)
-        await self.ledger.submit_commit(1, commit)
+        await self.ledger.inbox.submit_commit(1, commit)
         assert await self.drain(run) == WAITING
         return commit
 
@@ -81,12 +81,12 @@ class Site:
 
     async def decide(self, commit: PlanCommit, state: str = "approved", *, token: str = "", reason: str = "ok") -> None:
         kind, checksum = "rejection.lifted" if state == "lifted" else f"plan.{state}", commit.plan_checksum
-        await self.ledger.decide_plan(
+        await self.ledger.approvals.decide_plan(
             1, commit.run_id, EventKind(kind), checksum, reason=reason, by=SecretStr(token or self.token)
         )
 
     async def resume(self, by: str = "mallory") -> None:
-        await self.ledger.submit_resume(
+        await self.ledger.inbox.submit_resume(
             1, run_id="run", principal=Principal(name=by), reason="", policy=Policy(freshness="none")
         )
 
@@ -111,7 +111,7 @@ async def site(sandbox: RunningSandbox, tmp_path: Path, private_dsns: dict[str, 
         await Ledger.open(private_dsns["writer"], allow_unsafe_fsync=True) as writer,
     ):
         site = Site(open_branch(sandbox, tmp_path), private_dsns, admin, writer)
-        await admin.register_binding(site.pipeline.binding)
+        await admin.bindings.register(site.pipeline.binding)
         site.token = await site.create_token("grace")
         yield site
 
@@ -125,7 +125,7 @@ async def test_only_the_secret_of_an_active_approver_decides(site: Site) -> None
         for state in ("approved", "rejected"):
             with pytest.raises(errors.DecisionForbiddenError):
                 await site.decide(commit, state, token=token)
-    assert [token.name for token in await site.ledger.list_tokens() if token.active] == ["grace", "grace"]
+    assert [token.name for token in await site.ledger.tokens.list_all() if token.active] == ["grace", "grace"]
     with pytest.raises(errors.StoreError):
         await site.decide(commit, "superseded")
     await site.assert_unwritten()
@@ -136,7 +136,7 @@ async def test_old_snapshot_does_not_revive_a_revoked_token(site: Site) -> None:
     statement = "select ledger.decide_plan(1, 'run', 'plan.approved', $1, 'ok', $2)"
     async with connection_to(site.dsns["writer"]) as connection:
         await connection.execute("begin isolation level repeatable read")
-        await site.admin.revoke_token(await connection.fetchval("select token_id from ledger.api_token"))
+        await site.admin.tokens.revoke(await connection.fetchval("select token_id from ledger.api_token"))
         with pytest.raises(asyncpg.SerializationError):
             await connection.execute(statement, commit.plan_checksum, site.token)
     await site.assert_unwritten()
@@ -154,14 +154,14 @@ async def test_resume_starts_no_waiting_or_rejected_plan(site: Site) -> None:
             await site.resume()
         with pytest.raises(errors.CommandRefusedError, match=f"already {state}"):
             await site.decide(commit)
-        await site.ledger.submit_commit(1, commit)
+        await site.ledger.inbox.submit_commit(1, commit)
         await site.assert_unwritten("plan.rejected")
 
 
 async def test_nobody_approves_what_they_committed_or_resumed(site: Site) -> None:
     commit = site.plan("run", actor=" \uff27race ")
-    await site.ledger.submit_commit(1, commit)
-    await site.ledger.submit_stop(1, run_id="run", principal=Principal(name="mallory"), reason="")
+    await site.ledger.inbox.submit_commit(1, commit)
+    await site.ledger.inbox.submit_stop(1, run_id="run", principal=Principal(name="mallory"), reason="")
     await site.assert_unwritten("plan.refused")
     await site.resume(by="ada")
     await site.assert_unwritten()
@@ -176,8 +176,10 @@ async def test_nobody_approves_the_remainder_of_what_they_resumed(site: Site, na
     operations = in_order([create("LabHost", {"name": name}, {"name": name}) for name in "ab"])
     root, binding = site.pipeline.root, site.pipeline.binding
     run_dir = save(root, "run", operations, binding=binding, coverage=cover(operations, {}), narrows=narrows)
-    await site.ledger.submit_commit(1, commit_of(root, run_dir, binding=binding, actor="mallory", ledger_position=None))
-    await site.ledger.submit_stop(1, run_id="run", principal=Principal(name="mallory"), reason="")
+    await site.ledger.inbox.submit_commit(
+        1, commit_of(root, run_dir, binding=binding, actor="mallory", ledger_position=None)
+    )
+    await site.ledger.inbox.submit_stop(1, run_id="run", principal=Principal(name="mallory"), reason="")
     await site.assert_unwritten("plan.refused")
     await site.resume(by="grace")
     await site.assert_unwritten()
@@ -191,10 +193,10 @@ async def test_nobody_approves_the_remainder_of_what_they_resumed(site: Site, na
 @pytest.mark.slow
 async def test_approval_covers_only_its_binding_run_and_checksum(site: Site) -> None:
     first = await site.request("first")
-    other = await site.admin.register_binding(first.binding.model_copy(update={"branch": "other"}))
+    other = await site.admin.bindings.register(first.binding.model_copy(update={"branch": "other"}))
     for binding, checksum in ((other, first.plan_checksum), (1, "0" * 64)):
         with pytest.raises(errors.CommandRefusedError):
-            await site.ledger.decide_plan(
+            await site.ledger.approvals.decide_plan(
                 binding, "first", EventKind.PLAN_APPROVED, checksum, reason="ok", by=SecretStr(site.token)
             )
     await site.decide(first)
@@ -203,7 +205,7 @@ async def test_approval_covers_only_its_binding_run_and_checksum(site: Site) -> 
     assert replay.plan_checksum == first.plan_checksum
     later = await site.request("later", "b", policy=Policy(allow_stale=True))
     with pytest.raises(errors.CommandRefusedError):
-        await site.ledger.submit_commit(1, later.model_copy(update={"run_id": "first"}))
+        await site.ledger.inbox.submit_commit(1, later.model_copy(update={"run_id": "first"}))
     assert len(site.pipeline.mutations()) == 1
 
 
@@ -214,7 +216,7 @@ async def test_files_swapped_after_approval_are_refused(site: Site) -> None:
     swapped = site.plan("run", "backdoor")
     await site.assert_unwritten("plan.refused")
     with pytest.raises(errors.CommandRefusedError):
-        await site.ledger.submit_commit(1, commit.model_copy(update={"artifact_digest": swapped.artifact_digest}))
+        await site.ledger.inbox.submit_commit(1, commit.model_copy(update={"artifact_digest": swapped.artifact_digest}))
     await site.resume()
     await site.assert_unwritten("plan.refused")
 
@@ -232,7 +234,7 @@ async def test_concurrent_decisions_record_one_event(site: Site) -> None:
     assert (await asyncio.gather(*decisions, return_exceptions=True)).count(None) == 2
     grace = Principal(name="grace", proof="token", via=site.token[4:20])
     body = PlanDecided(plan_checksum=commit.plan_checksum, token_id=grace.via, reason=reason, **grace.to_fields())
-    assert [item.body async for item in site.ledger.iter_events(1, run_id="run")][2:] == [body.canonical_bytes()]
+    assert [item.body async for item in site.ledger.events.iter_all(1, run_id="run")][2:] == [body.canonical_bytes()]
 
 
 async def test_server_does_not_lend_its_own_token(site: Site) -> None:
@@ -276,7 +278,7 @@ async def test_repeating_a_commit_does_not_resume_the_run_of_another_source(site
     delete = delete_nodes(pipeline.sandbox.store.branches[pipeline.branch], pipeline.add("LabHost", name="a"))
     run_dir = save(pipeline.root, "run", [delete], binding=binding, source=None)  # It fits a commit of any source.
     commit = commit_of(pipeline.root, run_dir, binding=binding, ledger_position=None, source="netbox")
-    await site.ledger.submit_commit(1, commit)
+    await site.ledger.inbox.submit_commit(1, commit)
     await site.assert_unwritten("plan.refused")
 
     rival = site.build_context().on_behalf_of(Principal(name="rival", proof="token"), sources=frozenset({"other"}))
@@ -290,7 +292,7 @@ async def test_bound_approver_decides_only_for_its_sources(site: Site) -> None:
     commit = await site.request()
     tokens = {source: generate_token() for source in ("other", commit.source)}
     for source, token in tokens.items():
-        await site.admin.create_token(
+        await site.admin.tokens.create(
             token.token_id, name=source, role="approver", digest=token.digest, seconds=None, sources=[source]
         )
     for state in ("approved", "rejected"):
@@ -309,7 +311,7 @@ async def test_renaming_oneself_does_not_allow_approving_ones_own_commit(site: S
 
     token = await site.sign_in("joan", "issuer#2")
     await site.decide(commit, token=token)
-    run = await site.ledger.get_run(1, "run")
+    run = await site.ledger.runs.get(1, "run")
     assert run is not None
     assert run.approver == Principal(name="joan", proof="sign_in", via=token[4:20], subject="issuer#2")
 
@@ -318,7 +320,7 @@ async def test_renaming_oneself_does_not_allow_approving_ones_own_commit(site: S
 async def test_revoking_any_name_of_a_person_ends_all_their_sign_ins(site: Site, name: str) -> None:
     await site.sign_in("ada", "issuer#1")
     await site.sign_in("countess", "issuer#1")
-    await site.admin.end_session(await site.sign_in("logged out", "issuer#1"))
+    await site.admin.tokens.end_session(await site.sign_in("logged out", "issuer#1"))
     await site.sign_in("joan", "issuer#2")
     await revoke_token(site.build_context(dsn=site.dsns["admin"]), name)
-    assert [token.name for token in await site.admin.list_tokens() if token.active] == ["grace", "joan"]
+    assert [token.name for token in await site.admin.tokens.list_all() if token.active] == ["grace", "joan"]

@@ -65,13 +65,13 @@ async def check(lab: Lab) -> list[str]:
     async with pipeline.open_ledger() as ledger, pipeline.writer().claim() as session:
         await check_leftover_writes(session)
         assert (await verify_binding(ledger, pipeline.binding)).problems == []
-        assert (await ledger.rebuild(pipeline.binding_id)).changed_tables == []
+        assert (await ledger.projections.rebuild(pipeline.binding_id)).changed_tables == []
     return [body["effect"] for body in pipeline.events("write.observed")]
 
 
 async def get_run(lab: Lab, run_id: str) -> Run:
     async with lab.pipeline.open_ledger() as ledger:
-        run = await ledger.get_run(lab.pipeline.binding_id, run_id, with_operation_ids=True)
+        run = await ledger.runs.get(lab.pipeline.binding_id, run_id, with_operation_ids=True)
     assert run is not None
     return run
 
@@ -87,7 +87,7 @@ async def read_operation_column(run_id: str, column: str) -> list[Any]:
 
 async def list_reverting_actions(lab: Lab, run_id: str) -> list[str]:
     async with lab.pipeline.open_ledger() as ledger, lab.pipeline.open_reader() as reader:
-        row = await ledger.get_binding(lab.pipeline.binding)
+        row = await ledger.bindings.get(lab.pipeline.binding)
         assert row is not None
         plan = await save_revert_plan(ledger, RevertedRun(run_id, row, row), build_request(reader, lab.pipeline.root))
     return [operation.action for operation in operations(plan)]
@@ -162,7 +162,7 @@ async def test_only_a_sure_refusal_needs_no_settle_period(lab: Lab, answer: Faul
 
     async with lab.pipeline.open_ledger() as ledger:
         await writer.drain(run_id, actor="ada")
-        row = await ledger.get_binding(lab.pipeline.binding)
+        row = await ledger.bindings.get(lab.pipeline.binding)
 
     assert row is not None
     assert (row.settle_for == 0, "write.observed" in lab.pipeline.kinds(run_id)) == (is_sure, is_sure)
@@ -185,7 +185,7 @@ async def test_history_and_blame_give_the_answer(
     await check(lab)
 
     async with lab.pipeline.open_ledger() as ledger:
-        [node] = await ledger.list_nodes([lab.pipeline.binding_id], [lab.find("b").id])
+        [node] = await ledger.history.list_nodes([lab.pipeline.binding_id], [lab.find("b").id])
         entry, _create = (await get_history(ledger, node)).entries
         note = (await get_blame(ledger, node)).get_field("note")
     assert (entry.effect, entry.outcome, entry.changes["note"].new) == (effect, outcome, "new")
@@ -335,7 +335,7 @@ async def test_verify_reports_an_observation_that_contradicts_its_run(lab: Lab, 
     run_id = await interrupt(lab, AFTER["update"], LOST_REQUEST)
     binding = lab.pipeline.binding
     async with lab.pipeline.writer().claim() as session:
-        [write] = await session.ledger.list_unchecked_writes(session.binding_id)
+        [write] = await session.ledger.events.list_unchecked_writes(session.binding_id)
         body = WriteObserved(outcome_position=write.position, effect="seen", reason="", node_id=lab.find("a").id)
         event = new_outcome(
             body,

@@ -97,11 +97,11 @@ async def test_waiting_process_writes_only_when_no_other_does(harness: Harness, 
         raise LeaseLostError("Lost.", next_action="wait")
 
     await harness.plan(tag("a"))
-    await harness.ledger.send_heartbeat(harness.branch, host="elsewhere", serves=[harness.binding], ttl=600)
+    await harness.ledger.workers.send_heartbeat(harness.branch, host="elsewhere", serves=[harness.binding], ttl=600)
     waiting = asyncio.create_task(wait(harness, notices))
     await until(lambda: len(notices) == 1)
     async with harness.create_writer().claim():
-        await harness.ledger.remove_worker(harness.branch)
+        await harness.ledger.workers.remove(harness.branch)
         await until(lambda: len(notices) == 2)
         harness.at_failpoint[Failpoint.BEFORE_ADMISSION] = lose_lease
     await waiting

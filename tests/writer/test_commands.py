@@ -14,8 +14,7 @@ from consumers.writer.run import execute_command
 from ledger.core.errors import UnavailableError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.store.inbox import RunCommand
-from ledger.store.ledger import Ledger
+from ledger.store.inbox import InboxQueries, RunCommand
 from tests.support.fakes.scripted_destination import refused, unknown
 from tests.support.plans.committed import deleted_tag, tag
 from tests.writer.harness import RUN, Harness
@@ -49,10 +48,10 @@ async def test_commit_that_is_delivered_again_sends_nothing(harness: Harness, en
     if ending == "run.interrupted":
         harness.answer(operation_id, unknown())
     binding_id = await harness.binding_id()
-    (command,) = await harness.ledger.list_open_commands(binding_id)
+    (command,) = await harness.ledger.inbox.list_open_commands(binding_id)
     await harness.drain()
 
-    commit = await harness.ledger.get_run_commit(binding_id, RUN)
+    commit = await harness.ledger.inbox.get_run_commit(binding_id, RUN)
     assert commit is not None
     await harness.submit(commit)
     assert (await harness.drain()).ending == ending
@@ -98,17 +97,17 @@ async def test_command_of_a_newer_version_is_refused_and_blocks_nobody(
         await harness.resume(RUN)
         await harness.die_after_writing(operation_id)
     await harness.plan(tag("b"), run_id="run-2")
-    list_open_commands = Ledger.list_open_commands
+    list_open_commands = InboxQueries.list_open_commands
 
-    async def list_newer_commands(ledger: Ledger, binding_id: int) -> list[RunCommand]:
+    async def list_newer_commands(inbox: InboxQueries, binding_id: int) -> list[RunCommand]:
         return [
             replace(command, body={**command.body, "policy": {"surprise": "planted"}})
             if command.run_id == RUN
             else command
-            for command in await list_open_commands(ledger, binding_id)
+            for command in await list_open_commands(inbox, binding_id)
         ]
 
-    monkeypatch.setattr(Ledger, "list_open_commands", list_newer_commands)
+    monkeypatch.setattr(InboxQueries, "list_open_commands", list_newer_commands)
     assert (await harness.drain("run-2")).ending == "run.applied"
     refusal = json.dumps(await harness.last("plan.refused"))
     assert ("surprise" in refusal, "planted" in refusal) == (True, False)

@@ -62,9 +62,9 @@ async def test_plan_is_applied_to_a_new_branch_and_proposed(lab: DeliveryLab) ->
 async def test_proposed_run_lists_the_operations_of_its_branch(lab: DeliveryLab) -> None:
     outcome = await lab.propose(hosts(a="1"))
     async with lab.pipeline.open_ledger() as ledger:
-        run = await ledger.get_run(lab.pipeline.binding_id, outcome.run_id, with_operation_ids=True)
+        run = await ledger.runs.get(lab.pipeline.binding_id, outcome.run_id, with_operation_ids=True)
         assert run is not None
-        [operation] = await ledger.list_operations(run)
+        [operation] = await ledger.runs.list_operations(run)
     assert (operation.outcome, run.applied_operations) == ("applied", [operation.operation_id])
 
 
@@ -107,7 +107,7 @@ async def test_recorded_limits_of_the_default_branch_hold_on_the_branch(lab: Del
     lab.pipeline.max_deletes = None
     branch = lab.on_branch((await lab.propose(hosts(a="1"))).run_id)
     async with branch.open_ledger() as ledger:
-        _, policy = await ledger.get_last_policy(branch.binding_id)
+        _, policy = await ledger.policies.get_last(branch.binding_id)
     assert (policy.max_deletes, policy.deliver) == (500, "direct")
 
 
@@ -135,8 +135,8 @@ async def test_delivery_covers_only_its_own_plan_and_only_while_it_lasts(lab: De
     await lab.pipeline.apply(plan, policy=PROPOSE)
     branch = lab.on_branch(plan.run_id)
     async with branch.open_ledger() as ledger:
-        assert await ledger.find_delivery(branch.build_commit(plan)) is not None
-        assert await ledger.find_delivery(branch.build_commit(plan, plan_checksum="0" * 64)) is None
+        assert await ledger.proposals.find_delivery(branch.build_commit(plan)) is not None
+        assert await ledger.proposals.find_delivery(branch.build_commit(plan, plan_checksum="0" * 64)) is None
     assert (await branch.resume(plan.run_id)).ending == "plan.refused"
 
 
@@ -170,11 +170,11 @@ async def test_failed_write_belongs_to_the_source_and_can_be_resumed(lab: Delive
     assert run.failure is not None
     assert run.failure.is_about_write
     async with lab.pipeline.open_ledger() as ledger:
-        [failed] = await ledger.list_failed_writes(run.binding_id, "netbox")
+        [failed] = await ledger.syncs.list_failed_writes(run.binding_id, "netbox")
         assert (failed.operation.identity, failed.attempts.position) == ({"name": "b"}, run.ended_position)
 
         assert (await lab.pipeline.resume(run.run_id)).ending == "run.proposed"
-        assert await ledger.list_failed_writes(run.binding_id, "netbox") == []
+        assert await ledger.syncs.list_failed_writes(run.binding_id, "netbox") == []
     assert (len(lab.branches), lab.on_branch(run.run_id).count("LabHost")) == (1, 2)
     await lab.verify()
 
@@ -232,7 +232,7 @@ async def test_closing_by_a_person_is_a_rejection_that_can_be_lifted(lab: Delive
 
     checksum = (await lab.get_run(run_id)).plan_checksum
     async with lab.pipeline.open_ledger() as ledger:
-        await ledger.decide_plan(
+        await ledger.approvals.decide_plan(
             lab.pipeline.binding_id, run_id, EventKind.REJECTION_LIFTED, checksum, reason="ok", by=Principal(name="ada")
         )
     assert (await lab.propose(hosts(a="1"))).ending == "run.proposed"
@@ -261,7 +261,7 @@ async def test_closed_proposal_counts_as_merged_once_its_branch_is(lab: Delivery
 
     assert (await lab.get_run(run_id)).status == "merged"
     async with lab.pipeline.open_ledger() as ledger:
-        assert await ledger.list_rejections(lab.pipeline.binding_id) == []
+        assert await ledger.approvals.list_rejections(lab.pipeline.binding_id) == []
     await lab.verify()
 
 
@@ -383,14 +383,14 @@ async def test_proposal_that_was_merged_before_recovery_is_not_opened_again(lab:
 
 async def freeze(lab: DeliveryLab) -> None:
     async with lab.pipeline.open_ledger() as ledger:
-        await ledger.freeze(lab.pipeline.binding_id, Principal(name="ada"), "INC-1")
+        await ledger.freezes.freeze(lab.pipeline.binding_id, Principal(name="ada"), "INC-1")
 
 
 async def unfreeze(lab: DeliveryLab) -> None:
     async with lab.pipeline.open_ledger() as ledger:
-        standing = await ledger.get_freeze(lab.pipeline.binding_id)
+        standing = await ledger.freezes.get(lab.pipeline.binding_id)
         assert standing is not None
-        await ledger.unfreeze(standing.binding_id, Principal(name="ada"), "over", position=standing.position)
+        await ledger.freezes.unfreeze(standing.binding_id, Principal(name="ada"), "over", position=standing.position)
 
 
 @pytest.mark.slow

@@ -31,13 +31,13 @@ ADA = Principal(name="ada")
 
 
 async def freeze(harness: Harness, reason: str = "INC-1") -> None:
-    await harness.ledger.freeze(await harness.binding_id(), ADA, reason)
+    await harness.ledger.freezes.freeze(await harness.binding_id(), ADA, reason)
 
 
 async def unfreeze(harness: Harness) -> None:
-    standing = await harness.ledger.get_freeze(await harness.binding_id())
+    standing = await harness.ledger.freezes.get(await harness.binding_id())
     assert standing is not None
-    await harness.ledger.unfreeze(standing.binding_id, ADA, "over", position=standing.position)
+    await harness.ledger.freezes.unfreeze(standing.binding_id, ADA, "over", position=standing.position)
 
 
 async def has_step(harness: Harness, kind: str, run_id: str = RUN) -> bool:
@@ -108,15 +108,15 @@ async def test_inbox_refuses_new_commits_and_resumes_but_acknowledges_duplicates
     with pytest.raises(DestinationFrozenError):
         await harness.plan(tag("b"), run_id="run-2", source="other")
     with pytest.raises(DestinationFrozenError):
-        await harness.ledger.submit_resume(binding_id, run_id=RUN, principal=ADA, reason="", policy=Policy())
-    commit = await harness.ledger.get_run_commit(binding_id, RUN)
+        await harness.ledger.inbox.submit_resume(binding_id, run_id=RUN, principal=ADA, reason="", policy=Policy())
+    commit = await harness.ledger.inbox.get_run_commit(binding_id, RUN)
     assert commit is not None
-    assert not (await harness.ledger.submit_commit(binding_id, commit)).first
+    assert not (await harness.ledger.inbox.submit_commit(binding_id, commit)).first
     assert (await harness.head(), await harness.open_commands()) == (head, [])
 
 
 async def test_commit_from_kafka_is_recorded_as_refused_and_can_be_resumed_after_the_freeze(harness: Harness) -> None:
-    binding_id = await harness.ledger.register_binding(harness.binding)
+    binding_id = await harness.ledger.bindings.register(harness.binding)
     run_dir = save(harness.root, RUN, in_order([tag("a")]), binding=harness.binding)
     message = encode_commit(commit_of(harness.root, run_dir, binding=harness.binding))
     intake = Intake(KafkaSettings(), harness.ledger, harness.binding.same_as)
@@ -125,10 +125,10 @@ async def test_commit_from_kafka_is_recorded_as_refused_and_can_be_resumed_after
     await unfreeze(harness)
     await intake.handle(message, MessageLocation("commits", 0, 1))  # A redelivery does not start it.
 
-    run = await harness.ledger.get_run(binding_id, RUN)
+    run = await harness.ledger.runs.get(binding_id, RUN)
     assert run is not None
     assert (run.state, run.exit_code, await harness.open_commands()) == ("refused", ExitCode.BUSY, [])
-    await harness.ledger.submit_resume(binding_id, run_id=RUN, principal=ADA, reason="", policy=Policy())
+    await harness.ledger.inbox.submit_resume(binding_id, run_id=RUN, principal=ADA, reason="", policy=Policy())
     await harness.drain()
     assert await harness.steps() == ["plan.refused", "run.started", "operation.applied", "run.applied"]
     assert (await verify_binding(harness.ledger, harness.binding)).problems == []
@@ -157,7 +157,7 @@ async def test_unfreeze_does_not_lift_a_freeze_that_was_repeated_meanwhile(harne
     assert await harness.head() == seen
     await freeze(harness, "INC-2")
     with pytest.raises(CommandRefusedError, match="frozen it again"):
-        await harness.ledger.unfreeze(await harness.binding_id(), ADA, "over", position=seen)
+        await harness.ledger.freezes.unfreeze(await harness.binding_id(), ADA, "over", position=seen)
 
 
 async def test_verify_reports_every_write_but_the_one_in_flight(harness: Harness, private_dsns: dict[str, str]) -> None:

@@ -89,9 +89,9 @@ async def test_old_value_is_the_desired_one_if_the_check_has_found_that(lab: Pip
     assert get_stale(await lab.apply(run)) == []
     old_values = {}
     async with lab.open_ledger() as ledger:
-        await ledger.catch_up(lab.binding_id)
+        await ledger.projections.catch_up(lab.binding_id)
         for name in "ab":
-            [node] = await ledger.list_nodes([lab.binding_id], [get_id(lab, name)])
+            [node] = await ledger.history.list_nodes([lab.binding_id], [get_id(lab, name)])
             history = await get_history(ledger, node)
             old_values[name] = history.entries[0].changes["note"].old
     assert old_values == {"a": "new", "b": "old"}

@@ -21,7 +21,7 @@ from ledger.plan.holds import Hold
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.read import load_plan_artifact
 from ledger.plan.write import write_plan_artifact
-from ledger.store.ledger import Ledger
+from ledger.store.approvals import ApprovalQueries
 from tests.support.harness.lab import SCHEMA, Inventory, Lab
 from tests.support.harness.pipeline import open_branch
 from tests.support.plans.operations import update
@@ -54,7 +54,7 @@ async def plan(lab: Lab, inventory: Inventory, *, held: bool = False, source: st
     """Plan an inventory, and save the plan again with these fields. ``held`` lets a guard hold all of it."""
     artifact = load_plan_artifact((await lab.plan(source, inventory)).run_dir)
     async with lab.pipeline.open_ledger() as ledger:
-        revision = await ledger.get_source_revision(lab.pipeline.binding_id, source)
+        revision = await ledger.sources.get_revision(lab.pipeline.binding_id, source)
     fields = {name: getattr(artifact.manifest, name) for name in PlanHeader.model_fields}
     fields |= {"source_snapshot": [], "source_revision": revision, "holds": [DOUBT] if held else None} | header
     lab.pipeline.runs += 1
@@ -78,7 +78,7 @@ async def submit(lab: Lab, inventory: Inventory, **options: Any) -> str:
 
 async def get_approval(lab: Lab, run_id: str) -> Approval:
     async with lab.pipeline.open_ledger() as ledger:
-        approval = await ledger.get_approval(lab.pipeline.binding_id, run_id)
+        approval = await ledger.approvals.get(lab.pipeline.binding_id, run_id)
     assert approval is not None
     return approval
 
@@ -86,7 +86,7 @@ async def get_approval(lab: Lab, run_id: str) -> Approval:
 async def decide_as_committer(lab: Lab, kind: str, run_id: str) -> None:
     checksum = (await get_approval(lab, run_id)).request.plan_checksum
     async with lab.pipeline.open_ledger() as ledger:
-        await ledger.decide_plan(
+        await ledger.approvals.decide_plan(
             lab.pipeline.binding_id, run_id, EventKind(kind), checksum, reason="mine", by=Principal(name="ada")
         )
 
@@ -105,7 +105,7 @@ async def reject_only(lab: Lab, run_id: str, *targets: str) -> str:
 
 async def list_names(lab: Lab, state: str) -> list[str]:
     async with lab.pipeline.open_ledger() as ledger:
-        read = ledger.list_waiting_changes if state == "waiting" else ledger.list_rejected_changes
+        read = ledger.approvals.list_waiting_changes if state == "waiting" else ledger.approvals.list_rejected_changes
         return sorted(change.operation.identity["name"] for change in await read(lab.pipeline.binding_id, "netbox"))
 
 
@@ -281,14 +281,14 @@ async def test_rejection_ends_change_by_change(lab: Lab) -> None:
 @pytest.mark.parametrize(("kind", "state"), [("plan.approved", "superseded"), ("plan.rejected", "rejected")])
 async def test_decision_races_with_a_withdrawal(lab: Lab, kind: str, state: str) -> None:
     run = await submit(lab, hosts(a="2"), held=True)
-    record_narrowing = Ledger.record_narrowing
+    record_narrowing = ApprovalQueries.record_narrowing
 
     async def decide_and_record(*arguments: Any) -> None:
         await lab.pipeline.decide(kind, run)
         await record_narrowing(*arguments)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Ledger, "record_narrowing", decide_and_record)
+        patch.setattr(ApprovalQueries, "record_narrowing", decide_and_record)
         await submit(lab, hosts(), withdraws={run: [lab.find("a").id]})
     await lab.pipeline.drain(run)
     assert ((await get_approval(lab, run)).state, get_notes(lab)) == (state, "111")
@@ -301,7 +301,7 @@ async def test_decision_needs_a_proven_name_if_commits_do(lab: Lab) -> None:
         checksum = (await get_approval(lab, held.run_id)).request.plan_checksum
         for kind in (EventKind.PLAN_REJECTED, EventKind.PLAN_APPROVED):
             with pytest.raises(CommandRefusedError, match="proven name to decide"):
-                await ledger.decide_plan(
+                await ledger.approvals.decide_plan(
                     lab.pipeline.binding_id, held.run_id, kind, checksum, reason="no", by=Principal(name="eve")
                 )
 

@@ -196,7 +196,7 @@ async def test_client_whose_timeout_exceeds_the_writers_sends_nothing(harness: H
 @pytest.mark.rules("G2")
 async def test_alias_with_its_own_binding_blocks_the_claim(harness: Harness) -> None:
     alias = DestinationBinding(url="http://10.0.0.5:8000", branch=harness.branch)
-    await harness.ledger.register_binding(alias)
+    await harness.ledger.bindings.register(alias)
     harness.changes["aliases"] = (alias,)
     with pytest.raises(ConfigurationError, match="declared as an alias"):
         await harness.drain()

@@ -33,7 +33,7 @@ async def is_continued(harness: Harness) -> bool:
     async with harness.create_writer().claim() as session:
         await check_leftover_writes(session)
     await OutageRecovery(harness.ledger, harness.binding, harness.settings).continue_runs()
-    commands = await harness.ledger.list_open_commands(await harness.binding_id())
+    commands = await harness.ledger.inbox.list_open_commands(await harness.binding_id())
     return any(command.kind == "resume" for command in commands)
 
 
@@ -80,8 +80,8 @@ async def test_run_is_not_continued_once_its_source_has_committed_another(harnes
 async def test_run_is_not_continued_once_a_pass_has_found_its_source_in_sync(harness: Harness) -> None:
     await plan_failures(harness, unknown())
     await harness.create_writer().drain(RUN, actor="ada")
-    [sync] = [sync for sync in await harness.ledger.list_syncs() if sync.binding_id == await harness.binding_id()]
-    await harness.ledger.record_pass(SyncTarget(sync.source, sync.url, sync.branch), is_idle=True)
+    [sync] = [sync for sync in await harness.ledger.syncs.list_all() if sync.binding_id == await harness.binding_id()]
+    await harness.ledger.syncs.record_pass(SyncTarget(sync.source, sync.url, sync.branch), is_idle=True)
     assert not await is_continued(harness)
 
 
@@ -96,9 +96,9 @@ async def test_delivery_is_continued_on_the_default_branch_after_the_check(tmp_p
         async with pipeline.open_ledger() as ledger:
             recovery = OutageRecovery(ledger, pipeline.binding, writer.settings)
             await recovery.continue_runs()
-            assert await ledger.list_open_commands(pipeline.binding_id) == []
+            assert await ledger.inbox.list_open_commands(pipeline.binding_id) == []
 
-            [branch] = await ledger.list_unserved_branches(sandbox.url)
+            [branch] = await ledger.branches.list_unserved(sandbox.url)
             async with writer.claim_branch(branch.branch) as session:
                 await check_leftover_writes(session)
             await recovery.continue_runs()

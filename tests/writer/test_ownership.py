@@ -16,7 +16,7 @@ from ledger.events.commit import Policy
 from ledger.ownership.rules import Ownership
 from ledger.plan.canonical import object_key
 from ledger.plan.model import PlannedOperation, RelationshipReference
-from ledger.store.ledger import Ledger
+from ledger.projections.projector import Projector
 from producers.planner.result import Plan
 from tests.support.harness.real_writer import RealWriter
 from tests.support.harness.sync import SyncHarness
@@ -51,11 +51,11 @@ class Sources:
         assert (await self.apply(await self.plan(source, description, **options))).ending == "run.applied"
 
     async def read(self) -> Ownership:
-        return await self.real.ledger.read_ownership(await self.real.binding_id())
+        return await self.real.ledger.ownership.read(await self.real.binding_id())
 
     async def find(self, name: str, kind: str = MAKER) -> str:
         key = object_key(kind, {"name": name})
-        return (await self.real.ledger.find_nodes_by_key(await self.real.binding_id(), [key]))[key][0]
+        return (await self.real.ledger.ownership.find_nodes_by_key(await self.real.binding_id(), [key]))[key][0]
 
     @property
     def description(self) -> Any:
@@ -98,10 +98,10 @@ async def test_plan_of_another_tool_cannot_overwrite_owned_value(sources: Source
 async def test_writer_never_decides_on_projections_that_are_behind(
     sources: Sources, real: RealWriter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Ledger, "catch_up", AsyncMock())  # As if each writer died right after its run.
+    monkeypatch.setattr(Projector, "catch_up", AsyncMock())  # As if each writer died right after its run.
     await sources.write("first", manufacturer("M", description="theirs"))
     binding_id = await real.binding_id()
-    assert (await real.ledger.get_projection_lags(binding_id))[binding_id] > 0
+    assert (await real.ledger.projections.get_lags(binding_id))[binding_id] > 0
     assert_refused(await sources.write("second", manufacturer("M", description="ours")), "first")
 
 

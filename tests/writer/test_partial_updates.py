@@ -61,8 +61,8 @@ async def test_swap_and_clear_send_and_record_only_the_changes(real: RealWriter)
         {"id": b, "asset": {"value": "1"}},
         {"id": a, "asset": {"value": "2"}, "parent": None},
     ]
-    (row,) = await real.ledger.list_bindings()
-    await real.ledger.catch_up(row.id)
+    (row,) = await real.ledger.bindings.list_all()
+    await real.ledger.projections.catch_up(row.id)
     fields = (await get_blame(real.ledger, await get_node(real.ledger, row.id, a))).fields
     blame = {item.field: (item.last_change.changes[item.field].old, item.value) for item in fields if item.last_change}
     assert (blame["asset"], blame["parent"]) == ((None, "2"), (parent.value, None))
@@ -96,10 +96,10 @@ async def test_every_identity_finds_the_node(real: RealWriter) -> None:
     _, second = await _apply(real, "day2", operations, {first: {"name": ("a", "b")}})
     by_asset = update("LabSite", {"asset": "1"}, {"asset": "1", "code": "X"}, destination_id=first)
     await _apply(real, "day3", [by_asset], {first: {"code": (None, "X")}})
-    (row,) = await real.ledger.list_bindings()
+    (row,) = await real.ledger.bindings.list_all()
 
     async def find(kind: str | None, **identity: Any) -> list[tuple[str | None, int]]:
-        await real.ledger.catch_up(row.id)
+        await real.ledger.projections.catch_up(row.id)
         nodes = await find_nodes(real.ledger, [row.id], select_identity(kind, identity))
         return [(node.node_id, len((await get_history(real.ledger, node)).entries)) for node in nodes]
 

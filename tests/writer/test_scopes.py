@@ -200,7 +200,7 @@ async def test_commit_needs_a_proven_name_that_may_act_for_its_source(
 ) -> None:
     pipeline.require_authentication, token = True, generate_token()
     async with pipeline.open_ledger() as ledger:
-        await ledger.create_token(
+        await ledger.tokens.create(
             token.token_id, name=token.token_id, role="operator", digest=token.digest, seconds=None, sources=[bound_to]
         )
     outcome = await pipeline.apply(pipeline.hand_made(create("LabTeam", RED, RED)), proof=proof, via=token.token_id)
@@ -215,7 +215,9 @@ async def test_claimed_name_can_neither_resume_nor_stop_a_run(pipeline: Pipeline
 
     pipeline.scopes = {SOURCE: ["*"]}
     async with pipeline.open_ledger() as ledger:
-        await ledger.submit_resume(pipeline.binding_id, run_id=run_id, principal=WRITER, reason="", policy=Policy())
+        await ledger.inbox.submit_resume(
+            pipeline.binding_id, run_id=run_id, principal=WRITER, reason="", policy=Policy()
+        )
     with pytest.raises(CommandRefusedError, match="proven name to stop"):
         await pipeline.stop(run_id)
     assert (await pipeline.drain(run_id)).ending == "run.applied"

@@ -22,6 +22,7 @@ from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.database.errors import LedgerUnavailableError
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.responses import ResponseCause
+from ledger.store.workers import WorkerQueries
 from tests.support.fakes.scripted_destination import ScriptedDestination, refused, unknown
 from tests.support.plans.committed import tag
 from tests.support.waiting import until, until_true
@@ -48,7 +49,7 @@ async def wait_until_applied(harness: Harness, run_id: str = RUN) -> None:
 
 async def wait_until_idle(harness: Harness) -> None:
     async def is_idle() -> bool:
-        row = await harness.ledger.get_binding(harness.binding)
+        row = await harness.ledger.bindings.get(harness.binding)
         return row is not None and row.writer_epoch > 0 and row.lease_owner is None
 
     await until_true(is_idle)
@@ -328,7 +329,7 @@ async def test_failure_is_reported_while_another_writer_holds_the_work(
 
 async def test_permanent_error_stops_its_writer_and_the_last_one_stops_the_worker(harness: Harness) -> None:
     alias = DestinationBinding(url="http://10.0.0.5", branch=harness.branch)
-    await harness.ledger.register_binding(alias)
+    await harness.ledger.bindings.register(alias)
     harness.changes["aliases"] = (alias,)
     neighbour = create_neighbour(harness)
     await neighbour.plan(tag("a"))
@@ -362,7 +363,7 @@ async def test_shutdown_does_not_wait_to_remove_a_heartbeat_that_has_expired(
         await asyncio.Event().wait()
 
     remove_worker = AsyncMock(side_effect=hang)
-    monkeypatch.setattr("ledger.store.ledger.Ledger.remove_worker", remove_worker)
+    monkeypatch.setattr(WorkerQueries, "remove", remove_worker)
     async with serving(harness):
         await wait_until_idle(harness)
         monkeypatch.setattr("consumers.writer.worker._HEARTBEAT_TTL", 0.01)
@@ -393,6 +394,6 @@ async def test_worker_enforces_the_policy_of_a_later_worker_and_warns(harness: H
         with capture_logs() as logs:
             await harness.plan(tag("a"))
             await wait_until_applied(harness)
-    _, policy = await harness.ledger.get_last_policy((await harness.row()).id)
+    _, policy = await harness.ledger.policies.get_last((await harness.row()).id)
     assert policy.max_deletes == 3
     assert "max_deletes" in [entry.get("settings") for entry in logs]

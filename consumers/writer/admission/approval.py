@@ -84,7 +84,7 @@ async def _list_open_holds(admission: Admission, artifact: PlanArtifact) -> list
     if admission.destination_policy.deliver == "proposed_change":  # Otherwise any committer may write directly anyway.
         rule_holds += _list_bypass_holds(artifact, plan_holds, agnostic_targets)
     if _is_new(admission) and not rule_holds:  # Any other run was asked this when it was new.
-        waiting = await admission.ledger.list_waiting_changes(admission.binding_id, admission.commit.source)
+        waiting = await admission.ledger.approvals.list_waiting_changes(admission.binding_id, admission.commit.source)
         max_deletes = admission.destination_policy.max_deletes
         waiting = [change for change in waiting if not change.approval.has_lapsed(max_deletes)]
         rule_holds = await asyncio.to_thread(_list_inherited_holds, artifact, waiting)
@@ -210,7 +210,7 @@ async def _list_choosers(admission: Admission, artifact: PlanArtifact) -> list[P
     forcing = [change for change in artifact.claims or () if change.forced]
     if not forcing:
         return []
-    recorded = await admission.ledger.read_ownership(admission.binding_id, [change.node for change in forcing])
+    recorded = await admission.ledger.ownership.read(admission.binding_id, [change.node for change in forcing])
     objects = recorded.follow_renames(admission.destination.schema).objects
 
     def collect() -> list[Principal]:
@@ -230,7 +230,7 @@ async def _find_duplicate(
 ) -> PlanSuperseded | None:
     """Return the ending of a run whose changes already wait in a request that the run does not withdraw."""
     replaced = artifact.manifest.withdraws or {}
-    for pending in await admission.ledger.list_pending_approvals(admission.binding_id, request.source):
+    for pending in await admission.ledger.approvals.list_pending(admission.binding_id, request.source):
         deliveries = (pending.request.policy.deliver, admission.destination_policy.deliver)
         if admission.asks_for_proposal and "proposed_change" not in deliveries:
             continue  # Its approval would write directly.

@@ -266,7 +266,7 @@ class Admission:
 
     async def _check_loss(self, artifact: PlanArtifact) -> Sequence[Finding]:
         """Refuse a plan from before a loss of events, which may have applied, stopped or rejected it."""
-        accepted_at = await self.ledger.get_loss_accepted_at(self.binding_id)
+        accepted_at = await self.ledger.losses.get_accepted_at(self.binding_id)
         created_at = artifact.manifest.created_at
         if accepted_at is None or datetime.fromisoformat(created_at) > accepted_at:
             return []
@@ -292,7 +292,7 @@ class Admission:
     async def _check_committer(self) -> Sequence[Finding]:
         principal, token = self.commit.principal, None
         if principal.proof in ("token", "sign_in") and principal.via is not None:
-            token = await self.ledger.get_token(principal.via)
+            token = await self.ledger.tokens.get(principal.via)
         return check_committer(
             principal,
             self.commit.source,
@@ -315,7 +315,7 @@ class Admission:
     async def _check_ownership(self, artifact: PlanArtifact) -> OwnershipResult:
         source = self.commit.source
         # A source on its own has nobody to conflict with, unless a stale plan repeats its earlier creates.
-        may_conflict = self.policy.allow_stale or await self.ledger.has_other_sources(self.binding_id, source)
+        may_conflict = self.policy.allow_stale or await self.ledger.sources.has_others(self.binding_id, source)
         if not may_conflict:
             return OwnershipResult()
         return await check_ownership(self.ledger, self.binding_id, self.destination, artifact, source, self.history)
@@ -328,10 +328,10 @@ class Admission:
 
     async def _check_rejections(self, artifact: PlanArtifact) -> Sequence[Finding]:
         """Report the operations that repeat a change which was rejected."""
-        rejected = await self.ledger.list_rejected_changes(self.binding_id, self.commit.source)
+        rejected = await self.ledger.approvals.list_rejected_changes(self.binding_id, self.commit.source)
         if not rejected:
             return []
-        claims = await self.ledger.list_rejected_claims(self.binding_id, self.commit.source)
+        claims = await self.ledger.approvals.list_rejected_claims(self.binding_id, self.commit.source)
         return await asyncio.to_thread(_find_rejected_changes, artifact, self.destination.schema, [*rejected, *claims])
 
     async def _check_staleness(self, artifact: PlanArtifact) -> Sequence[Finding]:

@@ -60,8 +60,8 @@ async def check_ownership(
         DestinationUnavailableError: The destination cannot be read now.
     """
     effects = await PlanEffects.read(artifact, destination.schema, history, destination.reader)
-    await ledger.wait_for_ownership(binding_id)
-    recorded = await ledger.read_ownership(binding_id, _collect_nodes(effects, artifact))
+    await ledger.ownership.wait_until_current(binding_id)
+    recorded = await ledger.ownership.read(binding_id, _collect_nodes(effects, artifact))
     ownership = await asyncio.to_thread(recorded.follow_renames, destination.schema)
 
     # A large plan takes seconds to judge, which on the event loop would delay the renewal of the lease.
@@ -379,7 +379,7 @@ async def _report_violations(
             peers = [violation.theirs, violation.ours, violation.reviewed.value if violation.reviewed else None]
             mentioned.update(peer for peer in peers if isinstance(peer, str))
     # Search all bindings, because a branch has no rows for the nodes that it inherits.
-    known = await ledger.list_nodes(None, mentioned - effects.names.keys())
+    known = await ledger.history.list_nodes(None, mentioned - effects.names.keys())
     names = {node.key: (node.kind, node.identity) for node in known} | effects.names
     return await asyncio.to_thread(lambda: [_report_field(violation, names, secrets) for violation in violations])
 

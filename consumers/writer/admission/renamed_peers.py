@@ -36,9 +36,11 @@ async def check_renamed_peers(
     peers = await asyncio.to_thread(_collect_peers, artifact, history)
     if not peers:
         return []
-    holders = await ledger.find_nodes_by_key(binding_id, peers)  # The ids of the nodes that have had each key.
+    holders = await ledger.ownership.find_nodes_by_key(
+        binding_id, peers
+    )  # The ids of the nodes that have had each key.
     latest_holders = {key: node_ids[-1] for key, node_ids in holders.items()}
-    ownership = await ledger.read_ownership(binding_id, set(latest_holders.values()))
+    ownership = await ledger.ownership.read(binding_id, set(latest_holders.values()))
     suspects: list[tuple[NodeKey, str]] = []
     for key, node_id in latest_holders.items():
         renamer = _find_renamer(ownership.objects.get(node_id), peers[key])

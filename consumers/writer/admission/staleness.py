@@ -64,9 +64,9 @@ async def check_staleness(
     planned, planned_binding = manifest.source_revision, manifest.destination_binding
     is_same_destination = planned_binding is not None and any(planned_binding.same_as(name) for name in bindings)
     if planned is not None and is_same_destination:
-        current = await ledger.get_source_revision(binding_id, source, without_run=manifest.run_id)
+        current = await ledger.sources.get_revision(binding_id, source, without_run=manifest.run_id)
         if planned.merges:  # Version 0.4.0 or an earlier one has made the plan.
-            merges = await ledger.count_merges(binding_id, source)
+            merges = await ledger.sources.count_merges(binding_id, source)
             current = current.model_copy(update={"merges": merges, "last_merge": None})
         if current == planned:
             return None
@@ -81,12 +81,12 @@ async def check_staleness(
 async def _has_observed_values(ledger: Ledger, binding_id: int, manifest: PlanManifest) -> bool:
     if manifest.coverage is not None:  # This spares reading the plan, unless another tool has made it.
         return True
-    return not lacks_observed_values(await ledger.read_plan(binding_id, manifest.run_id))
+    return not lacks_observed_values(await ledger.plans.read(binding_id, manifest.run_id))
 
 
 async def _check_since_start(ledger: Ledger, binding_id: int, run_id: str, source: str) -> StalePlanError | None:
     """Check an approved plan. Once its run has started, passes no longer withdraw its changes."""
-    later_run = await ledger.find_later_run(binding_id, source, run_id)
+    later_run = await ledger.sources.find_later_run(binding_id, source, run_id)
     if later_run is None:
         return None
     message = f"Another plan of source '{source}' was applied after this one had started."
@@ -116,7 +116,7 @@ def _describe_revision(revision: SourceRevision) -> str:
 
 async def _check_by_time(ledger: Ledger, binding_id: int, manifest: PlanManifest, source: str) -> StalePlanError | None:
     """Compare creation times, for a held plan or one that was made without this destination's ledger."""
-    stored = await ledger.get_last_applied_manifest(binding_id, source)
+    stored = await ledger.sources.get_last_applied_manifest(binding_id, source)
     if stored is None:
         return None
     last = json.loads(stored)

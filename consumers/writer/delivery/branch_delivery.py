@@ -60,7 +60,7 @@ async def check_delivery(admission: Admission, artifact: PlanArtifact) -> bool:
     if run.proposal is not None and run.proposal.is_branch_removed:
         raise _build_refusal(commit, "its branch has been removed")
 
-    proposals = await admission.ledger.list_latest_proposals(admission.binding_id, commit.source)
+    proposals = await admission.ledger.proposals.list_latest(admission.binding_id, commit.source)
     if run.proposal is not None and run.proposal.is_replaced(proposals):
         raise _build_refusal(commit, "a later run of its source has taken its place")
     blocker = next((proposal for proposal in proposals if proposal.is_open), None)
@@ -81,7 +81,7 @@ async def _require_unclaimed_deletes(admission: Admission, artifact: PlanArtifac
     removed = collect_removed(artifact.operations)
     if not removed:
         return
-    claimed = await admission.ledger.find_proposed_claims(admission.binding_id, admission.commit.source)
+    claimed = await admission.ledger.proposals.find_proposed_claims(admission.binding_id, admission.commit.source)
     for node_id, proposal in claimed.items():
         if node_id in removed:
             raise ProposalOpenError(
@@ -150,8 +150,8 @@ class BranchDelivery:
 
     async def _create_branch(self) -> None:
         """Create the branch, unless the plan has been committed to it. A branch that is gone by then stays gone."""
-        row = await self._ledger.get_binding(self._session.binding.with_branch(self._branch))
-        if row is not None and await self._ledger.get_run_commit(row.id, self._commit.run_id) is not None:
+        row = await self._ledger.bindings.get(self._session.binding.with_branch(self._branch))
+        if row is not None and await self._ledger.inbox.get_run_commit(row.id, self._commit.run_id) is not None:
             return
         await self._control.raise_if_requested()
         async with self._session.open_branches() as branches:
@@ -186,9 +186,9 @@ class BranchDelivery:
         commit, run_id = self._commit, self._commit.run_id
         policy = commit.policy.model_copy(update={"deliver": "direct"})
         copy = commit.model_copy(update={"binding": branch.binding, "policy": policy, "ledger_position": None})
-        committed = await self._ledger.get_run_commit(branch.binding_id, run_id)
+        committed = await self._ledger.inbox.get_run_commit(branch.binding_id, run_id)
         if committed is None:
-            await self._ledger.submit_commit(branch.binding_id, copy)
+            await self._ledger.inbox.submit_commit(branch.binding_id, copy)
             return
         if committed != copy:
             raise _build_refusal(commit, f"somebody else has committed a run of that id to branch '{self._branch}'")
@@ -199,7 +199,7 @@ class BranchDelivery:
         if attempt > 1 and run.is_resumable and not is_queued:
             command_id = uuid.uuid5(NAMESPACE, f"{run_id} {attempt}")
             reason = f"resumed on {commit.binding.branch}"
-            await self._ledger.submit_resume(
+            await self._ledger.inbox.submit_resume(
                 branch.binding_id,
                 run_id=run_id,
                 principal=WRITER,
@@ -225,7 +225,7 @@ class BranchDelivery:
         from ledger.review.render import render_markdown  # Most writers never need to import the terminal's code.
 
         commit, binding_id = self._commit, self._session.binding_id
-        plan = await asyncio.to_thread(verify_stored_plan, await self._ledger.read_plan(binding_id, commit.run_id))
+        plan = await asyncio.to_thread(verify_stored_plan, await self._ledger.plans.read(binding_id, commit.run_id))
         review = await asyncio.to_thread(render_markdown, plan, detail=True)
         url = f"{self._settings.dashboard_url}/bindings/{binding_id}/runs/{commit.run_id}/review"
         description = (

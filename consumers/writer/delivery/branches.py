@@ -75,11 +75,11 @@ async def prepare_branch(session: WriterSession, branches: BranchClient, history
         return None
 
     require_writable(branch)
-    life = _find_life(await ledger.list_open_lives(binding.url), branch)
+    life = _find_life(await ledger.branches.list_open_lives(binding.url), branch)
     _require_same_life(history, branch, life)
     # This also closes an earlier life of the same name, so that a binding never has two that are open.
     await record_endings(ledger, branches, session.claim_branch, own_branch_id=branch.id)
-    base_id = await ledger.register_binding(binding.with_branch(branch.base))
+    base_id = await ledger.bindings.register(binding.with_branch(branch.base))
     if life is None:
         await _require_no_open_life(session, branch)
         body = BranchOpened(branch_id=branch.id, base=branch.base, branched_from=branch.branched_from)
@@ -110,7 +110,7 @@ def require_writable(branch: Branch) -> None:
 
 async def _require_no_open_life(session: WriterSession, branch: Branch) -> None:
     """Refuse a branch whose namesake is still open, which it is only while the server is unaccepted."""
-    lives = await session.ledger.list_open_lives(session.binding.url)
+    lives = await session.ledger.branches.list_open_lives(session.binding.url)
     if any(life.binding_id == session.binding_id for life in lives):
         raise RefusalError(
             f"Another Infrahub answers at this address, and its branch '{branch.name}' is not the one in the ledger.",
@@ -226,7 +226,7 @@ async def _find_next_ending(ledger: Ledger, branches: BranchClient, own_branch_i
 
 async def is_server_unaccepted(ledger: Ledger, branches: BranchClient) -> bool:
     """Return whether another server answers than the one that the ledger knows, and nobody has accepted it yet."""
-    return await ledger.is_server_unaccepted(branches.binding.url, await branches.read_deployment_id())
+    return await ledger.servers.is_unaccepted(branches.binding.url, await branches.read_deployment_id())
 
 
 async def _try_recording(ending: _Ending, claim: BranchClaimer | None) -> bool:
@@ -246,7 +246,7 @@ async def _try_recording(ending: _Ending, claim: BranchClaimer | None) -> bool:
 
 async def _find_branch_ending(ledger: Ledger, branches: BranchClient, own_branch_id: str | None) -> _Ending | None:
     """Return one ending for all lives that are over or being merged, because they are closed in the order of merges."""
-    lives = await ledger.list_open_lives(branches.binding.url)
+    lives = await ledger.branches.list_open_lives(branches.binding.url)
     if not lives:
         return None
     branch_ids = [life.branch_id for life in lives]
@@ -277,7 +277,7 @@ async def record_deletion(session: WriterSession, branches: BranchClient, branch
     Raises:
         LeaseHeldError: Another process is still writing to the branch. :func:`record_endings` closes it later.
     """
-    open_lives = await session.ledger.list_open_lives(session.binding.url)
+    open_lives = await session.ledger.branches.list_open_lives(session.binding.url)
     lives = [life for life in open_lives if life.branch_id == branch.id]
     await _close_lives(session, branches, lives, {branch.id: branch})
 
@@ -316,7 +316,7 @@ async def _stop_abandoned_run(session: WriterSession, life: BranchLife) -> None:
     if not await _has_running_run(session.ledger, life):
         return
     async with session.claim_branch(life.branch) as branch_session:  # The claim records an operation in flight.
-        for command in await session.ledger.list_open_commands(life.binding_id):
+        for command in await session.ledger.inbox.list_open_commands(life.binding_id):
             log = await branch_session.open_log(command.run_id)
             if log.history.run.running:
                 log.add_stop(WRITER, _BRANCH_ENDED)
@@ -325,23 +325,23 @@ async def _stop_abandoned_run(session: WriterSession, life: BranchLife) -> None:
 
 
 async def _has_running_run(ledger: Ledger, life: BranchLife) -> bool:
-    run_ids = [command.run_id for command in await ledger.list_open_commands(life.binding_id)]
+    run_ids = [command.run_id for command in await ledger.inbox.list_open_commands(life.binding_id)]
     if not run_ids:
         return False
-    runs = await ledger.list_runs(RunFilter(life.binding_id, run_ids=run_ids), limit=None)
+    runs = await ledger.runs.list_all(RunFilter(life.binding_id, run_ids=run_ids), limit=None)
     return any(run.running for run in runs)
 
 
 async def _check_last_writes(session: WriterSession, life: BranchLife) -> None:
     """Make the checks that are left on a branch, because a merge brings along only what its log has by then."""
-    if await session.ledger.list_unchecked_writes(life.binding_id):
+    if await session.ledger.events.list_unchecked_writes(life.binding_id):
         async with session.claim_branch(life.branch) as branch_session:
             await check_leftover_writes(branch_session)
 
 
 async def _reject_waiting_plans(session: WriterSession, life: BranchLife) -> None:
     """End the requests that no approval could apply any more. A rejection binds only this life."""
-    pending = await session.ledger.list_pending_approvals(life.binding_id)
+    pending = await session.ledger.approvals.list_pending(life.binding_id)
     waiting = [approval for approval in pending if approval.state == "waiting"]
     if not waiting:
         return
@@ -365,7 +365,7 @@ async def _describe_closings(
     # List the lives again: their heads may have moved, and the previous holder of the lease may have closed them.
     branch_ids = {life.branch_id for life in lives}
     closings = []
-    for life in await session.ledger.list_open_lives(session.binding.url):
+    for life in await session.ledger.branches.list_open_lives(session.binding.url):
         if life.branch_id in branch_ids:
             merge = await find_merge(session, branches, life, listed.get(life.branch_id))
             closings.append(_build_closed(life, merge))
@@ -405,7 +405,7 @@ async def _record_closings(session: WriterSession, closings: Sequence[BranchClos
 async def _record_late_merge(session: WriterSession, branch_name: str) -> None:
     """Record a proposal as merged if a person has merged its branch after it was closed."""
     run_id = branch_name.removeprefix(BRANCH_PREFIX)
-    for proposal in await session.ledger.read_proposals(session.binding_id, [run_id]):
+    for proposal in await session.ledger.proposals.read(session.binding_id, [run_id]):
         is_its_branch = proposal.branch == branch_name and not proposal.is_branch_removed
         if is_its_branch and proposal.state in ("rejected", "withdrawn"):
             log = await session.open_log(proposal.run_id)
@@ -422,14 +422,14 @@ async def _record_late_merge(session: WriterSession, branch_name: str) -> None:
 
 async def _find_proposal_ending(ledger: Ledger, branches: BranchClient) -> _Ending | None:
     """Return the ending of the first proposal whose Proposed Change or branch has ended."""
-    proposals = await ledger.list_open_proposals(branches.binding.url)
+    proposals = await ledger.proposals.list_open(branches.binding.url)
     if not proposals:
         return None
     listed = await branches.list_proposed_changes([proposal.branch for proposal in proposals])
     changes = {change.id: change for change in listed}
     for proposal in proposals:
         change = changes.get(str(proposal.id))  # None if it was deleted.
-        was_branch_merged = await ledger.was_branch_merged(proposal)  # None while the branch is open.
+        was_branch_merged = await ledger.proposals.was_branch_merged(proposal)  # None while the branch is open.
         if was_branch_merged is None and change is not None and not change.has_ended:
             continue
         is_merged = was_branch_merged is True or (change is not None and change.state == "merged")
@@ -464,7 +464,7 @@ async def _end_proposal(
         closer = Principal(name=closed_by or _UNKNOWN_ACTOR, via="Infrahub")  # An account can choose its label.
         reason = f"closed {run.proposal.url}"
         decision = PlanDecided(plan_checksum=run.plan_checksum, token_id=None, reason=reason, **closer.to_fields())
-        plan = await session.ledger.read_plan(session.binding_id, run.run_id)
+        plan = await session.ledger.plans.read(session.binding_id, run.run_id)
         request = await asyncio.to_thread(describe_as_request, plan, run.source, run.policy)
         log.add_event(ProposalEnded(state="rejected", request=request))
         log.add_event(decision, kind=EventKind.PLAN_REJECTED)

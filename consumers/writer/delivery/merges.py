@@ -56,9 +56,9 @@ async def _find_merged_proposal(branches: BranchClient, life: BranchLife) -> Mer
 
 async def _has_reached_default_branch(session: WriterSession, life: BranchLife) -> bool:
     """Return whether the default branch has a node, a value or a link that only this life wrote."""
-    await session.ledger.update_projections(life.binding_id)
+    await session.ledger.projections.update(life.binding_id)
     values_by_field: dict[tuple[str, str | None], dict[str, Any]] = defaultdict(dict)
-    for write in await session.ledger.list_sole_writes(life, _MAX_SOLE_WRITES):
+    for write in await session.ledger.branches.list_sole_writes(life, _MAX_SOLE_WRITES):
         values_by_field[write.kind, write.field][write.node_id] = write.value
 
     async with session.opener(session.binding, run_id="", guard=LeaseGuard(session.keeper)) as destination:

@@ -38,7 +38,7 @@ async def withdraw_own_proposal(session: WriterSession, manifest: PlanManifest, 
     """
     if not manifest.withdraws:
         return
-    proposal = await session.ledger.get_open_proposal(session.binding_id, source)
+    proposal = await session.ledger.proposals.get_open(session.binding_id, source)
     if proposal is None or proposal.run_id not in manifest.withdraws:
         return
     if (await session.read_history(proposal.run_id)).run.reverts is not None:
@@ -54,8 +54,8 @@ async def withdraw_rival_proposals(session: WriterSession, artifact: PlanArtifac
 
     Their sources propose the other changes again. This raises the errors of :func:`withdraw_own_proposal`.
     """
-    for proposal in await session.ledger.list_rival_proposals(session.binding_id, source):
-        rival = await session.ledger.read_plan(session.binding_id, proposal.run_id)
+    for proposal in await session.ledger.proposals.list_rivals(session.binding_id, source):
+        rival = await session.ledger.plans.read(session.binding_id, proposal.run_id)
         contested = collect_claimed_nodes(artifact).intersection(collect_removed(rival.operations))
         if contested:
             run_id, objects = artifact.manifest.run_id, format_count(len(contested), "object")
@@ -93,8 +93,8 @@ async def list_expired_proposals(ledger: Ledger, binding_id: int, retention_days
     A delivery that did not complete also expires with the next one of its source. Otherwise a write that keeps failing
     would leave a branch behind for each attempt.
     """
-    proposals = await ledger.list_expiring_proposals(binding_id, retention_days)
-    queued = {command.run_id for command in await ledger.list_open_commands(binding_id)}
+    proposals = await ledger.proposals.list_expiring(binding_id, retention_days)
+    queued = {command.run_id for command in await ledger.inbox.list_open_commands(binding_id)}
     expired = []
     for proposal in proposals:
         if proposal.is_open or proposal.run_id in queued:
@@ -112,7 +112,7 @@ async def remove_expired_branches(session: WriterSession) -> None:
     for proposal in await list_expired_proposals(session.ledger, session.binding_id, retention_days):
         is_server_ready = False
         try:
-            await session.ledger.require_unfrozen(session.binding_id)
+            await session.ledger.freezes.require_unfrozen(session.binding_id)
             async with session.open_branches() as branches:
                 if await is_server_unaccepted(session.ledger, branches):
                     return

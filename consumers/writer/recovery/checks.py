@@ -50,7 +50,7 @@ async def check_writes(
         StopRequested, ShutdownRequested: The check is left for the next writer.
         DestinationReadError, LeaseExpiringError: Likewise, as during an outage or with an invalid token.
     """
-    for write in await session.ledger.list_unchecked_writes(session.binding_id):
+    for write in await session.ledger.events.list_unchecked_writes(session.binding_id):
         if open_log is not None and open_log.history.run_id == write.run_id:
             log, plan = open_log, open_plan
         else:
@@ -58,7 +58,7 @@ async def check_writes(
         observation = _judge_from_log(write)
         if observation is None:
             await _wait_until_settled(session, control, log.history)
-            plan = plan or await session.ledger.read_plan(session.binding_id, write.run_id)
+            plan = plan or await session.ledger.plans.read(session.binding_id, write.run_id)
             observation = await control.read(partial(_observe, session, write, plan, log.history))
         log.add_observation(AttemptKey(write.operation_id, write.ordinal, write.attempt), observation)
         await log.flush()
@@ -95,7 +95,7 @@ async def _observe(
     if await _is_branch_gone(session):
         return _build_unclear(write, "the branch has been deleted")
     async with session.opener(session.binding, run_id=write.run_id, guard=LeaseGuard(session.keeper)) as destination:
-        known = await session.ledger.read_server_history(session.binding_id)
+        known = await session.ledger.servers.read_history(session.binding_id)
         if known.with_server(await destination.branches.read_deployment_id()).changes != known.changes:
             return _build_unclear(write, "another server answers at this address")
         settings = session.keeper.settings
@@ -112,7 +112,7 @@ async def _observe(
 
 async def _is_branch_gone(session: WriterSession) -> bool:
     """Return whether the branch that was written has been deleted, even if a new one has its name."""
-    lives = await session.ledger.list_open_lives(session.binding.url)
+    lives = await session.ledger.branches.list_open_lives(session.binding.url)
     life = next((life for life in lives if life.binding_id == session.binding_id), None)
     if life is None:  # This is the default branch.
         return False

@@ -36,7 +36,7 @@ class OutageRecovery:
 
     async def continue_runs(self) -> None:
         """Submit a resume command for each run that may continue. Several workers submit the same command."""
-        runs = await self._ledger.list_interrupted_runs(
+        runs = await self._ledger.inbox.list_interrupted_runs(
             self._binding.url,
             None if self._settings.covers_branches else self._binding.branch,
             min_age=timedelta(seconds=self._settings.settle_seconds),  # An overloaded server gets this pause too.
@@ -51,8 +51,10 @@ class OutageRecovery:
         self._judged = judged
 
     async def _judge(self, run: InterruptedRun) -> None:
-        await self._ledger.require_unfrozen(run.binding_id)  # Otherwise every poll of a freeze would read the history.
-        events = self._ledger.iter_events(run.outcome_binding_id, run_id=run.run_id)
+        await self._ledger.freezes.require_unfrozen(
+            run.binding_id
+        )  # Otherwise every poll of a freeze would read the history.
+        events = self._ledger.events.iter_all(run.outcome_binding_id, run_id=run.run_id)
         if self._may_continue(run, await read_history(run.run_id, events)):
             await self._resume(run)
 
@@ -69,7 +71,7 @@ class OutageRecovery:
 
     async def _resume(self, run: InterruptedRun) -> None:
         with suppress(CommandRefusedError):  # A person was first.
-            await self._ledger.submit_resume(
+            await self._ledger.inbox.submit_resume(
                 run.binding_id,
                 run_id=run.run_id,
                 principal=WRITER,

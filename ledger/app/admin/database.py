@@ -119,7 +119,7 @@ async def _count_sessions(server: EmbeddedPostgres) -> Mapping[str, int]:
         async with await Ledger.open(dsns.reader, application_name=_SESSION_NAME) as ledger:
             deadline = time.monotonic() + _DISCONNECT_GRACE
             while True:
-                sessions = await ledger.count_other_sessions(_SESSION_NAME)
+                sessions = await ledger.workers.count_other_sessions(_SESSION_NAME)
                 if not sessions or time.monotonic() > deadline:
                     return sessions
                 await asyncio.sleep(0.1)

@@ -281,7 +281,7 @@ async def _read_ownership(context: Context, resolved: ResolvedSource, reader: In
     if ledger is None:
         return Ownership()
     binding, branch = resolved.destination.binding, await reader.read_branch()
-    base = None if branch.base is None else await ledger.get_binding(binding.with_branch(branch.base))
+    base = None if branch.base is None else await ledger.bindings.get(binding.with_branch(branch.base))
     return await read_ownership(context, binding, base=base)
 
 
@@ -503,7 +503,7 @@ async def _check_ledger(context: Context) -> Results:
         return
     ledger = await context.get_existing_ledger()  # Connecting checks the schema and the durability settings.
     yield _ok(f"Connected to {describe_ledger(context.settings)}.")
-    if tables := await ledger.find_unguarded_tables():
+    if tables := await ledger.events.find_unguarded_tables():
         yield _fail(
             f"The append-only triggers of {', '.join(tables)} are disabled or altered.",
             "Run `apply-ledger verify`, find out who changed them, and enable them again as the owner.",
@@ -511,7 +511,7 @@ async def _check_ledger(context: Context) -> Results:
     for head in select_highest(await context.witness.find_lost_heads(ledger)):
         loss = head.build_error()
         yield _fail(loss.message, format_sentence(loss.next_action))
-    for standby in await ledger.list_asynchronous_standbys():
+    for standby in await ledger.losses.list_asynchronous_standbys():
         yield _warn(
             f"The standby {standby!r} is not synchronous, so a failover to it can lose events.",
             "Add it to synchronous_standby_names, or never promote it.",
@@ -561,11 +561,11 @@ async def _check_source_names(context: Context, source: Source | None) -> Result
     if ledger_exists(settings):
         try:
             ledger = await context.get_ledger()
-            known.update(status.source for status in await ledger.list_syncs())
+            known.update(status.source for status in await ledger.syncs.list_all())
         except ApplyLedgerError:  # The check of the ledger reports this.
             return
         with suppress(LedgerPermissionError):  # Not every login may list tokens.
-            for token in await ledger.list_tokens():
+            for token in await ledger.tokens.list_all():
                 if token.active and token.sources:
                     places[f"The token {token.name!r}"] = set(token.sources)
     for place, names in places.items():
@@ -614,7 +614,7 @@ async def _check_checkpoints(context: Context) -> Results:
         yield _check_signing(settings.checkpoint_keys, settings.checkpoint_dir)
         return
     ledger = await _find_ledger(context)
-    has_worker = ledger is not None and bool(await ledger.list_live_workers())
+    has_worker = ledger is not None and bool(await ledger.workers.list_live())
     is_service = has_worker or bool(settings.sync) or settings.dsn is not None
     if not is_service:
         return
@@ -642,7 +642,7 @@ def _check_signing(key_folder: Path, checkpoint_folder: Path) -> CheckResult:
 
 async def _has_current_checkpoints(ledger: Ledger) -> bool:
     """Return whether every log has a checkpoint that is recent or is its last event."""
-    states = [state for state in await ledger.list_binding_states() if state.head_position]
+    states = [state for state in await ledger.workers.list_binding_states() if state.head_position]
     for state in states:
         is_recent = state.checkpoint_age is not None and state.checkpoint_age < _RECENT_CHECKPOINT_SECONDS
         if not is_recent and state.checkpoint_position < state.head_position:

@@ -41,13 +41,13 @@ async def freeze_destination(context: Context, *, reason: str, target: Target = 
     validate_decision_reason(context, reason)
     ledger = await context.get_existing_ledger()
     binding = await _select_destination(context, target)
-    binding_id = await ledger.register_binding(binding)
-    was_frozen = await ledger.get_freeze(binding_id) is not None
-    await ledger.freeze(binding_id, context.principal, reason)
+    binding_id = await ledger.bindings.register(binding)
+    was_frozen = await ledger.freezes.get(binding_id) is not None
+    await ledger.freezes.freeze(binding_id, context.principal, reason)
     # The receipt reveals a failover that loses the freeze. An earlier loss must not keep anybody from freezing.
     with suppress(LostEventsError):
         await context.witness.check(ledger, binding)
-    freeze = await ledger.get_freeze(binding_id)
+    freeze = await ledger.freezes.get(binding_id)
     queued_runs = await list_queued_runs(ledger, binding_id)
     return FreezeResult(binding=binding, was_frozen=was_frozen, freeze=freeze, queued_runs=queued_runs)
 
@@ -72,21 +72,21 @@ async def unfreeze_destination(
     validate_decision_reason(context, reason)
     ledger = await context.get_existing_ledger()
     binding = await _select_destination(context, target)
-    binding_id = await ledger.register_binding(binding)
-    freeze = await ledger.get_freeze(binding_id)
+    binding_id = await ledger.bindings.register(binding)
+    freeze = await ledger.freezes.get(binding_id)
     queued_runs = await list_queued_runs(ledger, binding_id)  # Afterwards, a worker could be faster.
     if freeze is not None:
-        if only_mine and not freeze.belongs_to(await ledger.attribute(context.principal)):
+        if only_mine and not freeze.belongs_to(await ledger.inbox.attribute(context.principal)):
             raise DestinationFrozenError(
                 freeze.describe(), next_action="ask them whether the freeze may end, then unfreeze without --only-mine"
             )
-        await ledger.unfreeze(binding_id, context.principal, reason, position=position or freeze.position)
+        await ledger.freezes.unfreeze(binding_id, context.principal, reason, position=position or freeze.position)
     return FreezeResult(binding=binding, was_frozen=freeze is not None, freeze=None, queued_runs=queued_runs)
 
 
 async def list_queued_runs(ledger: Ledger, binding_id: int) -> list[Run]:
     """Return the runs that are queued or in progress and that nobody has asked to stop, in the order of the queue."""
-    commands = await ledger.list_open_commands(binding_id)
+    commands = await ledger.inbox.list_open_commands(binding_id)
     stopped_runs = {command.run_id for command in commands if command.kind == "stop"}
     run_ids = []
     for command in commands:
@@ -94,7 +94,7 @@ async def list_queued_runs(ledger: Ledger, binding_id: int) -> list[Run]:
             run_ids.append(command.run_id)
     if not run_ids:
         return []
-    runs = await ledger.list_runs(RunFilter(binding_id, run_ids=run_ids), limit=None)
+    runs = await ledger.runs.list_all(RunFilter(binding_id, run_ids=run_ids), limit=None)
     return sorted(runs, key=lambda run: run_ids.index(run.run_id))
 
 

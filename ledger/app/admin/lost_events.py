@@ -45,14 +45,14 @@ async def accept_losses(
     if confirm is not None and not confirm(highest):
         return []
 
-    principal = await ledger.attribute(context.principal)
+    principal = await ledger.inbox.attribute(context.principal)
     for head in heads:  # The first head of a log usually abandons the others, for which nothing is appended then.
-        await ledger.report_lost_head(head)
+        await ledger.losses.report_lost_head(head)
         body = LossAccepted(
             head_position=head.position, head_hash=head.hash.hex(), reason=reason, **principal.to_fields()
         )
-        binding_id = await ledger.register_binding(head.binding)
-        await ledger.accept_loss(binding_id, body, settle=context.settings.writer.settle_seconds)
+        binding_id = await ledger.bindings.register(head.binding)
+        await ledger.losses.accept(binding_id, body, settle=context.settings.writer.settle_seconds)
     return highest
 
 

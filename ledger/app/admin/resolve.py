@@ -89,7 +89,7 @@ async def preview_choices(
             "These conflicts exist only in a Proposed Change.",
             next_action="merge it, and then resolve them on the default branch",
         )
-    ownership = await ledger.read_ownership(row.id, {selected.node_id for selected in selection})
+    ownership = await ledger.ownership.read(row.id, {selected.node_id for selected in selection})
     nodes = await read_claimed_nodes(ledger, row.id, ownership.objects)
 
     previews = []
@@ -145,7 +145,7 @@ async def resolve_conflicts(
     ledger = await context.get_existing_ledger()
     ownership, previews = await preview_choices(ledger, row, selection)
     shown_at = min(shown_at, ownership.position)  # A future position would cover values that nobody has seen.
-    shown = await ledger.read_ownership_at(row.id, shown_at, list(ownership.objects))
+    shown = await ledger.ownership.read_at(row.id, shown_at, list(ownership.objects))
 
     choices = []
     affected_sources: set[str] = set()
@@ -159,8 +159,8 @@ async def resolve_conflicts(
         affected_sources.update(conflict.source for conflict in owned.iter_conflicts() if conflict.field == field)
 
     body = ConflictResolved(choices=choices, shown_at=shown_at, reason=reason, **context.principal.to_fields())
-    position = await ledger.record_choices(row.id, body)
-    await ledger.catch_up(row.id)
+    position = await ledger.ownership.record_choices(row.id, body)
+    await ledger.projections.catch_up(row.id)
     passes = [await _start_pass(context, row, source) for source in sorted(affected_sources)]
     return ResolvedConflicts(position=position, count=len(choices), passes=passes)
 
@@ -168,9 +168,9 @@ async def resolve_conflicts(
 async def _start_pass(context: Context, row: BindingRow, source: str) -> NextPass:
     ledger = await context.get_ledger()
     target = SyncTarget(source, row.url, row.branch)
-    names = await ledger.list_schedule_names(target)
+    names = await ledger.schedules.list_names(target)
     if not names:
-        last_pass = await ledger.read_last_pass(target)
+        last_pass = await ledger.syncs.read_last_pass(target)
         arguments = ["--document", "PATH", "--name", source] if last_pass.summary.is_document else [source]
         arguments += ["--branch", row.branch]  # An entry of this source may have another branch as its default.
         message = f"{source} has no schedule. To finish, run `apply-ledger sync {shlex.join(arguments)}`."

@@ -68,16 +68,16 @@ async def transfer_ownership(
     """
     validate_reason(context, reason)
     ledger = await context.get_existing_ledger()
-    body = _build_transfer_event(source, to, await ledger.attribute(context.principal), reason)
+    body = _build_transfer_event(source, to, await ledger.inbox.attribute(context.principal), reason)
     row = await select_binding(ledger, url, branch)
-    if await ledger.get_open_proposal(row.id, source):
+    if await ledger.proposals.get_open(row.id, source):
         await try_noticing_endings(context, row.url)  # A person may have just merged or closed it.
         row = await select_binding(ledger, url, branch)
     await _require_idle(ledger, row)
     if to:
         await _require_decided(ledger, row, source)
-    await ledger.wait_for_ownership(row.id)
-    ownership = await ledger.read_ownership(row.id)
+    await ledger.ownership.wait_until_current(row.id)
+    ownership = await ledger.ownership.read(row.id)
     transfer = _count_claims(ownership, row, body)
     if confirm is not None and not confirm(transfer):
         return transfer
@@ -86,26 +86,26 @@ async def transfer_ownership(
         await _copy_missed_nodes(ledger, row, source, to)
     event = new_event(body, url=row.url, branch=row.branch, key=row.head_position)
     try:
-        appended = await ledger.append_control(row.id, [event], expected_head=row.head_hash)
+        appended = await ledger.events.append_control(row.id, [event], expected_head=row.head_hash)
     except StoreError as exc:
         if exc.sqlstate != HEAD_MOVED:
             raise
         raise _build_busy_error("the ledger has changed in the meantime") from exc
-    await ledger.catch_up(row.id)
+    await ledger.projections.catch_up(row.id)
     if to:
-        await ledger.record_missed_nodes(SyncTarget(source, row.url, row.branch), {})
+        await ledger.syncs.record_missed_nodes(SyncTarget(source, row.url, row.branch), {})
         await _warn_about_settings(context, row, ownership, source, to)
     return transfer.model_copy(update={"position": appended.last_position})
 
 
 async def _require_decided(ledger: Ledger, row: BindingRow, source: str) -> None:
     """Refuse to leave a request or a proposal behind. Its plan claims under the old name, and cannot change (G1)."""
-    if proposal := await ledger.get_open_proposal(row.id, source):
+    if proposal := await ledger.proposals.get_open(row.id, source):
         raise ConflictError(
             f"Ownership was not changed, because {source} has an open Proposed Change.",
             next_action=f"merge or close {proposal.url}, then try again",
         )
-    for approval in await ledger.list_pending_approvals(row.id, source):
+    for approval in await ledger.approvals.list_pending(row.id, source):
         if approval.state == "waiting":
             run = approval.run_id
             raise ConflictError(
@@ -116,15 +116,15 @@ async def _require_decided(ledger: Ledger, row: BindingRow, source: str) -> None
 
 async def _copy_missed_nodes(ledger: Ledger, row: BindingRow, source: str, to: str) -> None:
     branches = [row.branch]
-    base = await ledger.read_base(row.id, row.head_position)
+    base = await ledger.ownership.read_base(row.id, row.head_position)
     if base is not None and base.binding_id is not None:  # The transfer includes the claims that a branch inherits.
-        [default] = await ledger.list_bindings([base.binding_id])
+        [default] = await ledger.bindings.list_all([base.binding_id])
         branches.insert(0, default.branch)
     recipient = SyncTarget(to, row.url, row.branch)
-    missed = await ledger.read_missed_nodes(recipient)
+    missed = await ledger.syncs.read_missed_nodes(recipient)
     for branch in branches:
-        missed |= await ledger.read_missed_nodes(SyncTarget(source, row.url, branch))
-    await ledger.record_missed_nodes(recipient, missed)
+        missed |= await ledger.syncs.read_missed_nodes(SyncTarget(source, row.url, branch))
+    await ledger.syncs.record_missed_nodes(recipient, missed)
 
 
 async def _warn_about_settings(context: Context, row: BindingRow, ownership: Ownership, source: str, to: str) -> None:
@@ -136,7 +136,7 @@ async def _warn_about_settings(context: Context, row: BindingRow, ownership: Own
     scopes = (await predict_policy(context, row.binding)).scopes
     if source in scopes and to not in scopes:
         warn(f"The scope of '{source}' does not apply to '{to}'. Update [destination.scopes].")
-    for name in await ledger.list_schedule_names(SyncTarget(source, row.url, row.branch)):
+    for name in await ledger.schedules.list_names(SyncTarget(source, row.url, row.branch)):
         warn(
             f"The schedule '{name}' still belongs to '{source}'. Update its files and restart the worker. "
             f"If `apply-ledger status` then still lists it, run `apply-ledger syncs forget {name}`."
@@ -156,7 +156,7 @@ def _build_transfer_event(source: str, to: str | None, principal: Principal, rea
 
 
 async def _require_idle(ledger: Ledger, row: BindingRow) -> None:
-    for command in await ledger.list_open_commands(row.id):
+    for command in await ledger.inbox.list_open_commands(row.id):
         if command.kind != "stop":
             raise _build_busy_error(f"run {command.run_id} is queued or in progress")
 

@@ -54,7 +54,7 @@ class SourceStatus(View):
 
 
 class PassRecord(BaseModel, frozen=True):
-    """What a pass stores as the status of its sync. ``Ledger.record_pass`` describes the fields."""
+    """What a pass stores as the status of its sync. ``SyncQueries.record_pass`` describes the fields."""
 
     is_idle: bool = False
     error: str = ""

@@ -67,18 +67,18 @@ class LocalBackend:
     async def read_source(self, binding: DestinationBinding, source: str) -> SourceStatus:
         ledger = await self.context.get_ledger()
         # This comes first, so that a commit that arrives meanwhile is found in the queue.
-        has_uncommitted_upload = await ledger.has_uncommitted_upload(binding, source)
-        row = await ledger.get_binding(binding)
-        is_known = await ledger.knows_name(binding.url, source)
+        has_uncommitted_upload = await ledger.uploads.has_uncommitted(binding, source)
+        row = await ledger.bindings.get(binding)
+        is_known = await ledger.sources.knows_name(binding.url, source)
         if row is None:
             return SourceStatus(is_known=is_known, has_uncommitted_upload=has_uncommitted_upload)
-        baseline = await ledger.get_baseline_manifest(row.id, source)
-        approvals = await ledger.list_pending_approvals(row.id, source)
+        baseline = await ledger.sources.get_baseline_manifest(row.id, source)
+        approvals = await ledger.approvals.list_pending(row.id, source)
         return SourceStatus(
             is_known=is_known,
             fingerprints=(baseline.source_fingerprints if baseline else None) or {},
             waiting_runs=tuple(approval.run_id for approval in approvals if approval.state == "waiting"),
-            queued_runs=tuple(await ledger.list_queued_runs(row.id, source)),
+            queued_runs=tuple(await ledger.inbox.list_queued_runs(row.id, source)),
             has_uncommitted_upload=has_uncommitted_upload,
         )
 
@@ -89,35 +89,39 @@ class LocalBackend:
         self, binding: DestinationBinding, base_branch: str | None, source: str, node_keys: Sequence[str]
     ) -> Mapping[str, datetime]:
         ledger = await self.context.get_ledger()
-        return await ledger.find_read_times(await self._list_binding_ids(binding, base_branch), source, node_keys)
+        return await ledger.changes.find_read_times(
+            await self._list_binding_ids(binding, base_branch), source, node_keys
+        )
 
     async def list_former_values(
         self, binding: DestinationBinding, base_branch: str | None, source: str, names: Sequence[RowName]
     ) -> Sequence[FormerValue]:
         ledger = await self.context.get_ledger()
-        return await ledger.list_former_values(await self._list_binding_ids(binding, base_branch), source, names)
+        return await ledger.ownership.list_former_values(
+            await self._list_binding_ids(binding, base_branch), source, names
+        )
 
     async def _list_binding_ids(self, binding: DestinationBinding, base_branch: str | None) -> list[int]:
         ledger = await self.context.get_ledger()
         bindings = [binding] if base_branch is None else [binding, binding.with_branch(base_branch)]
-        rows = [await ledger.get_binding(item) for item in bindings]
+        rows = [await ledger.bindings.get(item) for item in bindings]
         return [row.id for row in rows if row]
 
     async def find_concurrent_run(self, binding: DestinationBinding, position: int) -> str | None:
         ledger = await self.context.get_ledger()
-        row = await ledger.get_binding(binding)
+        row = await ledger.bindings.get(binding)
         if row is None:
             return None
         if row.in_flight is not None and row.has_live_lease:
             return row.in_flight.run_id
-        return await ledger.find_last_writing_run(row.id, position)
+        return await ledger.history.find_last_writing_run(row.id, position)
 
     async def read_review_context(self, binding: DestinationBinding, manifest: PlanManifest) -> ReviewContext:
         ledger = await self.context.get_ledger()
-        row = await ledger.get_binding(binding)
+        row = await ledger.bindings.get(binding)
         if row is None:
             return ReviewContext(stale=await check_ledger_id(ledger, manifest))
-        commit = await ledger.get_run_commit(row.id, manifest.run_id)
+        commit = await ledger.inbox.get_run_commit(row.id, manifest.run_id)
         committed = commit is not None and commit.plan_checksum == manifest.plan_checksum
         if commit is not None and not committed:  # Its request must not pass for that of the plan under review.
             self.context.reporter.warning(
@@ -125,11 +129,11 @@ class LocalBackend:
             )
         stale = await find_staleness(ledger, row.id, manifest)
         review = ReviewContext(stale=stale, committed=committed, position=row.head_position)
-        approval = await ledger.get_approval(row.id, manifest.run_id) if committed else None
+        approval = await ledger.approvals.get(row.id, manifest.run_id) if committed else None
         if approval is None:
             return review
         if approval.state == "superseded":
-            review = replace(review, successor=await ledger.find_successor(row.id, manifest.run_id))
+            review = replace(review, successor=await ledger.runs.find_successor(row.id, manifest.run_id))
         return replace(
             review,
             approval=approval,
@@ -141,17 +145,17 @@ class LocalBackend:
         self, binding: DestinationBinding, node_ids: Sequence[str]
     ) -> Mapping[str, ObjectOwnership]:
         ledger = await self.context.get_ledger()
-        row = await ledger.get_binding(binding)
-        return {} if row is None else (await ledger.read_ownership(row.id, node_ids)).objects
+        row = await ledger.bindings.get(binding)
+        return {} if row is None else (await ledger.ownership.read(row.id, node_ids)).objects
 
     async def read_plan(self, run_id: str) -> tuple[DestinationBinding, PlanArtifact]:
         ledger = await self.context.get_existing_ledger()
         row = await find_run_binding(ledger, run_id)
-        stored = await ledger.get_artifact(row.id, run_id)
+        stored = await ledger.plans.get_artifact(row.id, run_id)
         if stored is None:
             raise NotFoundError(f"No writer has verified run {run_id}.", next_action="show it where it was planned")
-        artifact = await ledger.read_plan(row.id, run_id)
-        if lines := await ledger.read_uploaded_coverage(stored):
+        artifact = await ledger.plans.read(row.id, run_id)
+        if lines := await ledger.uploads.read_coverage(stored):
             files = {**artifact.raw.files, COVERAGE_FILE: b"".join(lines)}
             artifact = replace(artifact, raw=replace(artifact.raw, files=files))
         return row.binding, artifact
@@ -163,9 +167,9 @@ class LocalBackend:
 
     async def require_unfrozen(self, binding: DestinationBinding) -> None:
         ledger = await self.context.get_ledger()
-        row = await ledger.get_binding(binding)
+        row = await ledger.bindings.get(binding)
         if row is not None:
-            await ledger.require_unfrozen(row.id)
+            await ledger.freezes.require_unfrozen(row.id)
 
     async def submit(self, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
         await require_writer_login(self.context)
@@ -174,14 +178,14 @@ class LocalBackend:
 
     async def is_consumed(self, binding: DestinationBinding, run_id: str, message: str, body: bytes | None) -> bool:
         ledger = await self.context.get_ledger()
-        row = await ledger.get_binding(binding)
-        stored = None if row is None else await ledger.get_run_commit(row.id, run_id)
+        row = await ledger.bindings.get(binding)
+        stored = None if row is None else await ledger.inbox.get_run_commit(row.id, run_id)
         # Somebody else may have committed another plan under this ID. Its outcome must not pass for that of ours.
         if stored is not None and (body is None or stored.artifact_digest == _parse_artifact_digest(body)):
             return True
         topic, partition, offset = message.split("/")
         location = MessageLocation(topic, int(partition), int(offset))
-        if reason := await ledger.get_message_refusal(location, body):
+        if reason := await ledger.inbox.get_message_refusal(location, body):
             subject = f"the commit of run {run_id} (message {location})"
             raise RefusalError(
                 f"The intake refused {subject}.",
@@ -203,11 +207,11 @@ class LocalBackend:
         may_write: bool,
     ) -> Run:
         ledger = await self.context.get_ledger()
-        row = None if binding is None else await ledger.get_binding(binding)
+        row = None if binding is None else await ledger.bindings.get(binding)
         row = row or await select_run_binding(self.context, run_id, target)
         was_pending = await write_or_follow(self.context, row, run_id, target, stop, detach, may_write=may_write)
         run = await load_run(self.context, row, run_id)
-        if not await ledger.list_live_workers():  # Any worker would remove them.
+        if not await ledger.workers.list_live():  # Any worker would remove them.
             await remove_expired_uploads(self.context)
         return run.model_copy(update={"already_finished": not was_pending})
 
@@ -216,7 +220,7 @@ class LocalBackend:
 
     async def list_run_ids(self, ending: str, source: str | None, checksum: str | None = None) -> Sequence[str]:
         ledger = await self.context.get_existing_ledger()
-        return await ledger.list_run_ids(ending, source, checksum)
+        return await ledger.inbox.list_run_ids(ending, source, checksum)
 
     async def list_earlier_runs(self, binding: DestinationBinding, run_id: str, checksum: str) -> Sequence[Run]:
         if not ledger_exists(self.context.settings):
@@ -224,18 +228,18 @@ class LocalBackend:
         ledger = await self.context.get_ledger()
         runs = []
         for row in await list_run_bindings(ledger, run_id):
-            run = await ledger.get_run(row.id, run_id) if row.url == binding.url else None
+            run = await ledger.runs.get(row.id, run_id) if row.url == binding.url else None
             if run is not None and run.plan_checksum == checksum:
                 runs.append(run)
         return runs
 
     async def adds_to_baseline(self, binding: DestinationBinding, source: str, manifest: PlanManifest) -> bool:
         ledger = await self.context.get_ledger()
-        row = await ledger.get_binding(binding)
-        policies = await ledger.read_drift_policies(row.id) if row else {}
+        row = await ledger.bindings.get(binding)
+        policies = await ledger.ownership.read_drift_policies(row.id) if row else {}
         if source in policies and policies[source] != (manifest.on_drift or {}):
             return True
-        previous = await ledger.get_baseline_manifest(row.id, source) if row else None
+        previous = await ledger.sources.get_baseline_manifest(row.id, source) if row else None
         if previous is None:
             return False
         if manifest.source_fingerprints != previous.source_fingerprints:  # The pass has confirmed new ones.
@@ -261,21 +265,21 @@ class LocalBackend:
     async def record_pass(self, target: SyncTarget, record: PassRecord) -> None:
         ledger = await self.context.get_ledger()
         if record.only_if_in_sync:
-            statuses = [status for status in await ledger.list_syncs() if status.state == "in_sync"]
+            statuses = [status for status in await ledger.syncs.list_all() if status.state == "in_sync"]
             if target not in [status.target for status in statuses]:
                 return
         if record.is_waiting:
-            await ledger.mark_outdated(target, is_document=record.is_document)
+            await ledger.syncs.mark_outdated(target, is_document=record.is_document)
             return
-        last = await ledger.read_last_pass(target)
+        last = await ledger.syncs.read_last_pass(target)
         problems, problems_at = None, last.summary.problems_at
         if record.problems is not None:
             problems_at = await ledger.read_time()
-            since = {problem.key: problem.since for problem in await ledger.list_open_problems(target)}
+            since = {problem.key: problem.since for problem in await ledger.syncs.list_open_problems(target)}
             now = self.context.clock()
             problems = [OpenProblem(**dict(problem), since=since.get(problem.key, now)) for problem in record.problems]
         summary = _merge_summaries(record, last.summary)
-        await ledger.record_pass(
+        await ledger.syncs.record_pass(
             target,
             is_idle=record.is_idle,
             error=record.error,
@@ -287,11 +291,11 @@ class LocalBackend:
 
     async def record_missed_nodes(self, target: SyncTarget, fingerprints: Mapping[str, str]) -> None:
         ledger = await self.context.get_ledger()
-        await ledger.record_missed_nodes(target, fingerprints)
+        await ledger.syncs.record_missed_nodes(target, fingerprints)
 
     async def find_final_runs(self, run_ids: Sequence[str]) -> Mapping[str, bool]:
         ledger = await self.context.get_ledger()
-        return await ledger.find_final_runs(list(run_ids))
+        return await ledger.syncs.find_final_runs(list(run_ids))
 
 
 def _merge_summaries(record: PassRecord, last: PassSummary) -> PassSummary | None:
@@ -319,7 +323,7 @@ async def _find_rejected_targets(ledger: Ledger, binding_id: int, approval: Appr
     """Return the changes of a run whose rejection still holds."""
     if approval.state != "rejected":
         return set()
-    return set(await ledger.find_rejected_targets(binding_id, approval))
+    return set(await ledger.approvals.find_rejected_targets(binding_id, approval))
 
 
 async def find_staleness(ledger: Ledger, binding_id: int, manifest: PlanManifest) -> list[Finding]:
@@ -328,7 +332,7 @@ async def find_staleness(ledger: Ledger, binding_id: int, manifest: PlanManifest
         return []
     if foreign := await check_ledger_id(ledger, manifest):
         return list(foreign)
-    has_waited = await ledger.get_approval(binding_id, manifest.run_id) is not None
+    has_waited = await ledger.approvals.get(binding_id, manifest.run_id) is not None
     error = await check_staleness(
         ledger,
         binding_id,
@@ -339,5 +343,5 @@ async def find_staleness(ledger: Ledger, binding_id: int, manifest: PlanManifest
     )
     if error is None:
         return []
-    run = await ledger.get_run(binding_id, manifest.run_id)
+    run = await ledger.runs.get(binding_id, manifest.run_id)
     return [] if run is not None and run.state is RunState.APPLIED else list(error.findings)

@@ -48,10 +48,10 @@ async def read_state(
     await check_unknown_outcomes(context, destination)
     if infrahub is not None:
         await notice_endings(context, destination, infrahub)
-    row = await ledger.get_binding(binding)
-    base = None if branch.base is None else await ledger.get_binding(binding.with_branch(branch.base))
+    row = await ledger.bindings.get(binding)
+    base = None if branch.base is None else await ledger.bindings.get(binding.with_branch(branch.base))
     # This comes first, so that a write during any of the later reads makes the plan stale.
-    revision = await ledger.get_source_revision(row.id, source) if row else SourceRevision()
+    revision = await ledger.sources.get_revision(row.id, source) if row else SourceRevision()
     ownership = await read_ownership(context, binding, base=base, apply_here=apply_here)
     baseline = await _read_baseline(ledger, (row, base), source)
     state = LedgerState(
@@ -60,7 +60,7 @@ async def read_state(
         revision=revision,
         ownership=ownership,
         releases=await _read_releases(ledger, row, base, source, ownership),
-        has_pruning_schedule=await ledger.has_pruning_schedule(source, binding.url),
+        has_pruning_schedule=await ledger.schedules.has_pruning_schedule(source, binding.url),
         missed_nodes=await _read_missed_nodes(ledger, binding, branch.base, source),
         fingerprints=(baseline.source_fingerprints or {}) if baseline else {},
         mapping_version=baseline.mapping_version if baseline else None,
@@ -81,7 +81,7 @@ async def read_state(
 async def _read_baseline(ledger: Ledger, rows: Sequence[BindingRow | None], source: str) -> PlanManifest | None:
     """Return a source's last applied plan in the first binding that has one. A new branch has the default branch's."""
     for row in rows:
-        baseline = None if row is None else await ledger.get_baseline_manifest(row.id, source)
+        baseline = None if row is None else await ledger.sources.get_baseline_manifest(row.id, source)
         if baseline is not None:
             return baseline
     return None
@@ -93,16 +93,16 @@ async def _read_missed_nodes(
     missed = {}
     for branch in (base_branch, binding.branch):  # A branch inherits the claims of the default branch.
         if branch is not None:
-            missed.update(await ledger.read_missed_nodes(SyncTarget(source, binding.url, branch)))
+            missed.update(await ledger.syncs.read_missed_nodes(SyncTarget(source, binding.url, branch)))
     return missed
 
 
 async def _read_releases(
     ledger: Ledger, row: BindingRow | None, base: BindingRow | None, source: str, ownership: Ownership
 ) -> Releases:
-    releases = await ledger.read_releases(base.id) if base else {}
+    releases = await ledger.ownership.read_releases(base.id) if base else {}
     if row is not None:
-        for node_id, release in (await ledger.read_releases(row.id)).items():
+        for node_id, release in (await ledger.ownership.read_releases(row.id)).items():
             if node_id not in ownership.inherited:  # Otherwise it is that of an earlier branch with the same name.
                 releases[node_id] = release
     if not releases:
@@ -118,41 +118,43 @@ async def _read_releases(
 
 
 async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow, source: str) -> LedgerState:
-    waiting = await ledger.list_waiting_changes(row.id, source)
-    waiting_claims = await ledger.list_waiting_claims(row.id, source)
-    proposal = await ledger.get_open_proposal(row.id, source)
-    proposed_run = await ledger.get_run(row.id, proposal.run_id) if proposal else None
-    transfers = await ledger.read_transfers(row.id)
+    waiting = await ledger.approvals.list_waiting_changes(row.id, source)
+    waiting_claims = await ledger.approvals.list_waiting_claims(row.id, source)
+    proposal = await ledger.proposals.get_open(row.id, source)
+    proposed_run = await ledger.runs.get(row.id, proposal.run_id) if proposal else None
+    transfers = await ledger.sources.read_transfers(row.id)
     others = await _list_changes_of_others(ledger, row.id, source, transfers)
     others = [change for change in others if not _is_rejected_for_dropped_row(change, state.ownership, transfers)]
     lifted_keys = await _find_lifted_keys(ledger, row.id, source, state.ownership, transfers)
-    proposed = await ledger.list_proposed_changes(proposed_run) if proposed_run and not proposed_run.reverts else []
+    proposed = (
+        await ledger.approvals.list_proposed_changes(proposed_run) if proposed_run and not proposed_run.reverts else []
+    )
     requested_plans = {change.approval.request.plan_checksum for change in [*waiting, *proposed]}
-    rejected = await ledger.list_rejected_changes(row.id, source)
-    rejected_claims = await ledger.list_rejected_claims(row.id, source)
+    rejected = await ledger.approvals.list_rejected_changes(row.id, source)
+    rejected_claims = await ledger.approvals.list_rejected_claims(row.id, source)
     target = SyncTarget(source, row.url, row.branch)
     decisions = Decisions(
         proposal=proposal,
         proposed=proposed,
-        proposed_claims=await ledger.find_proposed_claims(row.id, source),
+        proposed_claims=await ledger.proposals.find_proposed_claims(row.id, source),
         outgoing_keys=lifted_keys | await _find_outgoing_keys(ledger, row.id, source, others),
         requested_claims={change.target: change.approval.request.source for change in others if change.claims_node},
         # A revert waits under the name of the source, whose passes say nothing about it.
         waiting=[change for change in waiting if change.approval.request.reverts is None],
         waiting_claims=[claim for claim in waiting_claims if claim.approval.request.reverts is None],
-        waiting_targets=await ledger.find_waiting_targets(row.id, source),
-        partial_requests=await ledger.list_partial_requests(row.id, source),
+        waiting_targets=await ledger.approvals.find_waiting_targets(row.id, source),
+        partial_requests=await ledger.approvals.list_partial_requests(row.id, source),
         rejected=rejected,
         rejected_claims=rejected_claims,
-        rejected_matches=await ledger.list_rejected_matches(row.id, [*rejected, *rejected_claims]),
+        rejected_matches=await ledger.approvals.list_rejected_matches(row.id, [*rejected, *rejected_claims]),
         transferred_rejections=_find_transferred_runs([*rejected, *rejected_claims], source, transfers),
     )
     return replace(
         state,
         decisions=decisions,
-        remapped_plans=await ledger.find_plans_with_changed_mapping(requested_plans),
-        failed_writes=await ledger.list_failed_writes(row.id, source),
-        unstable_writes=await ledger.list_unstable_writes(row.id, target),
+        remapped_plans=await ledger.changes.find_plans_with_changed_mapping(requested_plans),
+        failed_writes=await ledger.syncs.list_failed_writes(row.id, source),
+        unstable_writes=await ledger.syncs.list_unstable_writes(row.id, target),
     )
 
 
@@ -173,12 +175,12 @@ async def _list_changes_of_others(
     ledger: Ledger, binding_id: int, source: str, transfers: TransferHistory
 ) -> list[HeldChange]:
     """Return the changes of other sources that wait, are proposed or were rejected."""
-    approvals = [*await ledger.list_rejections(binding_id), *await ledger.list_pending_approvals(binding_id)]
+    approvals = [*await ledger.approvals.list_rejections(binding_id), *await ledger.approvals.list_pending(binding_id)]
     of_others = [approval for approval in approvals if source not in approval.list_sources(transfers)]
-    changes = await ledger.list_changes(binding_id, of_others)
-    for proposal in await ledger.list_rival_proposals(binding_id, source):
-        if run := await ledger.get_run(binding_id, proposal.run_id):
-            changes += await ledger.list_proposed_changes(run)
+    changes = await ledger.approvals.list_changes(binding_id, of_others)
+    for proposal in await ledger.proposals.list_rivals(binding_id, source):
+        if run := await ledger.runs.get(binding_id, proposal.run_id):
+            changes += await ledger.approvals.list_proposed_changes(run)
     return changes
 
 
@@ -187,8 +189,8 @@ async def _find_outgoing_keys(
 ) -> dict[str, Approval]:
     """Return the requests of other sources to rename or delete a node, by its id. A rename may wait as a claim."""
     requests: dict[str, Approval] = {}
-    for other in {approval.request.source for approval in await ledger.list_pending_approvals(binding_id)} - {source}:
-        claims = await ledger.list_waiting_claims(binding_id, other)
+    for other in {approval.request.source for approval in await ledger.approvals.list_pending(binding_id)} - {source}:
+        claims = await ledger.approvals.list_waiting_claims(binding_id, other)
         requests.update({claim.target: claim.approval for claim in claims if claim.is_doubted_rename})
     requests.update({change.target: change.approval for change in changes_of_others if change.gives_up_key})
     return requests
@@ -198,12 +200,12 @@ async def _find_lifted_keys(
     ledger: Ledger, binding_id: int, source: str, ownership: Ownership, transfers: TransferHistory
 ) -> dict[str, Approval]:
     """Return the renames and deletes that other sources will ask for again after a lifted rejection, by node id."""
-    lifts = await ledger.list_rival_lifts(binding_id, source)
+    lifts = await ledger.approvals.list_rival_lifts(binding_id, source)
     requests: dict[str, Approval] = {}
-    for claim in await ledger.list_losses(binding_id, lifts):
+    for claim in await ledger.approvals.list_losses(binding_id, lifts):
         if claim.is_doubted_rename:
             requests[claim.target] = claim.approval
-    for change in await ledger.list_changes(binding_id, lifts):
+    for change in await ledger.approvals.list_changes(binding_id, lifts):
         if change.gives_up_key and not _is_rejected_for_dropped_row(change, ownership, transfers):
             requests[change.target] = change.approval
     return requests
@@ -224,21 +226,23 @@ async def read_ownership(
         apply_here: Whether this process will apply the plan, unless a worker serves the destination.
     """
     ledger = await context.get_ledger()
-    row = await ledger.get_binding(binding)
+    row = await ledger.bindings.get(binding)
     declared = context.settings.get_precedence(binding)
-    if base is not None and all(life.branch != binding.branch for life in await ledger.list_open_lives(base.url)):
+    if base is not None and all(
+        life.branch != binding.branch for life in await ledger.branches.list_open_lives(base.url)
+    ):
         # No run has been admitted to this branch yet, so it inherits everything.
-        await ledger.wait_for_ownership(base.id)
-        inherited = await ledger.read_ownership(base.id)
+        await ledger.ownership.wait_until_current(base.id)
+        inherited = await ledger.ownership.read(base.id)
         ownership = replace(inherited, position=row.head_position if row else 0, inherited=inherited.objects)
     elif row is not None:
-        await ledger.wait_for_ownership(row.id)
-        ownership = await ledger.read_ownership(row.id)
+        await ledger.ownership.wait_until_current(row.id)
+        ownership = await ledger.ownership.read(row.id)
     else:
         return Ownership({}, declared, 0)
     binding_id = row.id if row else UNREGISTERED_ID
     base_id = base.id if base else None
-    policy = await ledger.read_policy(binding_id, base_id)
+    policy = await ledger.policies.read(binding_id, base_id)
     if policy.set_by is not None:
         return replace(ownership, precedence=policy.precedence)
     if declared.source_names:
@@ -257,4 +261,4 @@ async def _will_record_precedence(context: Context, row: BindingRow | None) -> b
     if not context.settings.restricts_destinations:  # There is no [[destination]], and only that sets a policy.
         return False
     ledger = await context.get_ledger()
-    return row is None or not await ledger.is_served(row)
+    return row is None or not await ledger.workers.is_served(row)

@@ -72,7 +72,7 @@ class LocalDailyBackend:
 
     async def list_freezes(self) -> Sequence[Freeze]:
         ledger = await self.context.get_ledger()
-        return await ledger.list_freezes()
+        return await ledger.freezes.list_all()
 
     async def freeze(self, *, reason: str, target: Target) -> FreezeResult:
         from ledger.app.admin.freezes import freeze_destination
@@ -98,7 +98,7 @@ class LocalDailyBackend:
 
     async def count_runs(self) -> int:
         ledger = await self.context.get_existing_ledger()
-        return await ledger.count_runs()
+        return await ledger.runs.count()
 
     async def stop(self, run: str, *, reason: str, target: Target, command_id: UUID | None = None) -> Receipt:
         from ledger.app.runs.submit import stop_run

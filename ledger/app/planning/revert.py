@@ -72,7 +72,7 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
     run_id = parse_run_id(run)
     committed = await select_run_binding(context, run_id, target)
     # The sync's file may be all that declares the destination, and the run's own directory may have been removed.
-    artifact = await ledger.get_artifact(committed.id, run_id)
+    artifact = await ledger.plans.get_artifact(committed.id, run_id)
     origin_run = find_run_with_origin(context.settings.cache_dir, artifact.source, run) if artifact else run
     await notice_endings(context, resolve_run_destination(context, committed.binding, origin_run, target))
     reverted = await _locate_run(ledger, committed, run_id)
@@ -97,9 +97,9 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
 
 async def _locate_run(ledger: Ledger, committed: BindingRow, run_id: str) -> RevertedRun:
     """Follow a run from the binding of its commit to the branch of its proposal, if any, and through a merge."""
-    proposal_branch = await ledger.get_binding(committed.binding.with_branch(get_branch_name(run_id)))
+    proposal_branch = await ledger.bindings.get(committed.binding.with_branch(get_branch_name(run_id)))
     written_to = proposal_branch or committed
-    end = await ledger.find_branch_end(written_to.id, run_id)
+    end = await ledger.history.find_branch_end(written_to.id, run_id)
     if end is None and written_to.id != committed.id:  # Its proposal's branch is still open.
         raise UsageError(
             f"Run {run_id} has not been merged, so it has changed nothing on {committed.branch}.",
@@ -113,7 +113,7 @@ async def _locate_run(ledger: Ledger, committed: BindingRow, run_id: str) -> Rev
             " merge.",
             next_action="list the other runs with `apply-ledger runs`",
         )
-    [base] = [row for row in await ledger.list_bindings() if row.id == end.base_binding_id]
+    [base] = [row for row in await ledger.bindings.list_all() if row.id == end.base_binding_id]
     return RevertedRun(run_id, written_to, in_effect_on=base, merged_position=end.closed_position)
 
 
@@ -131,17 +131,19 @@ async def save_revert_plan(
     The plan belongs to the run's source or, if that has been transferred since, to its successor.
     """
     run_id, written_to, in_effect_on = reverted.run_id, reverted.written_to, reverted.in_effect_on
-    artifact = await ledger.get_artifact(written_to.id, run_id)
+    artifact = await ledger.plans.get_artifact(written_to.id, run_id)
     started_position = (await _read_ended_run(ledger, written_to.id, run_id)).run.started_position
     if artifact is None or started_position is None:
         raise UsageError(
             f"Run {run_id} never started, so there is nothing to revert.",
             next_action="list the runs with `apply-ledger runs`",
         )
-    transfers = (await ledger.read_transfers(in_effect_on.id)).since(reverted.merged_position or started_position)
+    transfers = (await ledger.sources.read_transfers(in_effect_on.id)).since(
+        reverted.merged_position or started_position
+    )
     source = transfers.get_successor(artifact.source)
     # Take the revision before the run's writes, so that resuming the run makes this plan stale.
-    revision = await ledger.get_source_revision(in_effect_on.id, source)
+    revision = await ledger.sources.get_revision(in_effect_on.id, source)
     history = await _read_ended_run(ledger, written_to.id, run_id)
     applied = _collect_own_writes(history)
     in_doubt = {operation.operation_id for operation in history.run.unsettled if operation.outcome == "unknown"}
@@ -157,10 +159,10 @@ async def save_revert_plan(
         derive_id=lambda operation_id: derive_client_id(written_to.binding, run_id=run_id, operation_id=operation_id),
         renames=renames,
     )
-    await ledger.wait_for_ownership(written_to.id)
+    await ledger.ownership.wait_until_current(written_to.id)
 
     async def read_run(node_ids: Collection[str]) -> RunOwnership:
-        before, after, changed = await ledger.read_run_ownership(written_to.id, run_id, node_ids)
+        before, after, changed = await ledger.ownership.read_for_run(written_to.id, run_id, node_ids)
         before, after = TransferredObjects(before, transfers), TransferredObjects(after, transfers)
         return RunOwnership(RenamedObjects(before, renames), RenamedObjects(after, renames), changed)
 
@@ -181,8 +183,8 @@ async def _find_kind_renames(
     ledger: Ledger, reverted: RevertedRun, history: RunHistory, schema: DestinationSchema
 ) -> KindRenames:
     """Return the renames since a run. A name means the kind that had it then, even if another one has taken it."""
-    then = await ledger.read_field_history(reverted.written_to.id, history.run.started_position)
-    now = await ledger.read_field_history(reverted.in_effect_on.id)
+    then = await ledger.ownership.read_field_history(reverted.written_to.id, history.run.started_position)
+    now = await ledger.ownership.read_field_history(reverted.in_effect_on.id)
     return replace(now, kind_ids=now.kind_ids | then.kind_ids).find_kind_renames(schema)
 
 
@@ -198,8 +200,8 @@ def _collect_own_writes(history: RunHistory) -> dict[str, str]:
 
 
 async def _read_ended_run(ledger: Ledger, binding_id: int, run_id: str) -> RunHistory:
-    history = await read_history(run_id, ledger.iter_events(binding_id, run_id=run_id))
-    commands = await ledger.list_open_commands(binding_id)
+    history = await read_history(run_id, ledger.events.iter_all(binding_id, run_id=run_id))
+    commands = await ledger.inbox.list_open_commands(binding_id)
     if history.run.running or any(command.run_id == run_id and command.kind != "stop" for command in commands):
         raise UnavailableError(
             f"Run {run_id} is queued or in progress.",
@@ -211,7 +213,7 @@ async def _read_ended_run(ledger: Ledger, binding_id: int, run_id: str) -> RunHi
 async def _report_paused_syncs(context: Context, plan: Plan, row: BindingRow) -> None:
     ledger = await context.get_ledger()
     source = plan.manifest.source
-    for sync in await ledger.list_syncs():
+    for sync in await ledger.syncs.list_all():
         if sync.schedule and (sync.source, sync.binding_id) == (source, row.id):
             context.reporter.info(f"Applying this plan pauses the sync '{sync.name}', which would undo it otherwise.")
 

@@ -124,13 +124,13 @@ class Reviews:
             page = await self._read_stored_page(run, filters, holds)
         else:
             page = _select_page(ChangeList([], []), filters, holds)
-        row = await self._ledger.get_binding_by_id(run.binding_id)
+        row = await self._ledger.bindings.get_by_id(run.binding_id)
         outdated = await describe_outdated_request(self._ledger, run.binding_id, run.approval) if run.approval else None
         review = PlanReview(
             run_id=run.run_id,
             source=run.source,
             destination=row.binding if row else None,
-            address=await self._ledger.find_address(run.url),
+            address=await self._ledger.servers.find_address(run.url),
             plan_checksum=run.plan_checksum,
             reverts=run.reverts,
             run=run,
@@ -143,11 +143,11 @@ class Reviews:
 
     async def get_outline(self, run: Run, limit: int) -> PlanOutline:
         """Return the outline of a run's stored plan, with up to ``limit`` changes. The database does the counting."""
-        excerpt = await self._ledger.read_plan_excerpt(run.plan_checksum, _OUTLINED_OBJECTS)
-        row = await self._ledger.get_binding_by_id(run.binding_id)
+        excerpt = await self._ledger.plans.read_plan_excerpt(run.plan_checksum, _OUTLINED_OBJECTS)
+        row = await self._ledger.bindings.get_by_id(run.binding_id)
         outline = PlanOutline(
             destination=row.binding if row else None,
-            address=await self._ledger.find_address(run.url),
+            address=await self._ledger.servers.find_address(run.url),
             **await asyncio.to_thread(_describe_excerpt, excerpt, limit),
         )
         await self._add_rejections(run, outline.changes)
@@ -166,14 +166,14 @@ class Reviews:
         checksum, binding = manifest.plan_checksum, manifest.destination_binding
         read = partial(asyncio.to_thread, _read_saved, run_dir, checksum)
         page = await self._read_page(manifest, checksum, read, filters, manifest.holds or ())
-        row = await self._ledger.get_binding(self._settings.resolve_alias(binding)) if binding else None
+        row = await self._ledger.bindings.get(self._settings.resolve_alias(binding)) if binding else None
         stale = await find_staleness(self._ledger, row.id, manifest) if row else []
         warnings = [f"This plan is stale. {finding.message}" for finding in stale]
         return PlanReview(
             run_id=run_id,
             source=source,
             destination=binding,
-            address=await self._ledger.find_address(binding.url) if binding else None,
+            address=await self._ledger.servers.find_address(binding.url) if binding else None,
             plan_checksum=checksum,
             reverts=manifest.reverts,
             warnings=[*warnings, *read_plan_origin(run_dir).warnings],
@@ -186,17 +186,17 @@ class Reviews:
         These are neither empty nor committed, and no pass has left them behind.
         """
         run_dirs = await asyncio.to_thread(list, self._settings.cache_dir.glob("*/[0-9]*"))
-        committed = await self._ledger.find_final_runs([path.name for path in run_dirs])
+        committed = await self._ledger.syncs.find_final_runs([path.name for path in run_dirs])
         uncommitted = [run_dir for run_dir in run_dirs if run_dir.name not in committed]
         return await asyncio.to_thread(_list_latest, uncommitted)
 
     async def _read_stored_page(self, run: Run, filters: ReviewFilter, holds: Sequence[Hold]) -> dict[str, Any]:
         # The manifest gets the run's own checksum, because that is the one which a decision names.
         checksum = run.plan_checksum
-        document = json.loads(await self._ledger.get_plan_body(checksum) or "{}")
+        document = json.loads(await self._ledger.plans.get_body(checksum) or "{}")
         document |= {"plan_checksum": checksum, "run_id": run.run_id, "created_at": format_utc(run.committed_at)}
         # This is None if only an earlier run with the same checksum has stored the plan.
-        stored = await self._ledger.get_artifact(run.binding_id, run.run_id)
+        stored = await self._ledger.plans.get_artifact(run.binding_id, run.run_id)
         key = f"{checksum}/{stored.digest if stored else ''}"
         read = partial(self._read_stored, checksum, canonical_json_bytes(document), stored)
         return await self._read_page(parse_manifest(document), key, read, filters, holds)
@@ -225,21 +225,21 @@ class Reviews:
         return page | {"unlisted": unstored - changes.unstored_count, "unlisted_objects": manifest.unlisted_objects}
 
     async def _read_stored(self, checksum: str, manifest: bytes, stored: StoredArtifact | None) -> ChangeList:
-        operations = [line async for line in self._ledger.iter_plan_lines(checksum)]
-        coverage = [line async for line in self._ledger.iter_coverage_lines(checksum)]
-        claims = [line async for line in self._ledger.iter_claim_lines(checksum)]
+        operations = [line async for line in self._ledger.plans.iter_plan_lines(checksum)]
+        coverage = [line async for line in self._ledger.plans.iter_coverage_lines(checksum)]
+        claims = [line async for line in self._ledger.plans.iter_claim_lines(checksum)]
         if problems := await asyncio.to_thread(check_stored_plan, manifest, operations, coverage, claims):
             raise TamperingError(problems[0].message, next_action="run `apply-ledger verify`")
         if stored is not None:
             # The upload has further lines. It is checked against the digest in the manifest.
-            coverage = await self._ledger.read_uploaded_coverage(replace(stored, manifest=manifest)) or coverage
+            coverage = await self._ledger.uploads.read_coverage(replace(stored, manifest=manifest)) or coverage
         return await asyncio.to_thread(_parse_stored, operations, coverage, claims)
 
     async def _add_rejections(self, run: Run, changes: list[ObjectChange]) -> None:
         if run.approval is None or run.approval.state != "rejected":
             return
         targets = [change.target for change in changes if change.target]
-        rejected = await self._ledger.select_remaining_targets(run.binding_id, run.approval, targets)
+        rejected = await self._ledger.approvals.select_remaining_targets(run.binding_id, run.approval, targets)
         for change in changes:
             change.rejected = change.target in rejected
 
@@ -248,7 +248,7 @@ class Reviews:
             return
         changes = [change for change in changes if change.ordinals]
         ordinals = [ordinal for change in changes for ordinal in change.ordinals]
-        found = await self._ledger.list_operations(run, OperationFilter(ordinals=ordinals), limit=None)
+        found = await self._ledger.runs.list_operations(run, OperationFilter(ordinals=ordinals), limit=None)
         operations = {operation.ordinal: operation for operation in found}
         for change in changes:
             change.outcome = min((operations[ordinal].outcome for ordinal in change.ordinals), key=_OUTCOMES.index)

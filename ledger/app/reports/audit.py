@@ -295,7 +295,7 @@ async def list_checkpoints(
     ledger = await context.get_existing_ledger()
     events = []
     for row in await select_bindings(ledger, url, branch):
-        events += await ledger.list_checkpoint_events(row.id, limit=limit)
+        events += await ledger.events.list_checkpoints(row.id, limit=limit)
     events.sort(key=lambda event: event.recorded_at, reverse=True)
     return [parse_checkpoint_event(event) for event in events[:limit]]
 
@@ -307,8 +307,8 @@ async def rebuild_projections(context: Context) -> list[RebuiltBinding]:
     results = []
     # One statement deletes all rows of a binding, which can take longer than the usual limit.
     async with await Ledger.open(dsns.writer, timeouts=Timeouts(statement=3600)) as ledger:
-        for row in await ledger.list_bindings():
-            position, rows, changed_tables = await ledger.rebuild(row.id)
+        for row in await ledger.bindings.list_all():
+            position, rows, changed_tables = await ledger.projections.rebuild(row.id)
             results.append(RebuiltBinding(str(row.binding), position, rows, not changed_tables, changed_tables))
     return results
 
@@ -331,7 +331,7 @@ def _load_trusted_checkpoint(path: Path, keys: Sequence[PublicKey]) -> Checkpoin
 
 
 async def _find_recorded_checkpoint(ledger: Ledger, row: BindingRow, keys: Sequence[PublicKey]) -> list[Checkpoint]:
-    event = await ledger.get_last_checkpoint_event(row.id, until=row.head_position)
+    event = await ledger.events.get_last_checkpoint(row.id, until=row.head_position)
     body = parse_valid_body(event) if event else None
     return [body] if isinstance(body, Checkpoint) and find_signers(body, keys) else []
 
@@ -349,6 +349,6 @@ async def _require_selected(ledger: Ledger, checkpoint: Checkpoint, selected: Se
     if any(row.binding == checkpoint.binding for row in selected):
         return
     message = f"A checkpoint belongs to {checkpoint.binding}, which is not among the destinations to verify."
-    if any(row.binding == checkpoint.binding for row in await ledger.list_bindings()):
+    if any(row.binding == checkpoint.binding for row in await ledger.bindings.list_all()):
         raise UsageError(message, next_action="omit --url and --branch")
     raise TamperingError(message, next_action="check the ledger's address; otherwise its log was removed")

@@ -52,14 +52,14 @@ class BindingView(View):
 
 async def list_bindings(ledger: Ledger) -> list[BindingView]:
     """Return the status of all bindings but the dormant ones, oldest first."""
-    return [await describe_binding(ledger, row) for row in await ledger.list_active_bindings()]
+    return [await describe_binding(ledger, row) for row in await ledger.bindings.list_active()]
 
 
 async def describe_binding(ledger: Ledger, row: BindingRow) -> BindingView:
     """Return the status of a binding. It omits the lease owner, which together with the epoch authorizes writes."""
-    commands = await ledger.list_open_commands(row.id)
-    worker = await ledger.find_worker(row.binding)
-    lags = await ledger.get_projection_lags(row.id)
+    commands = await ledger.inbox.list_open_commands(row.id)
+    worker = await ledger.workers.find(row.binding)
+    lags = await ledger.projections.get_lags(row.id)
     return BindingView(
         id=row.id,
         url=row.url,
@@ -80,5 +80,5 @@ async def describe_binding(ledger: Ledger, row: BindingRow) -> BindingView:
         projected_position=max(0, row.head_position - lags[row.id]),
         open_commands=len(commands),
         oldest_open_command_at=commands[0].received_at if commands else None,
-        freeze=await ledger.get_freeze(row.id),
+        freeze=await ledger.freezes.get(row.id),
     )

@@ -102,11 +102,11 @@ async def find_conflicts(
 
 async def list_conflicts(ledger: Ledger, row: BindingRow, *, resolved: bool = False) -> list[ConflictView]:
     """Return the open conflicts by kind, name and field. ``resolved`` adds those that are decided."""
-    await ledger.catch_up(row.id)
-    position = await ledger.get_projected_position(row.id)  # Read first, so that it is no newer than the values.
-    conflicts = [item for item in await ledger.list_conflicts(row.id) if item.status == "open" or resolved]
+    await ledger.projections.catch_up(row.id)
+    position = await ledger.projections.get_position(row.id)  # Read first, so that it is no newer than the values.
+    conflicts = [item for item in await ledger.ownership.list_conflicts(row.id) if item.status == "open" or resolved]
     nodes = await read_claimed_nodes(ledger, row.id, {item.node_id: item.owned for item in conflicts})
-    precedence = await ledger.read_precedence(row.id)
+    precedence = await ledger.ownership.read_precedence(row.id)
 
     views = []
     for node_id, owned, conflict, status in conflicts:

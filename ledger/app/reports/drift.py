@@ -121,7 +121,7 @@ def select_url(context: Context, target: Target) -> str | None:
 
 async def _find_destination(context: Context, ledger: Ledger, row: BindingRow, target: Target) -> DestinationSettings:
     """Return the declared destination of a binding. The files of any recent run can declare it."""
-    events = ledger.iter_events(row.id, after=max(row.head_position - _RECENT_EVENTS, 0))
+    events = ledger.events.iter_all(row.id, after=max(row.head_position - _RECENT_EVENTS, 0))
     run_ids = []
     async for event in events:
         if event.run_id:
@@ -136,16 +136,16 @@ async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, ki
     """Return the changed values, the deleted objects and the unconfirmed values, of all kinds or of one."""
     schema = await reader.schema()
     require_kind(kind, schema.kinds, scope="the destination's schema")
-    start = (await ledger.get_binding(row.binding) or row).head_position
+    start = (await ledger.bindings.get(row.binding) or row).head_position
     await _require_no_halted_run(ledger, row)
     await _require_no_write(ledger, row, after=start - 1)  # If the last event is a write, its run is not over.
-    await ledger.wait_for_ownership(row.id)
+    await ledger.ownership.wait_until_current(row.id)
 
     # Read all kinds even if only one is compared, because a link can have its baseline on either end.
     objects = await _read_objects(ledger, row.id, schema)
     lookup = NodeLookup(reader, schema)
     await _forget_deleted_orphans(objects, lookup, schema)
-    unclaimed = _UnclaimedWrites(await ledger.find_runs_without_claims(row.id), lookup)
+    unclaimed = _UnclaimedWrites(await ledger.ownership.find_runs_without_claims(row.id), lookup)
     await unclaimed.resolve_peers(objects.values())
     links = await asyncio.to_thread(_collect_links, objects, unclaimed, schema)
     await _excuse_removed_links(ledger, row.id, objects, links)
@@ -169,10 +169,10 @@ async def _list_unconfirmed(
 ) -> list[DriftView]:
     """Return the unconfirmed values of some nodes, except those that a person has replaced or deleted."""
     edited = {(item.node_id, item.field) for item in drifted}
-    node_ids = [node_id for node_id in await ledger.list_unconfirmed_node_ids(row.id) if node_id in selected]
+    node_ids = [node_id for node_id in await ledger.ownership.list_unconfirmed_node_ids(row.id) if node_id in selected]
     found = []
     for batch in iter_batches(node_ids, _BATCH_SIZE):
-        objects = dict((await ledger.read_ownership(row.id, batch)).objects)
+        objects = dict((await ledger.ownership.read(row.id, batch)).objects)
         nodes = await read_claimed_nodes(ledger, row.id, objects)
         for node_id, values in (await describe_unconfirmed(ledger, row.id, objects, nodes, END_OF_LOG)).items():
             for item in values:
@@ -196,7 +196,7 @@ async def _list_unconfirmed(
 
 async def _require_no_halted_run(ledger: Ledger, row: BindingRow) -> None:
     """Raise ``UnavailableError`` if a run is left half done, because its writes become baselines only at its end."""
-    for run in await ledger.list_runs(RunFilter(row.id, status="running"), limit=None):
+    for run in await ledger.runs.list_all(RunFilter(row.id, status="running"), limit=None):
         has_written_here = run.applied > 0 and run.outcome_binding_id == row.id
         if not has_written_here or run.status == "running" or run.in_flight is not None:
             continue
@@ -212,12 +212,12 @@ async def _require_no_halted_run(ledger: Ledger, row: BindingRow) -> None:
 
 async def _require_no_write(ledger: Ledger, row: BindingRow, *, after: int) -> None:
     """Raise ``UnavailableError`` if a write is in flight or follows a position, because it would look like drift."""
-    current = await ledger.get_binding(row.binding) or row
+    current = await ledger.bindings.get(row.binding) or row
     run_id: str | None
     if current.in_flight:
         run_id = current.in_flight.run_id
     else:
-        run_id = await ledger.find_last_writing_run(row.id, after)
+        run_id = await ledger.history.find_last_writing_run(row.id, after)
     if current.in_flight and not current.has_live_lease:
         raise UnavailableError(
             f"Cannot check for drift, because the writer of run {run_id} ended during a write to {row.binding}.",
@@ -267,20 +267,20 @@ class _KnownObject:
 
 
 async def _read_objects(ledger: Ledger, binding_id: int, schema: DestinationSchema) -> dict[str, _KnownObject]:
-    recorded = await ledger.read_ownership(binding_id)
+    recorded = await ledger.ownership.read(binding_id)
     renames = recorded.field_history.find_kind_renames(schema)
     ownership = recorded.follow_renames(schema)
-    base = await ledger.read_base(binding_id, ownership.position)
+    base = await ledger.ownership.read_base(binding_id, ownership.position)
     mapped_fields = await _read_mapped_fields(ledger, binding_id, ownership.drift_policies.keys(), renames)
     objects = {}
     for node_ids in iter_batches(ownership.objects, _BATCH_SIZE):
-        last_writes = _select_last_writes(await ledger.list_latest_writes(binding_id, node_ids), renames)
+        last_writes = _select_last_writes(await ledger.history.list_latest_writes(binding_id, node_ids), renames)
         nodes = {}
-        for node in await ledger.list_nodes([binding_id], node_ids):
+        for node in await ledger.history.list_nodes([binding_id], node_ids):
             nodes[node.key] = _translate_node(node, renames)
         ids_in_base: Container[str] = ()
         if base and base.binding_id:
-            ids_in_base = (await ledger.read_ownership(base.binding_id, node_ids)).objects
+            ids_in_base = (await ledger.ownership.read(base.binding_id, node_ids)).objects
 
         for node_id in node_ids:
             owned = ownership.objects[node_id]
@@ -352,7 +352,7 @@ async def _read_mapped_fields(
     """Return the fields that the last applied plans have mapped, by source and kind."""
     fields = {}
     for source in sources:
-        manifest = await ledger.get_baseline_manifest(binding_id, source)
+        manifest = await ledger.sources.get_baseline_manifest(binding_id, source)
         if manifest is not None and manifest.mapped_fields:
             for kind, names in manifest.mapped_fields.items():
                 fields[source, renames.translate(kind)] = names
@@ -540,7 +540,7 @@ async def _excuse_removed_links(
     """
     omitted = await asyncio.to_thread(_find_omitted_peers, objects, links)
     for ends in iter_batches(omitted, _BATCH_SIZE):
-        for write in await ledger.list_link_writes(binding_id, ends):
+        for write in await ledger.history.list_link_writes(binding_id, ends):
             end = _End(write.node_id, write.field)
             for peer in omitted[end]:
                 if peer.id in (write.peer_ids or ()) or peer.reference in list_peers(write.old):
@@ -630,7 +630,7 @@ async def _read_kept_edits(
     """Return the rejected repairs of manual edits, by the id of the node that was edited or deleted."""
     kept: dict[str, list[HeldChange]] = defaultdict(list)
     creates: dict[str, HeldChange] = {}
-    for held in await ledger.list_kept_edits(binding_id):
+    for held in await ledger.approvals.list_kept_edits(binding_id):
         if held.change.action == "create":
             creates[held.target] = held
         else:

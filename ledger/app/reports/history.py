@@ -269,7 +269,7 @@ async def select_history(
     ledger = await context.get_existing_ledger()
     await try_noticing_endings(context, url)
     rows = await select_bindings_in_use(ledger, url, branch)
-    await ledger.catch_up()  # Also the tables of merged branches, which have their operations.
+    await ledger.projections.catch_up()  # Also the tables of merged branches, which have their operations.
     return await resolve_history(ledger, rows, where, context.reporter)
 
 
@@ -332,12 +332,14 @@ async def replay(
         ledger = origin.ledger
         run_id = None
         if where.run is not None:
-            run_id = parse_run_id(await find_run(where.run, None, ledger))
+            run_id = parse_run_id(await find_run(where.run, None, ledger.inbox))
             await find_run_binding(ledger, run_id)  # Raises if the run is unknown.
         rows = await select_bindings(ledger, origin.url, origin.branch)
         nodes = await _find_nodes(context, ledger, rows, where.selector) if where.selector else []
         for item in await _list_selected_ranges(ledger, rows, where, nodes):
-            async for event in ledger.iter_events(item.binding_id, after=item.after, until=item.until, run_id=run_id):
+            async for event in ledger.events.iter_all(
+                item.binding_id, after=item.after, until=item.until, run_id=run_id
+            ):
                 if where.operation_id in (None, event.operation_id):
                     yield event
 
@@ -402,7 +404,7 @@ async def diff(
 
 async def _catch_up(ledger: Ledger, rows: Sequence[BindingRow]) -> None:
     for row in rows:
-        await ledger.catch_up(row.id)
+        await ledger.projections.catch_up(row.id)
 
 
 async def _find_nodes(
@@ -414,7 +416,7 @@ async def _find_nodes(
 
 async def _resolve_projected_position(ledger: Ledger, row: BindingRow, bound: Bound | None) -> int:
     """Resolve a bound, but not beyond the tables, so that a state never names a position that it does not include."""
-    return min(await resolve_upper_bound(ledger, row, bound), await ledger.get_projected_position(row.id))
+    return min(await resolve_upper_bound(ledger, row, bound), await ledger.projections.get_position(row.id))
 
 
 class _Range(NamedTuple):
@@ -448,7 +450,7 @@ async def _list_selected_ranges(
 async def _list_ranges(ledger: Ledger, row: BindingRow, after: int, until: int) -> list[_Range]:
     """Split a part of a log at each merge, and insert the events of the merged branch before the merge's own."""
     ranges = []
-    for merge in await ledger.list_merges(row.id):
+    for merge in await ledger.history.list_merges(row.id):
         if after < merge.position <= until:
             before_merge = merge.position - 1
             ranges.append(_Range(row.id, after, before_merge))

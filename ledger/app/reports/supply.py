@@ -161,9 +161,9 @@ async def read_supply(
     ledger: Ledger, row: BindingRow, kind: str | None = None, *, only_conflicts: bool = False
 ) -> Supply:
     """Count the values of a binding, or those of one kind. That reads all its objects, unless ``only_conflicts``."""
-    counts = await ledger.count_claimed_values(row.id, kind, only_conflicts=only_conflicts)
-    is_branch = await ledger.read_base(row.id, row.head_position) is not None
-    return Supply(row, is_branch, await ledger.read_precedence(row.id), counts)
+    counts = await ledger.ownership.count_claimed_values(row.id, kind, only_conflicts=only_conflicts)
+    is_branch = await ledger.ownership.read_base(row.id, row.head_position) is not None
+    return Supply(row, is_branch, await ledger.ownership.read_precedence(row.id), counts)
 
 
 async def count_conflicts(ledger: Ledger) -> list[Supply]:
@@ -171,9 +171,9 @@ async def count_conflicts(ledger: Ledger) -> list[Supply]:
 
     The branch of a proposal lives only until its review, so it is left out unless it has conflicts of its own.
     """
-    in_use = await ledger.list_binding_ids_with_claims()
+    in_use = await ledger.ownership.list_binding_ids_with_claims()
     supplies = []
-    for row in await ledger.list_active_bindings():
+    for row in await ledger.bindings.list_active():
         if row.id not in in_use:
             continue
         supply = await read_supply(ledger, row, only_conflicts=True)
@@ -187,8 +187,8 @@ async def list_values(
 ) -> ValuePage:
     """Return a page of the values behind a result of :meth:`Supply.select`, by kind, field and name."""
     row = supply.binding
-    keys = await ledger.list_claimed_values(row.id, counts, start=start, limit=limit)
-    objects = dict((await ledger.read_ownership(row.id, {key.node_id for key in keys})).objects)
+    keys = await ledger.ownership.list_claimed_values(row.id, counts, start=start, limit=limit)
+    objects = dict((await ledger.ownership.read(row.id, {key.node_id for key in keys})).objects)
     nodes = await read_claimed_nodes(ledger, row.id, objects)
 
     values = []

@@ -69,12 +69,12 @@ async def notice_endings(
         ApplyLedgerError: Infrahub could not be asked.
     """
     ledger = await context.get_ledger()
-    open_branches = await ledger.list_open_lives(destination.binding.url)
+    open_branches = await ledger.branches.list_open_lives(destination.binding.url)
     if not open_branches:
         return
     default_binding = open_branches[0].base_binding  # All branches of a server have the same base.
-    base = await ledger.get_binding(default_binding)
-    is_served = base is not None and await ledger.is_served(base)
+    base = await ledger.bindings.get(default_binding)
+    is_served = base is not None and await ledger.workers.is_served(base)
     claim = None
     if (await ledger.read_login()).is_writer:
         claim = create_writer(context, (await context.get_dsns()).writer, destination, WriterHooks()).claim_branch
@@ -96,7 +96,7 @@ async def notice_endings(
 async def try_noticing_endings(context: Context, url: str | None = None) -> None:
     """Notice the endings on one server or all, or warn. This is for queries, which must also work without Infrahub."""
     ledger = await context.get_ledger()
-    open_branches = await ledger.list_open_lives(None if url is None else parse_url_option(url))
+    open_branches = await ledger.branches.list_open_lives(None if url is None else parse_url_option(url))
     destinations = {destination.binding.url: destination for destination in context.settings.destination}
     for base in {branch.base_binding for branch in open_branches}:
         try:

@@ -27,9 +27,9 @@ async def check_unknown_outcomes(context: Context, destination: DestinationSetti
     the settle period of the destination's own branch. A check that cannot be made stays for the next writer.
     """
     ledger = await context.get_ledger()
-    for row in await ledger.list_unchecked_bindings(destination.binding.url):
+    for row in await ledger.events.list_unchecked_bindings(destination.binding.url):
         is_own_branch = row.branch == destination.binding.branch
-        if await ledger.is_served(row):
+        if await ledger.workers.is_served(row):
             if is_own_branch:
                 await _wait_for_checks(context, row)
         elif (is_own_branch or row.settle_for == 0) and (await ledger.read_login()).is_writer:
@@ -43,7 +43,7 @@ async def _wait_for_checks(context: Context, row: BindingRow) -> None:
     ledger = await context.get_ledger()
     context.reporter.info(f"Waiting for the writer to check an earlier request to {row.binding}.")
     deadline = time.monotonic() + row.settle_for + _WORKER_SECONDS
-    while await ledger.list_unchecked_writes(row.id):
+    while await ledger.events.list_unchecked_writes(row.id):
         if time.monotonic() > deadline:
             return
         await asyncio.sleep(POLL_INTERVAL)

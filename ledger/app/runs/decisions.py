@@ -75,9 +75,11 @@ async def approve_plan(
     run_id = parse_run_id(run)
     row = await select_run_binding(context, run_id, target)
     if expected_checksum is None:
-        commits = [await ledger.get_run_commit(item.id, run_id) for item in await list_run_bindings(ledger, run_id)]
+        commits = [
+            await ledger.inbox.get_run_commit(item.id, run_id) for item in await list_run_bindings(ledger, run_id)
+        ]
         require_one_plan(context, run_id, [commit.plan_checksum for commit in commits if commit is not None])
-    if any(proposal.run_id == run_id for proposal in await ledger.list_open_proposals(row.url)):
+    if any(proposal.run_id == run_id for proposal in await ledger.proposals.list_open(row.url)):
         await try_noticing_endings(context, row.url)  # A person may have just closed it, which is a rejection.
     approval = await _get_approval(ledger, row, run_id)
     require_named_destination(approval, row.binding, target)
@@ -96,7 +98,9 @@ async def approve_plan(
     kind = EventKind.REJECTION_LIFTED if is_lift else EventKind.PLAN_APPROVED
     checksum = select_checksum(approval.request.plan_checksum, expected_checksum)
     async with naming_successor(ledger, row.id, run_id), naming_freeze(ledger, row.id):
-        await ledger.decide_plan(row.id, run_id, kind, checksum, reason=reason, by=_get_decider(context, token))
+        await ledger.approvals.decide_plan(
+            row.id, run_id, kind, checksum, reason=reason, by=_get_decider(context, token)
+        )
     return await _get_approval(ledger, row, run_id)
 
 
@@ -121,11 +125,11 @@ async def reject_plan(
     run_id = parse_run_id(run)
     row = await select_run_binding(context, run_id, target)
     approval = await _get_approval(ledger, row, run_id)
-    targets = _resolve_names(only, await ledger.read_plan(row.id, run_id), run) if only else []
+    targets = _resolve_names(only, await ledger.plans.read(row.id, run_id), run) if only else []
     checksum = select_checksum(approval.request.plan_checksum, expected_checksum)
     decider = _get_decider(context, token)
     async with naming_successor(ledger, row.id, run_id):
-        await ledger.decide_plan(
+        await ledger.approvals.decide_plan(
             row.id, run_id, EventKind.PLAN_REJECTED, checksum, reason=reason, by=decider, targets=targets
         )
     if targets:
@@ -144,7 +148,7 @@ def validate_decision_reason(context: Context, reason: str) -> None:
 
 
 async def _get_approval(ledger: Ledger, row: BindingRow, run_id: str) -> Approval:
-    approval = await ledger.get_approval(row.id, run_id)
+    approval = await ledger.approvals.get(row.id, run_id)
     if approval is None:
         await refuse_if_superseded(ledger, row.id, run_id)  # A duplicate has no request of its own.
         raise ConflictError(
@@ -252,16 +256,16 @@ async def describe_outdated_request(ledger: Ledger, binding_id: int, approval: A
 
 
 async def _explain_missing_pass(ledger: Ledger, binding_id: int, source: str, planned_at: datetime) -> str | None:
-    if await ledger.get_freeze(binding_id) is not None:
+    if await ledger.freezes.get(binding_id) is not None:
         return "No pass runs during the freeze"
     checked_at = planned_at
-    for sync in await ledger.list_syncs():
+    for sync in await ledger.syncs.list_all():
         is_same_source = (sync.binding_id, sync.source) == (binding_id, source)
         if is_same_source and sync.last_check is not None and sync.last_check > planned_at:
             if sync.error and sync.error_code != FailureCause.PERMISSION_DENIED:  # That pass has read the source.
                 return f"The last pass of {sync.name} has failed since"
             checked_at = sync.last_check
-    unfrozen_at = await ledger.get_unfrozen_at(binding_id)
+    unfrozen_at = await ledger.freezes.get_unfrozen_at(binding_id)
     if unfrozen_at is not None and unfrozen_at > checked_at:
         return f"No pass of {source} has run since the freeze"
     return None

@@ -43,14 +43,14 @@ async def check_commit(
     login = await ledger.read_login()
     if commit.principal == Principal(name=login.name):  # The inbox would record this as proven.
         commit = commit.attribute_to(Principal(name=login.name, proof="database_login", via=login.name))
-    row = await ledger.get_binding(destination.binding)
+    row = await ledger.bindings.get(destination.binding)
     binding_id = UNREGISTERED_ID if row is None else row.id
     await refuse_if_superseded(ledger, binding_id, commit.run_id)
-    history = await read_history(commit.run_id, ledger.iter_events(binding_id, run_id=commit.run_id))
+    history = await read_history(commit.run_id, ledger.events.iter_all(binding_id, run_id=commit.run_id))
     opener = InfrahubOpener(lambda _: build_infrahub_settings(settings, destination), schema_cache=get_schema_cache())
     findings, reasons = [], []
     async with opener(destination.binding, run_id=commit.run_id, guard=_NoLease()) as opened:
-        servers = await ledger.read_server_history(binding_id)
+        servers = await ledger.servers.read_history(binding_id)
         admission = Admission(
             ledger=ledger,
             binding_id=binding_id,
@@ -88,7 +88,7 @@ async def check_commit(
 
 async def _find_approved_request(ledger: Ledger, binding_id: int, commit: PlanCommit) -> ApprovalRequested | None:
     """Return the request for this plan, if it has been committed before and a person has approved it."""
-    approval = await ledger.get_approval(binding_id, commit.run_id)
+    approval = await ledger.approvals.get(binding_id, commit.run_id)
     if approval is None or approval.state != "approved" or approval.request.plan_checksum != commit.plan_checksum:
         return None
     return approval.request

@@ -63,11 +63,11 @@ async def _has_token_and_plan(context: Context, row: BindingRow, run: str, targe
     try:
         destination = resolve_run_destination(context, row.binding, run, target)
         destination.read_token(context.environ)  # Raises if there is none.
-        commit = await ledger.get_run_commit(row.id, parse_run_id(run))
-        if commit is not None and await ledger.has_uploaded_files(commit):
+        commit = await ledger.inbox.get_run_commit(row.id, parse_run_id(run))
+        if commit is not None and await ledger.uploads.has_files(commit):
             return True
         # The remainder of a partly rejected or withdrawn plan has no files. The writer reads it from the ledger.
-        if not await ledger.is_remainder(row.id, parse_run_id(run)):
+        if not await ledger.approvals.is_remainder(row.id, parse_run_id(run)):
             find_run_directory(context.settings.cache_dir, run)  # Raises if the plan is on another host.
     except (ConfigurationError, NotFoundError):
         return False
@@ -89,7 +89,7 @@ async def get_run(context: Context, run: str) -> Run:
 async def list_runs(context: Context, *, limit: int | None = None, omit_empty: bool = False) -> Sequence[Run]:
     """Return the runs of all destinations, newest first, without the IDs of their operations."""
     ledger = await context.get_existing_ledger()
-    runs = await ledger.list_runs(RunFilter(omit_empty=omit_empty), limit=limit)
+    runs = await ledger.runs.list_all(RunFilter(omit_empty=omit_empty), limit=limit)
     return [add_review_url(context.settings, run) for run in runs]
 
 
@@ -160,7 +160,7 @@ async def write_or_follow(
 async def load_run(context: Context, row: BindingRow, run_id: str) -> Run:
     """Return a run of one destination with the IDs of its operations, or raise ``NotFoundError``."""
     ledger = await context.get_ledger()
-    run = await ledger.get_run(row.id, run_id, with_operation_ids=True)
+    run = await ledger.runs.get(row.id, run_id, with_operation_ids=True)
     if run is None:
         raise NotFoundError(
             f"There is no run {run_id} on {row.binding}.", next_action="list the runs with `apply-ledger runs`"

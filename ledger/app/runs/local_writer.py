@@ -55,25 +55,25 @@ class RunWaiter:
             LostEventsError: It is open, but no writer will execute it until somebody accepts a loss of events.
             DestinationFrozenError: It is open during a freeze, which can last for days.
         """
-        commands = await self.ledger.list_open_commands(self.binding_id)
+        commands = await self.ledger.inbox.list_open_commands(self.binding_id)
         is_open = any(command.run_id == self.run_id and command.kind != "stop" for command in commands)
-        if is_open and (row := await self.ledger.get_binding_by_id(self.binding_id)):
+        if is_open and (row := await self.ledger.bindings.get_by_id(self.binding_id)):
             await require_no_loss(self.ledger, row.binding)
             advice = (
                 f"run {self.run_id} stays queued and goes on after the freeze, "
                 f"unless you stop it with `apply-ledger stop {self.run_id}`"
             )
-            await self.ledger.require_unfrozen(self.binding_id, advice)
+            await self.ledger.freezes.require_unfrozen(self.binding_id, advice)
         return is_open
 
     async def report_queue(self) -> None:
         """Report the runs that are ahead of this one in the inbox."""
-        for command in await self.ledger.list_open_commands(self.binding_id):
+        for command in await self.ledger.inbox.list_open_commands(self.binding_id):
             if command.kind == "stop":
                 continue
             if command.run_id == self.run_id:
                 return
-            commit = await self.ledger.get_run_commit(self.binding_id, command.run_id)
+            commit = await self.ledger.inbox.get_run_commit(self.binding_id, command.run_id)
             source = "" if commit is None else f" of {shorten_text(commit.source)}"
             self.reporter.info(
                 f"Waiting for run {command.run_id}{source}, which is ahead in the queue"
@@ -101,7 +101,7 @@ class RunWaiter:
     async def _try_writing(self, writer: BindingWriter, actor: str, stop: asyncio.Event, detach: asyncio.Event) -> bool:
         """Write the run and return True, or return False if it stays open or is up to another process."""
         # An idle worker holds no lease. It still goes first, because its settings are the destination's policy.
-        worker = await self.ledger.find_worker(writer.binding)
+        worker = await self.ledger.workers.find(writer.binding)
         if worker is not None:
             self._notify(f"The worker on {worker.host} applies this run.")
             return False
@@ -123,7 +123,7 @@ class RunWaiter:
             self.reporter.info(notice + countdown)
 
     async def _report_followed_progress(self) -> None:
-        async for event in self.ledger.iter_events(self.binding_id, after=self._position, run_id=self.run_id):
+        async for event in self.ledger.events.iter_all(self.binding_id, after=self._position, run_id=self.run_id):
             self._position = event.position
             if event.operation_id is not None:
                 self._finished_operations.add(event.operation_id)

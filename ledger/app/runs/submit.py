@@ -137,10 +137,10 @@ async def resume_run(
     ledger = await context.get_ledger()
     destination = resolve_run_destination(context, row.binding, run, target)
     await require_single_binding(ledger, destination.binding, destination.alias_bindings)
-    commit = await ledger.get_run_commit(row.id, run_id)  # If there is none, the inbox refuses the command.
+    commit = await ledger.inbox.get_run_commit(row.id, run_id)  # If there is none, the inbox refuses the command.
     merged = policy.apply_to(Policy() if commit is None else commit.policy)
     async with naming_successor(ledger, row.id, run_id), naming_freeze(ledger, row.id):
-        stored = await ledger.submit_resume(
+        stored = await ledger.inbox.submit_resume(
             row.id, run_id=run_id, principal=context.principal, reason=reason, policy=merged, command_id=command_id
         )
     body = {"actor": context.principal.name, "reason": reason, "policy": merged.model_dump(mode="json")}
@@ -151,12 +151,12 @@ async def resume_run(
 async def check_retry(context: Context, binding: DestinationBinding, run_id: str) -> bool:
     """Return whether applying a run again resumes it (ADR 0104). If the run has ended early and stays so, say why."""
     ledger = await context.get_ledger()
-    row = await ledger.get_binding(binding)
-    run = None if row is None else await ledger.get_run(row.id, run_id)
+    row = await ledger.bindings.get(binding)
+    run = None if row is None else await ledger.runs.get(row.id, run_id)
     if run is None or run.is_pending:
         return False
     if run.state in (RunState.FAILED, RunState.INTERRUPTED):
-        obstacle = await ledger.find_retry_obstacle(run)
+        obstacle = await ledger.inbox.find_retry_obstacle(run)
     elif run.state is RunState.STOPPED:
         obstacle = "stopped"
     else:
@@ -177,7 +177,7 @@ async def stop_run(
     row = await select_run_binding(context, run_id, target)
     ledger = await context.get_ledger()
     async with naming_successor(ledger, row.id, run_id):
-        stored = await ledger.submit_stop(
+        stored = await ledger.inbox.submit_stop(
             row.id, run_id=run_id, principal=context.principal, reason=reason, command_id=command_id
         )
     await _check_repeat(context, row, stored, command_id, {"actor": context.principal.name, "reason": reason})
@@ -200,16 +200,16 @@ async def naming_freeze(ledger: Ledger, binding_id: int) -> AsyncIterator[None]:
     try:
         yield
     except DestinationFrozenError:
-        await ledger.require_unfrozen(binding_id)
+        await ledger.freezes.require_unfrozen(binding_id)
         raise
 
 
 async def refuse_if_frozen(ledger: Ledger, commit: PlanCommit) -> None:
     """Raise ``DestinationFrozenError`` if the inbox would, but before the plan is uploaded or the commit published."""
-    row = await ledger.get_binding(commit.binding)
-    if row is not None and await ledger.get_run_commit(row.id, commit.run_id) is None:
+    row = await ledger.bindings.get(commit.binding)
+    if row is not None and await ledger.inbox.get_run_commit(row.id, commit.run_id) is None:
         async with _recording_refusal(ledger, commit):
-            await ledger.require_unfrozen(row.id)
+            await ledger.freezes.require_unfrozen(row.id)
 
 
 @asynccontextmanager
@@ -219,13 +219,13 @@ async def _recording_refusal(ledger: Ledger, commit: PlanCommit) -> AsyncIterato
         yield
     except DestinationFrozenError:
         with suppress(StoreError):  # Do not hide the freeze.
-            await ledger.mark_outdated(SyncTarget(commit.source, commit.binding.url, commit.binding.branch))
+            await ledger.syncs.mark_outdated(SyncTarget(commit.source, commit.binding.url, commit.binding.branch))
         raise
 
 
 async def refuse_if_superseded(ledger: Ledger, binding_id: int, run_id: str) -> None:
     """Raise ``CommandRefusedError`` with the name of a run's successor, if it has one."""
-    run = await ledger.get_run(binding_id, run_id)
+    run = await ledger.runs.get(binding_id, run_id)
     if run is not None and run.successor is not None:
         raise CommandRefusedError(
             f"Run {run_id} is already superseded by run {run.successor}.",
@@ -298,7 +298,7 @@ async def select_run_binding(context: Context, run_id: str, target: Target) -> B
     """
     row = await match_run_binding(context, run_id, target)
     if context.sources is not None:
-        commit = await (await context.get_ledger()).get_run_commit(row.id, run_id)
+        commit = await (await context.get_ledger()).inbox.get_run_commit(row.id, run_id)
         if commit is None:  # Another source could commit it before the caller's command arrives.
             raise NotFoundError(f"Run {run_id} was not committed to {row.binding}.", next_action="check the run's ID")
         context.require_source(commit.source)
@@ -327,7 +327,7 @@ async def match_run_binding(context: Context, run_id: str, target: Target) -> Bi
 
 async def build_receipt(ledger: Ledger, row: BindingRow, run_id: str, stored: inbox.StoredCommand | None) -> Receipt:
     """Return the receipt of a command in the inbox. Without ``stored``, it only identifies the run."""
-    commit = await ledger.get_run_commit(row.id, run_id)
+    commit = await ledger.inbox.get_run_commit(row.id, run_id)
     return Receipt(
         run_id=run_id,
         commit_id=None if commit is None else commit.commit_id,
@@ -338,7 +338,7 @@ async def build_receipt(ledger: Ledger, row: BindingRow, run_id: str, stored: in
         first=stored.first if stored else None,
         position=stored.position if stored else None,
         message=None,
-        served=await ledger.is_served(row),
+        served=await ledger.workers.is_served(row),
     )
 
 
@@ -404,11 +404,11 @@ async def send_commit(context: Context, commit: PlanCommit, destination: Destina
     ledger = await context.get_ledger()
     await require_single_binding(ledger, destination.binding, destination.alias_bindings)
     await context.witness.check(ledger, commit.binding)
-    row = await ledger.get_binding(commit.binding)
+    row = await ledger.bindings.get(commit.binding)
     if row is None and commit.policy.allow_destination_change:  # Otherwise the planner has checked this address.
         await check_new_address(context, destination)
     if row is not None:
-        earlier = await ledger.get_run_commit(row.id, commit.run_id)
+        earlier = await ledger.inbox.get_run_commit(row.id, commit.run_id)
         if earlier is not None:  # Only the inbox can say at once what a repeat does.
             stored = await _repeat_or_resume(context, row, commit, earlier)
             return await build_receipt(ledger, row, commit.run_id, stored)
@@ -416,10 +416,10 @@ async def send_commit(context: Context, commit: PlanCommit, destination: Destina
     if context.settings.kafka.is_configured and not commit.principal.is_proven:
         return await publish(context, commit, row.id if row else None)
     if row is None:
-        binding_id = await ledger.register_binding(commit.binding)
+        binding_id = await ledger.bindings.register(commit.binding)
         row = await _get_binding(ledger, binding_id)
     async with _recording_refusal(ledger, commit):
-        stored = await ledger.submit_commit(row.id, commit)
+        stored = await ledger.inbox.submit_commit(row.id, commit)
     await context.witness.check(ledger, commit.binding)  # This saves a receipt that covers the commit.
     return await build_receipt(ledger, row, commit.run_id, stored)
 
@@ -430,13 +430,13 @@ async def _repeat_or_resume(
     """Submit a commit again. This has no effect, unless it now allows the deletes for which the run was refused."""
     context.require_source(earlier.source)  # The repeat can name another source.
     ledger = await context.get_ledger()
-    stored = await ledger.submit_commit(row.id, commit)  # The first principal stays on record.
+    stored = await ledger.inbox.submit_commit(row.id, commit)  # The first principal stays on record.
     if commit.policy.allow_deletes:
-        run = await ledger.get_run(row.id, commit.run_id)
+        run = await ledger.runs.get(row.id, commit.run_id)
         findings = run.findings if run is not None and not run.running else []
         was_refused_for_deletes = any(finding.code == DeletesNotAllowedError.code for finding in findings)
         if was_refused_for_deletes:
-            return await ledger.submit_resume(
+            return await ledger.inbox.submit_resume(
                 row.id, run_id=commit.run_id, principal=commit.principal, reason=commit.reason, policy=commit.policy
             )
     asks_for_other_policy = commit.policy not in (earlier.policy, Policy(deliver=earlier.policy.deliver))
@@ -466,7 +466,7 @@ async def publish(context: Context, commit: PlanCommit, binding_id: int | None) 
 
 
 async def _get_binding(ledger: Ledger, binding_id: int) -> BindingRow:
-    row = await ledger.get_binding_by_id(binding_id)
+    row = await ledger.bindings.get_by_id(binding_id)
     if row is None:
         raise NotFoundError(f"There is no binding {binding_id}.", next_action="list them with GET /api/v1/bindings")
     return row
@@ -479,7 +479,7 @@ async def _check_repeat(
     if stored.first:
         return
     ledger = await context.get_ledger()
-    earlier = await ledger.get_command(row.id, stored.command_id)
+    earlier = await ledger.inbox.get_command(row.id, stored.command_id)
     if earlier is None:
         return
     has_same_key = stored.command_id == command_id  # Otherwise the inbox has matched an open command of the same kind.

@@ -43,7 +43,7 @@ async def upload_plan(context: Context, commit: PlanCommit) -> None:
     await refuse_if_frozen(ledger, commit)
     with suppress(PlanArtifactUnreadableError):  # The writer records the refusal, with all its reasons (G11).
         files = await asyncio.to_thread(read_run_files, context.settings.cache_dir, commit)
-        await ledger.store_upload(commit, files, sent=commit)
+        await ledger.uploads.store(commit, files, sent=commit)
 
 
 async def accept_upload(
@@ -64,17 +64,17 @@ async def accept_upload(
     ledger = await context.get_ledger()
     await context.witness.check(ledger, commit.binding)
     await refuse_if_frozen(ledger, commit)
-    if await ledger.count_uncommitted_uploads(commit) >= MAX_UNCOMMITTED_UPLOADS:
+    if await ledger.uploads.count_uncommitted(commit) >= MAX_UNCOMMITTED_UPLOADS:
         raise ConflictError(
             f"This token has uploaded {MAX_UNCOMMITTED_UPLOADS} plans that were never committed.",
             next_action="check that a worker reads the commit topic, or ask for a new token",
         )
     async with _unpack(commit, files) as root:
         listed_files = await asyncio.to_thread(read_run_files, root, commit)
-    await ledger.store_upload(commit, listed_files, sent=sent)
+    await ledger.uploads.store(commit, listed_files, sent=sent)
 
-    row = await ledger.get_binding(commit.binding)
-    is_repeat = row is not None and await ledger.get_run_commit(row.id, commit.run_id) is not None
+    row = await ledger.bindings.get(commit.binding)
+    is_repeat = row is not None and await ledger.inbox.get_run_commit(row.id, commit.run_id) is not None
     if will_publish and not is_repeat:  # Only the inbox can say at once what a repeat does.
         return None
     return await send_commit(context, commit, destination)
@@ -132,7 +132,7 @@ async def remove_expired_uploads(context: Context) -> None:
     """Remove the uploads that no writer will read. After an error, warn and leave the rest to the next call."""
     try:
         ledger = await context.get_ledger()
-        for upload in await ledger.list_expired_uploads(context.settings.retention_days):
-            await ledger.remove_upload(upload)
+        for upload in await ledger.uploads.list_expired(context.settings.retention_days):
+            await ledger.uploads.remove(upload)
     except ApplyLedgerError as error:
         context.reporter.warning(f"Old uploads could not be removed. {error}")

@@ -88,7 +88,7 @@ class EditRules:
 
     async def is_run_harmless(self, ledger: Ledger, binding_id: int, run_id: str, *, is_own: bool) -> bool:
         """Return whether the claims of an applied run leave the plan as it is. ``is_own`` if it is the plan's run."""
-        ownership = await ledger.read_run_ownership(binding_id, run_id)
+        ownership = await ledger.ownership.read_for_run(binding_id, run_id)
         relinked: set[str] = set()
         for node_id in ownership.changed:
             before, after = ownership.before.get(node_id), ownership.after.get(node_id)
@@ -104,7 +104,7 @@ class EditRules:
             return False
 
         # A link decides whether an object that no source maps is reported, and whether it can be deleted.
-        peers = (await ledger.read_ownership(binding_id, relinked)).objects
+        peers = (await ledger.ownership.read(binding_id, relinked)).objects
         for peer_id in relinked:
             if peer_id in self.footprint.open_nodes or peer_id not in peers or not peers[peer_id].claimants:
                 return False

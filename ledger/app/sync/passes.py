@@ -484,8 +484,8 @@ class Pass:
         if not any(line.is_branch_agnostic for line in plan.coverage or ()):
             return False
         ledger = await self.context.get_ledger()
-        row = await ledger.get_binding(self._binding)
-        return row is not None and await ledger.is_base_frozen(row.id)
+        row = await ledger.bindings.get(self._binding)
+        return row is not None and await ledger.freezes.is_base_frozen(row.id)
 
     # Step 3: an approved run
 

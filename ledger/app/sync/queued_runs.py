@@ -92,9 +92,9 @@ async def _require_worker_or_files(context: Context, binding: DestinationBinding
     if context.settings.server is not None:
         return
     ledger = await context.get_ledger()
-    row = await ledger.get_binding(binding)
-    if row is None or await ledger.find_worker(binding) is not None:
+    row = await ledger.bindings.get(binding)
+    if row is None or await ledger.workers.find(binding) is not None:
         return
-    for command in await ledger.list_open_commands(row.id):
+    for command in await ledger.inbox.list_open_commands(row.id):
         if command.run_id == run_id and command.kind != "stop":
             await require_files(ledger, row.id, command, context.settings.cache_dir)

@@ -78,11 +78,11 @@ async def remove_old_branches(context: Context, destination: DestinationSettings
         return
     with suppress(StoreError):  # Another writer may be at work.
         ledger = await context.get_ledger()
-        row = await ledger.get_binding(destination.binding)
+        row = await ledger.bindings.get(destination.binding)
         if row is None or not await list_expired_proposals(ledger, row.id, context.settings.retention_days):
             return
         # Each attempt appends ``writer.opened``, so one that has removed nothing is not repeated for a day.
-        *_, last = [event async for event in ledger.iter_events(row.id, after=row.head_position - 1)]
+        *_, last = [event async for event in ledger.events.iter_all(row.id, after=row.head_position - 1)]
         if last.kind == EventKind.WRITER_OPENED and datetime.now(UTC) - last.recorded_at < timedelta(days=1):
             return
         writer = create_writer(context, (await context.get_dsns()).writer, destination, WriterHooks())

@@ -22,7 +22,8 @@ from ledger.core.errors import ApplyLedgerError, ConflictError, ForbiddenError, 
 from ledger.database.errors import StoreError
 from ledger.infrahub.errors import WriteDeniedError
 from ledger.lifecycle.failure_causes import FailureCause
-from ledger.store.syncs import PassSummary, SyncAction, SyncStatus, SyncTarget
+from ledger.store.schedules import SyncAction
+from ledger.store.syncs import PassSummary, SyncStatus, SyncTarget
 from producers.planner.result import Plan
 
 # Control
@@ -56,7 +57,7 @@ async def unpause_sync(context: Context, name: str, *, reason: str = "") -> Sync
 async def _control(context: Context, name: str, action: SyncAction, reason: str = "") -> SyncStatus:
     ledger = await context.get_ledger()
     entry = context.settings.find_sync(name)
-    if entry is not None and await ledger.read_schedule_clock(name) is None:  # No worker has declared it yet.
+    if entry is not None and await ledger.schedules.read_clock(name) is None:  # No worker has declared it yet.
         await declare_sync(context, entry)
     status = await get_sync(context, name)
     context.require_source(status.source)
@@ -66,7 +67,7 @@ async def _control(context: Context, name: str, action: SyncAction, reason: str 
         )
     if status.paused and action in ("trigger", "retry"):
         raise ConflictError(f"Sync '{name}' is paused.", next_action=f"run `apply-ledger syncs unpause {name}`")
-    await ledger.control_schedule(name, action, context.principal, reason)
+    await ledger.schedules.control(name, action, context.principal, reason)
     return await get_sync(context, name)
 
 
@@ -78,7 +79,7 @@ async def forget_sync(context: Context, name: str) -> None:
         )
     await get_sync(context, name)  # Raises if the name is unknown.
     ledger = await context.get_ledger()
-    await ledger.control_schedule(name, "forget")
+    await ledger.schedules.control(name, "forget")
 
 
 async def declare_sync(context: Context, entry: SyncSettings) -> ResolvedSource | None:
@@ -92,7 +93,7 @@ async def declare_sync(context: Context, entry: SyncSettings) -> ResolvedSource 
     try:
         source = await asyncio.to_thread(resolve_source, context.settings, get_scheduled_source(entry))
     except ApplyLedgerError as error:
-        await ledger.declare_schedule(
+        await ledger.schedules.declare(
             entry.name,
             SyncTarget(entry.name),
             cron,
@@ -102,24 +103,24 @@ async def declare_sync(context: Context, entry: SyncSettings) -> ResolvedSource 
         )
         await record_sync_error(context, entry.name, error)
         return None
-    is_new = entry.name not in await ledger.list_schedule_names(source.sync_target)
+    is_new = entry.name not in await ledger.schedules.list_names(source.sync_target)
     paused = await _find_paused_predecessor(context, source) if is_new else None
-    await ledger.declare_schedule(
+    await ledger.schedules.declare(
         entry.name, source.sync_target, cron, next_pass, approve_deletes=entry.approve_deletes, prune=entry.prune
     )
     if paused is not None and paused.pauser is not None:  # Otherwise a rename would let the next pass undo a revert.
-        await ledger.control_schedule(entry.name, "pause", paused.pauser, paused.pause_reason or "")
+        await ledger.schedules.control(entry.name, "pause", paused.pauser, paused.pause_reason or "")
     return source
 
 
 async def _find_paused_predecessor(context: Context, source: ResolvedSource) -> SyncStatus | None:
     """Return the last schedule that a source had under a former name, if it is paused."""
     ledger = await context.get_ledger()
-    row = await ledger.get_binding(source.destination.binding)
+    row = await ledger.bindings.get(source.destination.binding)
     if row is None:
         return None
-    for former in (await ledger.read_transfers(row.id)).list_former_names(source.name):
-        if names := await ledger.list_schedule_names(SyncTarget(former, row.url, row.branch)):
+    for former in (await ledger.sources.read_transfers(row.id)).list_former_names(source.name):
+        if names := await ledger.schedules.list_names(SyncTarget(former, row.url, row.branch)):
             status = await get_sync(context, names[0])
             return status if status.paused else None
     return None

@@ -228,18 +228,20 @@ class Shortcut:
         ledger = await self.context.get_ledger()
         heads = {}
         for name in {branch.name, branch.base or branch.name}:
-            row = await ledger.get_binding(self.source.destination.binding.with_branch(name))
+            row = await ledger.bindings.get(self.source.destination.binding.with_branch(name))
             heads[name] = _EMPTY_LOG if row is None else (row.head_position, row.head_hash.hex())
-        row = await ledger.get_binding(self.source.destination.binding)
-        lifts = [] if row is None else await ledger.list_rival_lifts(row.id, self.source.name)
+        row = await ledger.bindings.get(self.source.destination.binding)
+        lifts = [] if row is None else await ledger.approvals.list_rival_lifts(row.id, self.source.name)
         return _Revisions(
             read_at=self.context.clock(),
             configuration=self._hash_configuration(),
             source=source_revision,
             heads=heads,
             deployment_id=deployment_id,
-            approve_deletes=row is not None and self.source.name in await ledger.list_approve_deletes(row.id),
-            has_pruning_schedule=await ledger.has_pruning_schedule(self.source.name, self.source.sync_target.url),
+            approve_deletes=row is not None and self.source.name in await ledger.schedules.list_approve_deletes(row.id),
+            has_pruning_schedule=await ledger.schedules.has_pruning_schedule(
+                self.source.name, self.source.sync_target.url
+            ),
             rival_lifts=[approval.run_id for approval in lifts],
         )
 
@@ -354,13 +356,13 @@ class Shortcut:
         binding = self.source.destination.binding
         position, event_hash = saved.revisions.heads[branch]
         own_run = saved.unchecked_run if branch == binding.branch else None
-        row = await ledger.get_binding(binding.with_branch(branch))
+        row = await ledger.bindings.get(binding.with_branch(branch))
         if row is None:
             return position == 0 and own_run is None
-        if position > 0 and not await ledger.has_event(row.id, position, bytes.fromhex(event_hash)):
+        if position > 0 and not await ledger.sources.has_event(row.id, position, bytes.fromhex(event_hash)):
             return False
 
-        runs = await ledger.list_relevant_events(row.id, position, self.source.name, saved.destination.kinds)
+        runs = await ledger.sources.list_relevant_events(row.id, position, self.source.name, saved.destination.kinds)
         run_ids = []
         claims_count = 0
         for run in runs:
@@ -374,7 +376,7 @@ class Shortcut:
         if claims_count > MAX_EDITS or (own_run is not None and own_run not in run_ids):
             return False
 
-        await ledger.wait_for_ownership(row.id)
+        await ledger.ownership.wait_until_current(row.id)
         for run_id in run_ids:
             if not await rules.is_run_harmless(ledger, row.id, run_id, is_own=run_id == own_run):
                 return False
@@ -385,12 +387,12 @@ class Shortcut:
         ledger = await self.context.get_ledger()
         settings: dict[str, Any] = {}
         for branch in revisions.heads:
-            row = await ledger.get_binding(self.source.destination.binding.with_branch(branch))
+            row = await ledger.bindings.get(self.source.destination.binding.with_branch(branch))
             if row is None:
                 continue
-            policies = await ledger.read_drift_policies(row.id)
+            policies = await ledger.ownership.read_drift_policies(row.id)
             for source in policies.keys() - {self.source.name}:
-                baseline = await ledger.get_baseline_manifest(row.id, source)
+                baseline = await ledger.sources.get_baseline_manifest(row.id, source)
                 prune_after = None if baseline is None else baseline.prune_after
                 if policies[source] or prune_after:
                     settings[f"{source} on {branch}"] = [policies[source], prune_after]
@@ -405,12 +407,12 @@ class Shortcut:
 
     async def _list_skipped_retries(self) -> list[int]:
         ledger = await self.context.get_ledger()
-        row = await ledger.get_binding(self.source.destination.binding)
+        row = await ledger.bindings.get(self.source.destination.binding)
         if row is None:
             return []
-        await ledger.wait_for_ownership(row.id)  # Then the tables have every run that the planner will see.
-        failed = await ledger.list_failed_writes(row.id, self.source.name)
-        unstable = await ledger.list_unstable_writes(row.id, self.source.sync_target)
+        await ledger.ownership.wait_until_current(row.id)  # Then the tables have every run that the planner will see.
+        failed = await ledger.syncs.list_failed_writes(row.id, self.source.name)
+        unstable = await ledger.syncs.list_unstable_writes(row.id, self.source.sync_target)
         attempts = [write.attempts for write in failed] + [write.attempts for write in unstable]
         now = self.context.clock()
         return sorted(item.position for item in attempts if self.retry_policy.skips(item, now))

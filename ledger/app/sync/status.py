@@ -14,7 +14,7 @@ from ledger.store.syncs import SyncStatus
 async def list_syncs(context: Context) -> Sequence[SyncStatus]:
     """Return the status of every source, scheduled or not, sorted by name."""
     ledger = await context.get_ledger()
-    statuses = await ledger.list_syncs()  # A source that feeds several destinations has a status for each.
+    statuses = await ledger.syncs.list_all()  # A source that feeds several destinations has a status for each.
     known_names = {status.name for status in statuses}
     for entry in context.settings.sync:
         if not entry.name:
@@ -36,7 +36,7 @@ def describe_missing_name(entry: SyncSettings) -> str:
 async def get_sync(context: Context, name: str) -> SyncStatus:
     """Return the status of one sync, or raise ``NotFoundError``."""
     ledger = await context.get_ledger()
-    if matches := await ledger.list_syncs(name):
+    if matches := await ledger.syncs.list_all(name):
         return matches[0]  # The scheduled one, if a source of this name has several destinations.
     statuses = await list_syncs(context)
     for status in statuses:

@@ -205,7 +205,7 @@ class Monitor:
         try:
             async with asyncio.timeout_at(deadline):
                 ledger = await self._get_ledger()
-                states = await ledger.list_binding_states(self._topics)
+                states = await ledger.workers.list_binding_states(self._topics)
         except (ApplyLedgerError, TimeoutError):
             scrape.add("database_up", 0)
             return
@@ -214,7 +214,7 @@ class Monitor:
 
         try:
             async with asyncio.timeout_at(deadline):
-                scrape.add("refused_messages_total", await ledger.count_refused_messages())
+                scrape.add("refused_messages_total", await ledger.workers.count_refused_messages())
                 await _add_runs(scrape, ledger, states)
                 await _add_syncs(scrape, ledger)
                 await _add_conflicts(scrape, ledger, states)
@@ -242,8 +242,8 @@ def _add_bindings(scrape: _Scrape, states: Sequence[BindingState]) -> None:
 
 
 async def _add_runs(scrape: _Scrape, ledger: Ledger, states: Sequence[BindingState]) -> None:
-    by_destination = await ledger.sum_runs()
-    runs_in_doubt = await ledger.list_runs_in_doubt()
+    by_destination = await ledger.runs.sum_runs()
+    runs_in_doubt = await ledger.runs.list_in_doubt()
     for state in states:
         labels = (state.url, state.branch)
         if state.branch.startswith(BRANCH_PREFIX) and labels not in by_destination:
@@ -258,9 +258,9 @@ async def _add_runs(scrape: _Scrape, ledger: Ledger, states: Sequence[BindingSta
 
 
 async def _add_syncs(scrape: _Scrape, ledger: Ledger) -> None:
-    syncs = [sync for sync in await ledger.list_syncs() if sync.schedule or sync.last_check]
+    syncs = [sync for sync in await ledger.syncs.list_all() if sync.schedule or sync.last_check]
     run_ids = [run_id for sync in syncs for run_id in sync.last_pass_runs]
-    runs = await ledger.list_runs(RunFilter(run_ids=run_ids), limit=None) if run_ids else []
+    runs = await ledger.runs.list_all(RunFilter(run_ids=run_ids), limit=None) if run_ids else []
     for sync in syncs:
         labels = (sync.url, sync.branch, sync.name)
         if sync.schedule or not sync.is_document:  # Nobody expects another pass of a document that was applied by hand.
@@ -281,6 +281,6 @@ async def _add_syncs(scrape: _Scrape, ledger: Ledger) -> None:
 
 
 async def _add_conflicts(scrape: _Scrape, ledger: Ledger, states: Sequence[BindingState]) -> None:
-    conflicts = await ledger.count_open_conflicts()
+    conflicts = await ledger.ownership.count_open_conflicts()
     for state in states:
         scrape.add("open_conflicts", conflicts.get(state.binding, 0), state.binding.url, state.binding.branch)

@@ -87,30 +87,30 @@ class Scheduler:
         while not stop.is_set():
             holder = uuid.uuid4().hex
             claimed_at = time.monotonic()  # Taken before the claim, so that the lease cannot end earlier than assumed.
-            now = await ledger.read_schedule_clock(entry.name)  # The database's clock, on which all workers agree.
-            is_repeat = await ledger.has_unfinished_pass(entry.name)
+            now = await ledger.schedules.read_clock(entry.name)  # The database's clock, on which all workers agree.
+            is_repeat = await ledger.schedules.has_unfinished_pass(entry.name)
             if now is None:  # Somebody has made the ledger forget this sync.
                 await declare_sync(self._context, entry)
-            elif await ledger.claim_pass(entry.name, holder, self._ttl, entry.get_next_pass(now)):
+            elif await ledger.schedules.claim_pass(entry.name, holder, self._ttl, entry.get_next_pass(now)):
                 end = await self._supervise_pass(entry, holder, claimed_at, stop)
                 await self._log_failure(entry)
                 _log.info("pass ended", sync=entry.name, seconds=round(time.monotonic() - claimed_at, 1))
                 if end is PassEnd.FAILED and not is_repeat:  # A fault of all workers must not go round for ever.
                     await self._offer_pass(entry, holder, stop)
                 else:
-                    await ledger.release_pass(entry.name, holder, repeat=end is PassEnd.REPEAT)
+                    await ledger.schedules.release_pass(entry.name, holder, repeat=end is PassEnd.REPEAT)
             await wait_unless_stopped(stop, POLL_INTERVAL)
 
     async def _offer_pass(self, entry: SyncSettings, holder: str, stop: asyncio.Event) -> None:
         """Leave a pass due until every other worker has polled, and end it unless one of them has claimed it."""
         ledger = await self._context.get_ledger()
-        await ledger.release_pass(entry.name, holder, repeat=True)
+        await ledger.schedules.release_pass(entry.name, holder, repeat=True)
         await wait_unless_stopped(stop, _HANDOVER_POLLS * POLL_INTERVAL)
-        await ledger.release_pass(entry.name, holder, repeat=False)
+        await ledger.schedules.release_pass(entry.name, holder, repeat=False)
 
     async def _log_failure(self, entry: SyncSettings) -> None:
         ledger = await self._context.get_ledger()
-        for status in await ledger.list_syncs(entry.name):
+        for status in await ledger.syncs.list_all(entry.name):
             if status.error:
                 _log.warning("sync is failing", sync=entry.name, source=status.source, error=status.error)
 
@@ -165,7 +165,7 @@ class Scheduler:
                         return PassEnd.REPEAT
                     return code
                 renewed_at = time.monotonic()
-                if stop.is_set() or not await ledger.renew_pass(entry.name, holder, self._ttl):
+                if stop.is_set() or not await ledger.schedules.renew_pass(entry.name, holder, self._ttl):
                     return PassEnd.REPEAT
                 process.set_deadline(renewed_at + usable_seconds)
         finally:
@@ -227,7 +227,7 @@ async def run_pass(context: Context, entry: SyncSettings, wait: WaitOptions = Wa
 async def _require_own_source(context: Context, name: str, target: SyncTarget) -> None:
     """Refuse two entries for one source, which would prune each other's objects."""
     ledger = await context.get_ledger()
-    for other in await ledger.list_schedule_names(target):
+    for other in await ledger.schedules.list_names(target):
         if other != name and context.settings.find_sync(other) is not None:
             raise ConflictError(
                 f"Sync '{name}' has the same source as '{other}'.", next_action="rename one configuration"

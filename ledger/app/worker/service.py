@@ -109,7 +109,7 @@ async def _update_projections(context: Context, stop: asyncio.Event) -> None:
     last_problem = ""
     while not stop.is_set():
         try:
-            await (await context.get_ledger()).catch_up()
+            await (await context.get_ledger()).projections.catch_up()
             last_problem = ""
         except ApplyLedgerError as error:
             if error.message != last_problem:

@@ -65,7 +65,7 @@ async def _render(
     request: Request, service: WebService, row: BindingRow, form: FreezeForm, error: ApplyLedgerError | None = None
 ) -> Response:
     # The form may lift only what the banner above it shows.
-    request.state.freezes = await service.ledger.list_freezes()
+    request.state.freezes = await service.ledger.freezes.list_all()
     freeze = next((item for item in request.state.freezes if item.binding_id == row.id), None)
     return render_form(
         request,

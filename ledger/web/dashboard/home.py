@@ -60,7 +60,7 @@ async def show_home(
         syncs=syncs,
         attention=list_attention(syncs, datetime.now(UTC)),
         bindings=await list_bindings(ledger),
-        runs=await ledger.list_runs(RunFilter(omit_empty=True), limit=LATEST_RUNS),
+        runs=await ledger.runs.list_all(RunFilter(omit_empty=True), limit=LATEST_RUNS),
     )
 
 
@@ -76,8 +76,8 @@ async def _load_details(ledger: Ledger, sync: SyncStatus) -> SyncDetails:
     latest_runs = []
     if sync.binding_id is not None:
         own_runs = RunFilter(binding_id=sync.binding_id, source=sync.source, omit_empty=True)
-        latest_runs = await ledger.list_runs(own_runs, limit=LATEST_RUNS)
-    return SyncDetails(sync, latest_runs, await ledger.find_last_failure(sync))
+        latest_runs = await ledger.runs.list_all(own_runs, limit=LATEST_RUNS)
+    return SyncDetails(sync, latest_runs, await ledger.syncs.find_last_failure(sync))
 
 
 @router.get("/syncs/{name}")
@@ -133,19 +133,19 @@ async def verify_binding(
 
 async def _render_status(request: Request, service: WebService, reports: dict[int, VerifyReport]) -> Response:
     ledger = service.ledger
-    open_ids = await ledger.list_open_binding_ids()
+    open_ids = await ledger.history.list_open_binding_ids()
     bindings = [binding for binding in await list_bindings(ledger) if binding.open_commands or binding.id in open_ids]
     refused_messages = None
     if get_caller(request).can_read_events:
-        refused_messages = await ledger.list_refused_messages(before=None, limit=LATEST_REFUSED_MESSAGES)
+        refused_messages = await ledger.inbox.list_refused_messages(before=None, limit=LATEST_REFUSED_MESSAGES)
     return render(
         request,
         "status.html",
         title="System",
         current="/status",
         bindings=bindings,
-        commands={binding.id: await ledger.list_open_commands(binding.id) for binding in bindings},
-        workers=await ledger.list_live_workers(),
+        commands={binding.id: await ledger.inbox.list_open_commands(binding.id) for binding in bindings},
+        workers=await ledger.workers.list_live(),
         has_kafka=bool(service.settings.kafka.brokers or refused_messages),  # Only the workers may know the brokers.
         refused_messages=refused_messages,
         reports=reports,
@@ -298,7 +298,7 @@ class Activity:
 
 async def load_activity(ledger: Ledger, period: Period | None, now: datetime) -> Activity | None:
     """Count the operations of a period, which by default is chosen to suit the data. Return None if there are none."""
-    span = await ledger.get_activity_span()
+    span = await ledger.runs.get_activity_span()
     if span is None:
         return None
     first, last = span
@@ -311,7 +311,7 @@ async def load_activity(ledger: Ledger, period: Period | None, now: datetime) ->
     start = first - (first - _MONDAY) % bucket  # Round down to the start of a bucket.
     starts = [start + bucket * index for index in range((last - start) // bucket + 1)]
     bars = {time: Bar(time, time + bucket, {}) for time in starts}
-    for row in await ledger.count_operations(start, bucket, until=starts[-1] + bucket):
+    for row in await ledger.runs.count_operations(start, bucket, until=starts[-1] + bucket):
         counts = Counter(applied=row.applied, failed=row.failed, unknown=row.unknown)
         bars[row.start].sources[row.source] = counts
     return Activity(period, bucket, list(bars.values()), await load_source_colours(ledger))

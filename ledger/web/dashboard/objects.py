@@ -50,7 +50,7 @@ async def search(request: Request, service: Service, query: Annotated[SearchQuer
         search_text=text,
         matches=matches,
         value_matches=[match for match in values if match.node not in named][:MAX_RESULTS],
-        runs=await service.ledger.search_runs(text, limit=MAX_RESULTS) if text else [],
+        runs=await service.ledger.runs.search(text, limit=MAX_RESULTS) if text else [],
         limit=MAX_RESULTS,
     )
 
@@ -58,7 +58,7 @@ async def search(request: Request, service: Service, query: Annotated[SearchQuer
 @router.get("/objects")
 async def list_objects(request: Request, service: Service) -> Response:
     """Show the objects that changed last."""
-    recent = await service.ledger.list_recent_nodes(MAX_RESULTS)
+    recent = await service.ledger.history.list_recent_nodes(MAX_RESULTS)
     colours = await load_source_colours(service.ledger)
     return render(request, "objects.html", title="Objects", current="/objects", recent=recent, colours=colours)
 
@@ -78,14 +78,14 @@ async def show_object(
     if query.at is not None:
         bound = parse_bound(query.at, option="'at'", upper=True)
         position = await resolve_upper_bound(ledger, await service.get_binding_row(binding_id), bound)
-        shown_at = await ledger.get_recorded_at(binding_id, position) if isinstance(bound, int) else bound
+        shown_at = await ledger.events.get_recorded_at(binding_id, position) if isinstance(bound, int) else bound
     return render(
         request,
         "object.html",
         title=node.name,
         current="/objects",
         node=node,
-        address=await ledger.find_address(node.url),
+        address=await ledger.servers.find_address(node.url),
         blame=await get_blame(ledger, node, at=position),
         history=await get_history(ledger, node, before=query.before, limit=ENTRIES_PER_PAGE),
         component_count=len(await find_components(ledger, binding_id, [node.key])),

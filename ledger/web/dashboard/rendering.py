@@ -114,8 +114,8 @@ async def load_frame(request: Request) -> None:
     """Read what the :class:`Frame` of every page needs from the ledger."""
     ledger = get_service(request).ledger
     with suppress(StoreError):  # Each page deals with an outage in its own way.
-        request.state.freezes = await ledger.list_freezes()
-        request.state.only_destination = await ledger.find_only_destination()
+        request.state.freezes = await ledger.freezes.list_all()
+        request.state.only_destination = await ledger.schedules.find_only_destination()
 
 
 def render(
@@ -290,7 +290,7 @@ PLACEHOLDER = "–"
 
 async def load_source_colours(ledger: Ledger) -> dict[str, str]:
     """Return the CSS class of each source. They are handed out in the order of arrival, so a source keeps its own."""
-    sources = await ledger.list_sources_by_age()
+    sources = await ledger.runs.list_sources_by_age()
     return {source: f"series-{index % _SOURCE_COLOURS}" for index, source in enumerate(sources)}
 
 

@@ -77,9 +77,9 @@ class OperationsPageQuery(PageQuery):
 @router.get("/runs")
 async def list_runs(request: Request, service: Service, query: Annotated[RunsPageQuery, Query()]) -> Response:
     """Show runs, newest first."""
-    bindings = await service.ledger.list_bindings_without_proposals()
+    bindings = await service.ledger.bindings.list_without_proposals()
     if query.binding is not None and all(row.id != query.binding for row in bindings):
-        bindings += await service.ledger.list_bindings([query.binding])
+        bindings += await service.ledger.bindings.list_all([query.binding])
     return render(
         request,
         "runs.html",
@@ -106,7 +106,7 @@ async def show_run(
     run = await service.get_run(binding_id, run_id, messages=caller.can_read_events)
     failed_operation = None
     if run.unsettled:
-        failed_operation = await service.ledger.get_operation(run, run.unsettled[-1].ordinal)
+        failed_operation = await service.ledger.runs.get_operation(run, run.unsettled[-1].ordinal)
     # The parameter may come from an old link, so only a command that is still queued is confirmed.
     is_queued = any(command.kind == query.submitted for command in run.queued_commands)
     outline = None
@@ -160,7 +160,7 @@ async def show_operation(
     operation = await service.get_operation(run, ordinal)
     events = []
     if caller.can_read_events:
-        events = await service.ledger.list_events(
+        events = await service.ledger.events.list_page(
             run.outcome_binding_id,
             after=0,
             until=None,

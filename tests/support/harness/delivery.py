@@ -90,7 +90,7 @@ class DeliveryLab(Lab):
 
     async def get_run(self, run_id: str) -> Run:
         async with self.pipeline.open_ledger() as ledger:
-            run = await ledger.get_run(self.pipeline.binding_id, run_id)
+            run = await ledger.runs.get(self.pipeline.binding_id, run_id)
         assert run is not None
         return run
 
@@ -100,6 +100,6 @@ class DeliveryLab(Lab):
 
     async def verify(self) -> None:
         async with self.pipeline.open_ledger() as ledger:
-            for row in await ledger.list_bindings():
+            for row in await ledger.bindings.list_all():
                 if row.url == self.pipeline.binding.url:
                     assert (await verify_binding(ledger, row.binding)).problems == []

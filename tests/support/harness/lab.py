@@ -107,7 +107,7 @@ class Lab:
     async def list_drift(self, *, unconfirmed: bool = False) -> list[tuple[str, str | None]]:
         """Return the object and the field of each difference, or else of each unconfirmed value."""
         async with self.pipeline.open_reader() as reader, self.pipeline.open_ledger() as ledger:
-            row = await ledger.get_binding(self.pipeline.binding)
+            row = await ledger.bindings.get(self.pipeline.binding)
             assert row is not None
             found = await find_drift(ledger, row, reader, None)
         return [(item.name, item.field) for item in found if (item.status == "unconfirmed") == unconfirmed]

@@ -31,7 +31,7 @@ async def count_writes_in_doubt(site: Installation) -> float:
 
 async def count_outcomes(site: Installation, dsn: str) -> tuple[int, ...]:
     """Return the applied, failed and unknown operations, and assert that runs, metrics and SQL agree on them."""
-    runs = await (await site.context.get_ledger()).list_runs()
+    runs = await (await site.context.get_ledger()).runs.list_all()
     counts = tuple(sum(getattr(run, outcome) for run in runs) for outcome in OUTCOMES)
     metric = await read_metric(site, "operations", by="outcome")
     assert tuple(metric[outcome] for outcome in OUTCOMES) == counts

@@ -156,11 +156,11 @@ class Pipeline:
     async def open_ledger(self, role: str = "writer") -> AsyncIterator[Ledger]:
         """Yield a connection to the shared ledger, and bring ``log`` up to date afterwards."""
         ledger = await get_open_ledger(get_shared_dsns()[role])
-        self.binding_id = self.binding_id or await ledger.register_binding(self.binding)
+        self.binding_id = self.binding_id or await ledger.bindings.register(self.binding)
         try:
             yield ledger
         finally:
-            self.log += [event async for event in ledger.iter_events(self.binding_id, after=len(self.log))]
+            self.log += [event async for event in ledger.events.iter_all(self.binding_id, after=len(self.log))]
 
     def build_commit(self, run: Plan | Path, *, policy: Policy | None = None, **commit: Any) -> PlanCommit:
         """Return the commit of a plan. ``commit`` overrides its fields."""
@@ -173,14 +173,14 @@ class Pipeline:
         """Commit a plan without applying it, and return its run id."""
         commit = self.build_commit(run, **options)
         async with self.open_ledger() as ledger:
-            await ledger.submit_commit(self.binding_id, commit)
+            await ledger.inbox.submit_commit(self.binding_id, commit)
         return commit.run_id
 
     async def apply(self, run: Plan | Path, **options: Any) -> RunOutcome:
         """Commit a plan and apply it. See :meth:`build_commit` for the options."""
         commit = self.build_commit(run, **options)
         async with self.open_ledger() as ledger:
-            await ledger.submit_commit(self.binding_id, commit)
+            await ledger.inbox.submit_commit(self.binding_id, commit)
             return await self.writer().drain(commit.run_id, actor="ada")
 
     async def request_approval(self, run: Plan | Path, **options: Any) -> RunOutcome:
@@ -199,7 +199,7 @@ class Pipeline:
     async def resume(self, run_id: str, policy: Policy | None = None) -> RunOutcome:
         """Resume a run and apply it."""
         async with self.open_ledger() as ledger:
-            await ledger.submit_resume(
+            await ledger.inbox.submit_resume(
                 self.binding_id, run_id=run_id, principal=Principal(name="ada"), reason="", policy=policy or Policy()
             )
             return await self.writer().drain(run_id, actor="ada")
@@ -207,17 +207,17 @@ class Pipeline:
     async def stop(self, run_id: str) -> None:
         """Submit a stop command."""
         async with self.open_ledger() as ledger:
-            await ledger.submit_stop(self.binding_id, run_id=run_id, principal=Principal(name="ada"), reason="")
+            await ledger.inbox.submit_stop(self.binding_id, run_id=run_id, principal=Principal(name="ada"), reason="")
 
     async def decide(self, kind: str, run_id: str, *targets: str) -> None:
         """Record an approver's decision, such as ``plan.approved``."""
         token = generate_token()
         async with self.open_ledger("admin") as ledger:
             name = f"grace-{uuid.uuid4().hex[:8]}"
-            await ledger.create_token(token.token_id, name=name, role="approver", digest=token.digest, seconds=None)
-            commit = await ledger.get_run_commit(self.binding_id, run_id)
+            await ledger.tokens.create(token.token_id, name=name, role="approver", digest=token.digest, seconds=None)
+            commit = await ledger.inbox.get_run_commit(self.binding_id, run_id)
             assert commit is not None
-            await ledger.decide_plan(
+            await ledger.approvals.decide_plan(
                 self.binding_id,
                 run_id,
                 EventKind(kind),
@@ -230,7 +230,7 @@ class Pipeline:
     async def read_ownership(self) -> Ownership:
         """Return the ownership of the branch's objects."""
         async with self.open_ledger() as ledger:
-            return await ledger.read_ownership(self.binding_id)
+            return await ledger.ownership.read(self.binding_id)
 
     def writer(self) -> BindingWriter:
         """Create a writer, as a new process would."""

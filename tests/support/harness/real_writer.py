@@ -84,7 +84,7 @@ class WriterOnLedger:
 
     async def binding_id(self) -> int:
         """Return the binding's id."""
-        return await self.ledger.register_binding(self.binding)
+        return await self.ledger.bindings.register(self.binding)
 
     @property
     def destination(self) -> InfrahubSettings:
@@ -123,11 +123,11 @@ class WriterOnLedger:
 
     async def submit(self, commit: PlanCommit) -> None:
         """Put a commit into the inbox."""
-        await self.ledger.submit_commit(await self.binding_id(), commit)
+        await self.ledger.inbox.submit_commit(await self.binding_id(), commit)
 
     async def resume(self, run_id: str, policy: Policy | None = None) -> None:
         """Submit a resume command."""
-        await self.ledger.submit_resume(
+        await self.ledger.inbox.submit_resume(
             await self.binding_id(),
             run_id=run_id,
             principal=Principal(name="grace"),
@@ -137,18 +137,18 @@ class WriterOnLedger:
 
     async def stop(self, run_id: str) -> None:
         """Submit a stop command."""
-        await self.ledger.submit_stop(
+        await self.ledger.inbox.submit_stop(
             await self.binding_id(), run_id=run_id, principal=Principal(name="grace"), reason="window closed"
         )
 
     async def head(self) -> int:
         """Return the binding's head position."""
-        row = await self.ledger.get_binding(self.binding)
+        row = await self.ledger.bindings.get(self.binding)
         return 0 if row is None else row.head_position
 
     async def events(self, run_id: str | None = None) -> list[StoredEvent]:
         """Return the events of a run or of the whole binding."""
-        return [event async for event in self.ledger.iter_events(await self.binding_id(), run_id=run_id)]
+        return [event async for event in self.ledger.events.iter_all(await self.binding_id(), run_id=run_id)]
 
     async def kinds(self, run_id: str) -> list[str]:
         """Return the kinds of a run's events."""

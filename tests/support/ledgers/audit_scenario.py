@@ -128,7 +128,7 @@ def _build_line(action: str, name: str, **fields: Any) -> CoverageLine:
 async def commit(recording: Recorder, plan: RecordedPlan, *, actor: str, reason: str) -> None:
     """Commit and store a plan with the given actor and reason."""
     plan_commit = make_commit(plan).model_copy(update={"actor": actor, "reason": reason})
-    await recording.ledger.submit_commit(recording.binding_id, plan_commit)
+    await recording.ledger.inbox.submit_commit(recording.binding_id, plan_commit)
     await recording.store(plan)
 
 

@@ -45,6 +45,6 @@ class Backup:
 
 async def accept_reported_losses(ledger: Ledger) -> None:
     """Accept every reported loss, without a settle period."""
-    for head in await ledger.list_lost_heads():
+    for head in await ledger.losses.list_lost_heads():
         body = LossAccepted(head_position=head.position, head_hash=head.hash.hex(), actor="grace", reason="failover")
-        await ledger.accept_loss(await ledger.register_binding(head.binding), body, settle=0)
+        await ledger.losses.accept(await ledger.bindings.register(head.binding), body, settle=0)

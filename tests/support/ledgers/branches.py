@@ -10,7 +10,7 @@ MERGED_AT = "2026-03-01T12:00:00Z"
 
 async def get_head(recording: Recorder) -> tuple[int, str]:
     """Return the position and the hash of a log's last event."""
-    row = await recording.ledger.get_binding(recording.binding)
+    row = await recording.ledger.bindings.get(recording.binding)
     assert row is not None
     return row.head_position, row.head_hash.hex()
 
@@ -25,7 +25,7 @@ async def open_branch(branch: Recorder, main: Recorder) -> None:
 
 async def close_branch(branch: Recorder, main: Recorder, *, merged: bool = True) -> int:
     """Record the end of a branch's present life, and return its position in the log of ``main``."""
-    events = [event async for event in branch.ledger.iter_events(branch.binding_id)]
+    events = [event async for event in branch.ledger.events.iter_all(branch.binding_id)]
     opened = max(event.position for event in events if event.kind == "branch.opened")
     details = {"merged_at": MERGED_AT, "merged_by": "grace", "proposal_id": "proposal-1"} if merged else {}
     body = BranchClosed(

@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from ledger.store.ledger import Ledger
 from ledger.store.ownership import OwnershipQueries, Release
 
 
@@ -14,16 +15,16 @@ class LedgerClock:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self._jumps: list[tuple[datetime, int]] = []
-        read_time, read_releases = OwnershipQueries.read_time, OwnershipQueries.read_releases
+        read_time, read_releases = Ledger.read_time, OwnershipQueries.read_releases
 
-        async def read_shifted_time(ledger: OwnershipQueries) -> datetime:
+        async def read_shifted_time(ledger: Ledger) -> datetime:
             return self._shift(await read_time(ledger))
 
-        async def read_shifted_releases(ledger: OwnershipQueries, binding_id: int) -> dict[str, Release]:
-            releases = await read_releases(ledger, binding_id)
+        async def read_shifted_releases(ownership: OwnershipQueries, binding_id: int) -> dict[str, Release]:
+            releases = await read_releases(ownership, binding_id)
             return {node_id: release._replace(at=self._shift(release.at)) for node_id, release in releases.items()}
 
-        monkeypatch.setattr(OwnershipQueries, "read_time", read_shifted_time)
+        monkeypatch.setattr(Ledger, "read_time", read_shifted_time)
         monkeypatch.setattr(OwnershipQueries, "read_releases", read_shifted_releases)
 
     def advance(self, *, days: int) -> None:

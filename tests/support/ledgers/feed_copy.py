@@ -19,7 +19,7 @@ from scripts.docs.message_schemas import CHANGE_PAGE
 async def read_operations(ledger: Ledger, binding: BindingRow) -> list[dict[str, Any]]:
     """Return the operations that a relay would publish. Every message must fit the published schema."""
     validator = jsonschema_rs.validator_for(json.loads(CHANGE_PAGE.read_text()))
-    events = [event async for event in ledger.iter_events(binding.id)]
+    events = [event async for event in ledger.events.iter_all(binding.id)]
     operations = []
     async for entries in iter_feed(ledger, binding, events):
         for message in _encode_entries(entries):

@@ -144,7 +144,7 @@ class Recorder:
     async def commit(self, plan: RecordedPlan, *, store: bool = True, policy: Policy | None = None) -> None:
         """Commit a plan, and store it as the writer does once it is verified."""
         commit = make_commit(plan).model_copy(update={"binding": self.binding})
-        await self.ledger.submit_commit(
+        await self.ledger.inbox.submit_commit(
             self.binding_id, commit if policy is None else commit.model_copy(update={"policy": policy})
         )
         if store:
@@ -152,7 +152,7 @@ class Recorder:
 
     async def store(self, plan: RecordedPlan) -> None:
         """Store the plan and the run's manifest."""
-        await self.ledger.store_plan_content(
+        await self.ledger.plans.store_content(
             checksum=plan.checksum,
             body=plan.body,
             lines=plan.lines,
@@ -160,7 +160,7 @@ class Recorder:
             coverage=list(filter(is_changed, plan.coverage)),
             claims=plan.claims,
         )
-        await self.ledger.store_artifact(
+        await self.ledger.plans.store_artifact(
             binding_id=self.binding_id,
             run_id=plan.run_id,
             checksum=plan.checksum,
@@ -191,7 +191,7 @@ class Recorder:
 
     async def submit_resume(self, plan: RecordedPlan, *, by: str, reason: str) -> None:
         """Submit a resume command with the default policy."""
-        await self.ledger.submit_resume(
+        await self.ledger.inbox.submit_resume(
             self.binding_id, run_id=plan.run_id, principal=Principal(name=by), reason=reason, policy=Policy()
         )
 
@@ -271,7 +271,9 @@ class Recorder:
         if kind not in TERMINAL_KINDS:
             return []
         commands = [
-            command for command in await self.ledger.list_open_commands(self.binding_id) if command.run_id == run_id
+            command
+            for command in await self.ledger.inbox.list_open_commands(self.binding_id)
+            if command.run_id == run_id
         ]
         refused = kind == "plan.refused"
         return [(command.inbox_id, "refused" if refused and command.kind != "stop" else "done") for command in commands]
@@ -311,7 +313,7 @@ async def recorder(dsns: Mapping[str, str], binding: DestinationBinding = BINDIN
         await Ledger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger,
         await WriterStore.open(dsns["writer"], allow_unsafe_fsync=True) as writer,
     ):
-        binding_id = await ledger.register_binding(binding)
+        binding_id = await ledger.bindings.register(binding)
         lease = await writer.claim(binding_id, owner="tests", ttl=86_400, settle=0, host="host")
         yield Recorder(ledger, writer, binding_id, lease, binding)
 

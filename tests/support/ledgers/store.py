@@ -155,7 +155,7 @@ class TinyPlan:
         self, ledger: Ledger, coverage: list[bytes] | None = None, claims: list[bytes] | None = None
     ) -> None:
         """Store the plan."""
-        await ledger.store_plan_content(
+        await ledger.plans.store_content(
             checksum=self.checksum,
             body=self.body,
             lines=self.lines,
@@ -213,12 +213,12 @@ async def until(condition: Callable[[], Any], *, within: float = 20.0) -> None:
 async def assert_chain_intact(ledger: Ledger, binding_id: int) -> int:
     """Verify a binding's chain in Python and return the number of events."""
     position, previous = 0, bytes(32)
-    async for event in ledger.iter_events(binding_id):
+    async for event in ledger.events.iter_all(binding_id):
         position += 1
         assert event.position == position
         assert event.prev_hash == previous
         assert event.hash == event_hash(event)
         previous = event.hash
-    row = next(row for row in await ledger.list_bindings() if row.id == binding_id)
+    row = next(row for row in await ledger.bindings.list_all() if row.id == binding_id)
     assert (row.head_position, row.head_hash) == (position, previous)
     return position

@@ -48,7 +48,7 @@ async def make_tokens(dsns: Mapping[str, str]) -> dict[Role, str]:
     async with await Ledger.open(dsns["admin"], allow_unsafe_fsync=True) as ledger:
         for role in Role:
             token = generate_token()
-            await ledger.create_token(
+            await ledger.tokens.create(
                 token.token_id, name=f"the {role}", role=role.value, digest=token.digest, seconds=None
             )
             tokens[role] = token.text

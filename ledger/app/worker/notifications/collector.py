@@ -61,7 +61,7 @@ _KINDS = _RUN_KINDS | OWNERSHIP_KINDS | {EventKind.POLICY_CHANGED}
 async def collect_news(ledger: Ledger, outbox: Outbox, subjects: Collection[Subject]) -> None:
     """Add to an outbox what is new about these subjects, and each recovery. The caller saves the outbox."""
     await _drop_obsolete_requests(ledger, outbox)
-    rows = await ledger.list_bindings_without_proposals()
+    rows = await ledger.bindings.list_without_proposals()
     syncs = await _read_syncs(ledger)  # This comes second, so that it reflects the events up to each row's head.
     collector = _Collector(ledger, outbox, subjects, syncs)
     for row in rows:
@@ -74,8 +74,8 @@ async def _drop_obsolete_requests(ledger: Ledger, outbox: Outbox) -> None:
     if not any(message.request for message in outbox.pending):
         return
     waiting = set()
-    for row in await ledger.list_active_bindings():
-        for approval in await ledger.list_pending_approvals(row.id):
+    for row in await ledger.bindings.list_active():
+        for approval in await ledger.approvals.list_pending(row.id):
             if approval.state == "waiting":
                 waiting.add(RunKey(row.id, approval.run_id))
     outbox.pending = [message for message in outbox.pending if message.request is None or message.request in waiting]
@@ -83,7 +83,7 @@ async def _drop_obsolete_requests(ledger: Ledger, outbox: Outbox) -> None:
 
 async def _read_syncs(ledger: Ledger) -> dict[SyncTarget, SyncStatus]:
     syncs: dict[SyncTarget, SyncStatus] = {}
-    for sync in await ledger.list_syncs():
+    for sync in await ledger.syncs.list_all():
         # A renamed [[sync]] entry is also listed under its former name, which no worker serves.
         if sync.served or sync.target not in syncs:
             syncs[sync.target] = sync
@@ -108,16 +108,16 @@ class _Collector:
     async def check_destination(self, row: BindingRow) -> None:
         record = self.outbox.get_destination(row.id)
         start = record.position
-        while events := await self.ledger.list_events_of_kinds(row.id, record.position, row.head_position, _KINDS):
+        while events := await self.ledger.events.list_of_kinds(row.id, record.position, row.head_position, _KINDS):
             if "run_failed" in self.subjects:
                 for event in events:
                     await self._check_run(row, event)
             record.position = events[-1].position
         if record.position == start:
             return
-        for approval in await self.ledger.list_pending_approvals(row.id):
+        for approval in await self.ledger.approvals.list_pending(row.id):
             if approval.state == "waiting" and start < approval.requested_position <= record.position:
-                run = await self.ledger.get_run(row.id, approval.run_id)
+                run = await self.ledger.runs.get(row.id, approval.run_id)
                 self._report(messages.describe_request(row, approval, run))
         await self._check_conflicts(row)
 
@@ -126,7 +126,7 @@ class _Collector:
         state = EVENT_KINDS[EventKind(event.kind)].state
         if state is None or event.run_id is None or event.recorded_at < self.outbox.since:
             return
-        commit = await self.ledger.get_run_commit(row.id, event.run_id)
+        commit = await self.ledger.inbox.get_run_commit(row.id, event.run_id)
         if commit is None:
             return
         target = SyncTarget(commit.source, row.url, row.branch)
@@ -137,7 +137,7 @@ class _Collector:
         if result != "failure":
             return
 
-        run = await self.ledger.get_run(row.id, event.run_id)
+        run = await self.ledger.runs.get(row.id, event.run_id)
         if run is None or (run.approval and run.approval.is_deferred):  # It only waits for an earlier proposal to end.
             return
         failure = _identify_failure(event, run)
@@ -156,9 +156,9 @@ class _Collector:
         return (sync.last_success or NEVER) > record.recovers_after
 
     async def _check_conflicts(self, row: BindingRow) -> None:
-        await self.ledger.wait_for_ownership(row.id)
+        await self.ledger.ownership.wait_until_current(row.id)
         conflicts = {}
-        for item in await self.ledger.list_conflicts(row.id):
+        for item in await self.ledger.ownership.list_conflicts(row.id):
             if item.status == "open":
                 conflicts[hash_conflict(item)] = item
         record = self.outbox.get_destination(row.id)

@@ -63,7 +63,7 @@ class Notifier:
 
     async def collect(self, ledger: Ledger) -> None:
         """Add new messages to the outbox, unless another worker is using it."""
-        version, stored, locked = await ledger.read_outbox(self._receiver.name)
+        version, stored, locked = await ledger.workers.read_outbox(self._receiver.name)
         if locked:
             return
         saved = _parse_outbox(stored)
@@ -75,24 +75,24 @@ class Notifier:
             outbox = Outbox(since=self._started)
         await collect_news(ledger, outbox, self._receiver.subjects)
         if outbox != saved:
-            await ledger.save_outbox(self._receiver.name, version + 1, outbox.model_dump_json())
+            await ledger.workers.save_outbox(self._receiver.name, version + 1, outbox.model_dump_json())
 
     async def deliver(self, ledger: Ledger, stop: asyncio.Event) -> bool:
         """Send the outbox, unless another worker is using it. Return False if the receiver failed."""
         name = self._receiver.name
         while not stop.is_set():
-            version, stored, locked = await ledger.read_outbox(name)
+            version, stored, locked = await ledger.workers.read_outbox(name)
             outbox = _parse_outbox(stored)
             if locked or outbox is None or not outbox.pending:
                 break
             # Only one worker can save each version, so saving the unchanged outbox takes the lock.
-            has_lock = await ledger.save_outbox(name, version + 1, stored, LOCK_SECONDS)
+            has_lock = await ledger.workers.save_outbox(name, version + 1, stored, LOCK_SECONDS)
             if not has_lock:
                 break
             sent = await self._send(outbox.pending[0], stop)
             if sent:
                 del outbox.pending[0]
-            await ledger.save_outbox(name, version + 2, outbox.model_dump_json())  # This releases the lock.
+            await ledger.workers.save_outbox(name, version + 2, outbox.model_dump_json())  # This releases the lock.
             if not sent:
                 _log.warning("notification not delivered, retrying", receiver=name, pending=len(outbox.pending))
                 return False

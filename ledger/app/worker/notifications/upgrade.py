@@ -66,7 +66,7 @@ async def upgrade_outbox(ledger: Ledger, document: str) -> Outbox:
         if hashes := former.conflicts.get(binding_id):
             destination.conflicts = await _convert_conflicts(ledger, binding_id, hashes)
 
-    for sync in await ledger.list_syncs():
+    for sync in await ledger.syncs.list_all():
         _convert_sync(former, sync, outbox.get_sync(sync.target))
         if sync.name in former.unrecovered:  # It failed before its configuration was ever read.
             outbox.get_sync(SyncTarget(sync.name)).recovers_after = former.unrecovered[sync.name] or NEVER
@@ -74,9 +74,9 @@ async def upgrade_outbox(ledger: Ledger, document: str) -> Outbox:
 
 
 async def _convert_conflicts(ledger: Ledger, binding_id: int, former_hashes: set[str]) -> set[str]:
-    await ledger.wait_for_ownership(binding_id)
+    await ledger.ownership.wait_until_current(binding_id)
     keys = set()
-    for item in await ledger.list_conflicts(binding_id):
+    for item in await ledger.ownership.list_conflicts(binding_id):
         node_id, owned, conflict, _ = item
         text = f"{node_id} {conflict.source} disagrees with {conflict.owner} on {owned.kind}.{conflict.field}"
         if hashlib.sha256(text.encode()).hexdigest()[:16] in former_hashes:

@@ -1,0 +1,81 @@
+"""Queries for schedules, and for the leases of their passes."""
+
+from __future__ import annotations
+
+import json
+from datetime import datetime
+from typing import Literal
+
+from ledger.core.principal import SCHEDULER, Principal
+from ledger.database.connections import Session
+from ledger.store.syncs import SyncTarget
+
+SyncAction = Literal["trigger", "retry", "pause", "unpause", "forget"]
+
+
+class ScheduleQueries:
+    """The schedules of syncs. Durations are in seconds."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+
+    async def find_only_destination(self) -> tuple[str, str] | None:
+        """Return the URL and branch of all runs and syncs, or None if there are several destinations or none."""
+        row = await self._session.fetch_optional("only_destination")
+        return None if row is None else (row["url"], row["branch"])
+
+    async def list_names(self, target: SyncTarget) -> list[str]:
+        """Return the names of the schedules of a source."""
+        return [row["name"] for row in await self._session.fetch_all("schedules_of_source", *target)]
+
+    async def declare(
+        self,
+        name: str,
+        target: SyncTarget,
+        cron: str,
+        next_pass: datetime,
+        *,
+        approve_deletes: bool = True,
+        prune: bool = False,
+    ) -> None:
+        """Create or update a schedule. ``next_pass`` only counts if ``cron`` is new, or the stored time is later."""
+        await self._session.fetch_value("declare_schedule", name, *target, cron, next_pass, approve_deletes, prune)
+
+    async def has_pruning_schedule(self, source: str, url: str) -> bool:
+        """Return whether a schedule of a source prunes any branch of a server."""
+        return bool(await self._session.fetch_value("has_pruning_schedule", source, url))
+
+    async def list_approve_deletes(self, binding_id: int) -> list[str]:
+        """Return the sorted sources whose schedule has ``approve_deletes``."""
+        return [row["source"] for row in await self._session.fetch_all("approve_deletes", binding_id)]
+
+    async def read_clock(self, name: str) -> datetime | None:
+        """Return the database's time, or None if the schedule does not exist."""
+        now: datetime | None = await self._session.fetch_value("schedule_clock", name)
+        return now
+
+    async def has_unfinished_pass(self, name: str) -> bool:
+        """Return whether a pass is running, or was left for the next worker to repeat."""
+        return bool(await self._session.fetch_value("has_unfinished_pass", name))
+
+    async def claim_pass(self, name: str, holder: str, ttl: float, next_pass: datetime) -> bool:
+        """Take the lease of a pass if one is due. Earlier triggers and missed passes are merged into it."""
+        return bool(await self._session.fetch_value("claim_pass", name, holder, ttl, next_pass))
+
+    async def renew_pass(self, name: str, holder: str, ttl: float) -> bool:
+        """Extend the lease of a pass, or return False if it was lost."""
+        keep_holder = True
+        return bool(await self._session.fetch_value("renew_pass", name, holder, ttl, keep_holder))
+
+    async def release_pass(self, name: str, holder: str, *, repeat: bool) -> None:
+        """End the lease of a pass. With ``repeat``, the pass is due again."""
+        ttl, keep_holder = 0, repeat  # A lease that has expired but keeps its holder hands the pass to the next worker.
+        await self._session.fetch_value("renew_pass", name, holder, ttl, keep_holder)
+
+    async def control(self, name: str, action: SyncAction, principal: Principal = SCHEDULER, reason: str = "") -> None:
+        """Change a schedule. ``principal`` and ``reason`` are recorded with a pause and with its end."""
+        await self._session.fetch_value("control_schedule", name, action, json.dumps(principal.to_fields()), reason)
+
+    async def pause_source(self, binding_id: int, run_id: str, *, principal: Principal, reason: str) -> None:
+        """Pause the schedule of an open run's source, if there is one."""
+        await self._session.fetch_value("pause_source", binding_id, run_id, json.dumps(principal.to_fields()), reason)
