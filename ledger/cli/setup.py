@@ -231,7 +231,11 @@ def _update(context: typer.Context, options: InitOptions) -> None:
         print_warning(warning)
     if not result.is_checked and not result.is_sandbox:
         print_warning(_NOT_CHECKED)
-    _print_offer(result.offered, _build_update_command(config_file, result.binding, options))
+    command = _build_update_command(config_file, result.binding, options)
+    _print_offer(result.offered, command)
+    if columns := result.unmapped_columns:
+        print_line(escape_text(f"Columns with data that are not mapped: {', '.join(columns)}. To add one:"))
+        print_line(escape_text(f"  {shlex.join([*command, '--add', columns[-1]])}"), no_wrap=True)
     print_line("Updated. Review the changes above." if result.diff else "Nothing is new.", "bold")
     if result.diff or result.extension_file is not None:
         _print_load_and_sync(result, config_file, options, has_invalid_rows=result.has_invalid_rows)

@@ -294,7 +294,7 @@ async def _build_context(
         exclusions=extracted.exclusions,
         missing_lists=extracted.missing_lists,
         unreadable_rows=extracted.unreadable_rows,
-        schema_advice=advise_updating(config, loaded.path, mapping.schema),
+        schema_advice=advise_updating(config, loaded.path, mapping.schema, run.request.reader.binding.branch),
         waiting=in_use.waiting,
         loading_advice=in_use.loading_advice,
         advise_on_field=cache(make_blocking(partial(advise_on_field, in_use.extension, run.request.reader))),

@@ -153,7 +153,7 @@ async def _fit_link(entry: DraftEntry, column: Column, link: Relationship, exist
     keys = {index: (str(name).strip(),) for index, name in enumerate(names)}
     peers = await existing.match_peers(column, link.peer, keys)
     if peers is None or peers.rule is not None or len(peers.nodes) < len(keys):
-        raise UnmappableError(f"not all of its values name an existing {link.peer}")
+        raise UnmappableError(f"not all of its values name an existing {link.peer}; sync those, then use --update")
     if not column.is_added:
         peer_ids = {str(names[index]): peer.id for index, peer in peers.nodes.items()}
         _require_agreement(entry, Field(link.name, cell), rows, lambda value: peer_ids.get(str(value)))

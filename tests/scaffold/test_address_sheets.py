@@ -119,6 +119,20 @@ def test_bad_mask_neither_creates_nor_deletes(
     assert len(sandbox.journal.entries()) == writes
 
 
+@pytest.mark.parametrize("options", [[], ["--prune"]], ids=["keep", "prune"])
+def test_address_with_another_mask_waits_like_a_rename(trial: Trial, cli_database: Path, options: list[str]) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    sandbox = trial.serve_schema(load_library())
+    init(trial, "ips.csv", "IP Address,Mask\n10.8.0.1,24\n10.8.0.2,24\n")
+    trial.run("sync", "--yes")
+    writes = len(sandbox.journal.entries())
+    (trial.folder / "second/ips.csv").write_text("IP Address,Mask\n10.8.0.1,25\n10.8.0.2,24\n10.8.0.2,32\n")
+
+    output = trial.run("sync", "--yes", *options, code=7)
+    assert "'10.8.0.1/24' to IpamIPAddress '10.8.0.1/25', which has the same address" in " ".join(output.split())
+    assert len(sandbox.journal.entries()) == writes + 1  # 10.8.0.2/32 replaces nothing, so it does not wait.
+
+
 @pytest.mark.usefixtures("sandbox")
 def test_addresses_without_a_length_become_hosts_with_a_warning_and_an_update_keeps_them(trial: Trial) -> None:
     assert "become hosts" in init(trial, "ips.csv", "IP Address\n10.9.0.1\n")
@@ -148,3 +162,9 @@ def test_port_of_an_unknown_switch_is_a_problem_and_makes_no_device(trial: Trial
 def test_few_ports_that_exist_under_longer_names_are_not_created_again(trial: Trial) -> None:
     init(trial, "ports.csv", "Switch,Port,Description\nsw1,Gi0/1,a\nsw1,Gi0/7,b\nsw1,Gi0/8,c\n")
     assert [operation.action for operation in trial.plan()] == ["update"]
+
+
+def test_addresses_that_come_before_their_ports_say_how_to_link_them_later(trial: Trial) -> None:
+    trial.serve_schema(load_library())
+    output = init(trial, "ip_addresses.csv", ADDRESSES)
+    assert "sync those, then use --update" in " ".join(output.split())

@@ -113,6 +113,28 @@ def test_update_keeps_translations_and_markers_that_were_written_by_hand(trial: 
     assert devices == {"sw1": {"status": "active", "comments": "TBD"}, "sw2": {"status": "decommissioning"}}
 
 
+def test_update_names_a_column_that_needs_a_new_field(trial: Trial) -> None:
+    trial.serve_kinds(kind("Device", attribute("comments", optional=True)))
+    init(trial, "Name,Extra\nsw1,a\n")
+    edit(trial, "      # Not mapped", "      - {name: comments, mapping: Extra}\n      # Not mapped")
+    write_sheet(trial, "Name,Extra,Support Contract,Spare\nsw1,a,C-1,\n")
+
+    output = trial.run("init", "--update")
+    assert "Columns with data that are not mapped: Support Contract. " in output
+    assert "init --update --config-file config.yml --add 'Support Contract'" in output
+    assert "are not mapped" not in trial.run("init", "--update", "--add", "Support Contract")
+
+
+def test_advice_to_add_a_choice_stays_in_the_branch(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    trial.serve_kinds(kind("Device", dropdown("status", "active"))).store.create_branch("trial")
+    init(trial, "Name,Status\nsw1,Active\n")
+    write_sheet(trial, "Name,Status\nsw1,Active\nsw2,Decom\n")
+
+    output = trial.run("sync", "--dry-run", "--branch", "trial", code=3)
+    assert "--config-file config.yml --branch trial --add Status`" in " ".join(output.split())
+
+
 def test_mapping_of_0_8_0_stays_and_its_new_column_still_omits_markers(trial: Trial) -> None:
     sandbox = trial.serve_schema(load_example_schema())
     shutil.copytree(ROOT / "tests/data/init-0.8.0", trial.folder, dirs_exist_ok=True)

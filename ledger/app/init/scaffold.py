@@ -346,5 +346,5 @@ async def report_on_mapping(
 
     await asyncio.to_thread(observe_rows)
     destination = await read_objects(reader, mapping)
-    schema_advice = advise_updating(config, loaded.path, await reader.schema())
+    schema_advice = advise_updating(config, loaded.path, await reader.schema(), reader.binding.branch)
     return await asyncio.to_thread(build_report, config, mapping, inventory, destination, {}, schema_advice)

@@ -51,7 +51,7 @@ from producers.scaffold.update import (
     retain_known,
 )
 from producers.sources import Source, open_source
-from producers.sources.context import SourceContext
+from producers.sources.context import SourceContext, find_entry_paths
 from producers.sources.object_types import normalize_endpoint
 
 
@@ -66,6 +66,7 @@ class UpdateResult:
         is_checked: False if Infrahub could not check the changes to the extension.
         omissions: A sentence for each table that the update had to leave out.
         offered: The number of rows of each endpoint that is only mapped on request, and has not been requested.
+        unmapped_columns: The columns of files that have data, and that no entry reads.
         had_lock: Whether the user's edits could be told from what ``init`` wrote.
         has_invalid_rows: Whether a sync would need ``--continue-on-error``, as far as the generated mapping shows.
         is_sandbox: Whether the destination is the sandbox, which loads an extension in its own way.
@@ -79,6 +80,7 @@ class UpdateResult:
     is_checked: bool
     omissions: Sequence[str]
     offered: Mapping[str, int]
+    unmapped_columns: Sequence[str]
     had_lock: bool
     has_invalid_rows: bool
     is_sandbox: bool
@@ -143,10 +145,23 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
         is_checked=is_checked,
         omissions=omissions,
         offered=scaffold.report.offered,
+        unmapped_columns=_list_unmapped_columns(scaffold, loaded.config),
         had_lock=earlier is not None,
         has_invalid_rows=scaffold.report.has_invalid_rows,
         is_sandbox=uses_sandbox,
     )
+
+
+def _list_unmapped_columns(scaffold: Scaffold, config: SyncConfiguration) -> list[str]:
+    """Return the columns with data for which ``init`` has no field, unless the user has mapped them by hand."""
+    read = {(entry.mapping, ".".join(path)) for entry in config.schema_mapping for path in find_entry_paths(entry)}
+    names = []
+    for entry in scaffold.files:
+        for column in entry.table.columns:
+            is_unmapped = column.name in entry.unmapped and (entry.table.endpoint, column.name) not in read
+            if is_unmapped and not entry.is_empty(column):
+                names.append(column.name)
+    return list(dict.fromkeys(names))
 
 
 def _require_known_source(config: SyncConfiguration) -> None:

@@ -12,6 +12,7 @@ share a text that no other row or object of the source has in that field, and if
 * they differ in nothing but their name.
 
 A switch that replaces sw1 may well inherit its description, but it has another serial number, so it is not suspected.
+An IP address that only has another mask than a dropped one is always suspected.
 
 Nothing is matched on this evidence. The create is held, and so is the delete or release of sw1. The new ports need that
 create anyway, and the dropped ones are made to need it, so that one decision covers all of them. Every pass finds the
@@ -97,8 +98,11 @@ def _find_suspects(
             refs_by_text[text].add(row.ref)
     nodes_by_text = _index_nodes(context, kind, fields)
 
-    suspects = []
+    suspects = _find_changed_masks(context, kind, new_rows, unmatched)
+    suspected_records = {suspect.row.record for suspect in suspects}
     for row in new_rows:
+        if row.record in suspected_records:
+            continue
         for text in _list_texts(row.record.values, fields):
             if len(refs_by_text[text]) > 1:
                 continue
@@ -110,6 +114,29 @@ def _find_suspects(
                 suspects.append(_Suspect(row, node, field))
                 break
     return suspects
+
+
+def _find_changed_masks(
+    context: PlanningContext, kind: Kind, new_rows: Sequence[Row], unmatched: Set[NodeRecord]
+) -> list[_Suspect]:
+    suspects = []
+    for field in context.mapping.kinds[kind.kind].identifiers:
+        if field not in kind.attributes or kind.attributes[field].kind != "IPHost":
+            continue
+        nodes_by_host = defaultdict(list)
+        for existing in context.destination.get_nodes(kind.kind):
+            if existing.ref is not None:
+                nodes_by_host[_remove_mask(existing.ref, field)].append(existing)
+        for row in new_rows:
+            node = _find_only_own_node(context, nodes_by_host.get(_remove_mask(row.ref, field), ()))
+            if node is not None and node in unmatched:
+                suspects.append(_Suspect(row, node, field))
+    return suspects
+
+
+def _remove_mask(ref: ObjectRef, field: str) -> ObjectRef:
+    host, _, _ = str(ref.identity.get(field)).partition("/")
+    return ObjectRef.build(ref.kind, {**ref.identity, field: host})
 
 
 def _is_new_and_untracked(context: PlanningContext, matches: Matches, row: Row) -> bool:

@@ -122,11 +122,13 @@ def build_sandbox_command(schema_file: str, url: str) -> list[str]:
     return [sys.executable, "-P", "-m", "scripts.servers.sandbox.load", url, schema_file]
 
 
-def advise_updating(config: SyncConfiguration, config_file: Path, schema: DestinationSchema) -> str | None:
+def advise_updating(config: SyncConfiguration, config_file: Path, schema: DestinationSchema, branch: str) -> str | None:
     """Return the next step for a choice that the schema lacks, if ``init`` can read the source."""
     if config.source.name not in INIT_SOURCES or config.uses_adapter:
         return None
     command = _format_update_command(config_file)
+    if branch != DEFAULT_BRANCH:  # Otherwise the update would advise to load the choice into the default branch.
+        command += f" --branch {shlex.quote(branch)}"
     if config.source.name not in ("netbox", "nautobot"):
         for column in _list_choice_columns(config, schema):
             command += f" --add {shlex.quote(column)}"
