@@ -16,9 +16,9 @@ from ledger.core.text import format_count
 from producers.config.model import EntryTable
 from producers.scaffold.catalog import load_vocabulary, stem
 from producers.scaffold.draft import DraftEntry, Expression, Field
-from producers.scaffold.headings import find_column, find_host_link, list_host_words, list_key_fields
+from producers.scaffold.headings import find_column, find_host_link, list_host_words
 from producers.scaffold.markers import list_filled_rows
-from producers.scaffold.schema import Schema
+from producers.scaffold.schema import Schema, list_key_fields
 
 
 def build_port_link(entry: DraftEntry, link: Relationship, schema: Schema) -> Field | None:

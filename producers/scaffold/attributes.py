@@ -19,7 +19,7 @@ from producers.scaffold.conversions import Candidate, build_field, find_sample_p
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, UnmappableError
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.naming import name_prefixed_fields
-from producers.scaffold.schema import Schema, is_built_in
+from producers.scaffold.schema import Schema, is_built_in, list_writable_attributes
 
 _STAND_INS = ("unknown", "other", 0, False)
 
@@ -37,10 +37,10 @@ class AttributeMapper:
 
     def map_attributes(self, entry: DraftEntry) -> None:
         """Add a field for each attribute that a column can fill. Of a file, ``fits`` maps the optional ones."""
-        for attribute in entry.kind.attributes.values():
-            if attribute.read_only or attribute.is_secret or attribute.name in entry.fields:
-                continue
-            if not self.inventory.has_files or _is_needed(entry, attribute):
+        for name in list_writable_attributes(entry.kind):
+            attribute = entry.kind.attributes[name]
+            is_needed = not attribute.optional or attribute.unique or name in entry.key_fields
+            if name not in entry.fields and (is_needed or not self.inventory.has_files):
                 self._map_attribute(entry, attribute)
 
     def _map_attribute(self, entry: DraftEntry, attribute: Attribute) -> None:
@@ -130,11 +130,6 @@ class AttributeMapper:
         if choices and not self._find_columns(entry, attribute):  # An arbitrary choice must not contradict the source.
             return Constant(next(iter(choices)))
         return None
-
-
-def _is_needed(entry: DraftEntry, attribute: Attribute) -> bool:
-    """Return whether an attribute needs a value to create an object, or to tell it from the others."""
-    return not attribute.optional or attribute.unique or attribute.name in entry.key_fields
 
 
 def _choose_field(fields: Sequence[Field]) -> Field:

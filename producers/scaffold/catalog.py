@@ -145,6 +145,11 @@ class Column(_Data):
         return self.peer_type.endswith("_type")
 
     @property
+    def fits_attribute(self) -> bool:
+        """Whether it is no link, or one whose peers can serve as values without a kind, like statuses."""
+        return not self.peers or self.choices is not None or bool(self.custom_type)
+
+    @property
     def is_name(self) -> bool:
         """Whether it is what people call an object by."""
         return not self.list_names().isdisjoint({stem("name"), stem("slug")})
@@ -176,6 +181,7 @@ class Table(_Data):
         qualified: The name of a row that shares its own with another one.
         namespace, generic: The namespace of a new kind, if not that of the endpoint, and a generic that it inherits.
         key: The columns, or fields of ``generic``, that identify an object of a new kind. The default is inferred.
+        translations: The ``values`` in the file that is being updated, as the field, the key and the result.
     """
 
     name: str
@@ -192,6 +198,7 @@ class Table(_Data):
     namespace: str = ""
     generic: str = ""
     key: tuple[str, ...] = ()
+    translations: tuple[tuple[str, str, str], ...] = ()
 
     @property
     def is_remainder(self) -> bool:

@@ -135,11 +135,15 @@ def _translate_choices(candidate: Candidate, value: Expression) -> Field:
     free_choices = {spelling: choice for spelling, choice in choices.items() if choice not in exact.values()}
     by_word = _match_own_words(list(words.values()), free_choices)
     exact |= {item: by_word[word] for item, word in words.items() if word in by_word}
-    unmatched = [item for item in source_values if item not in exact]
 
     # If they share no value, and the column is none of the source's own choices, they probably only share their name.
     is_source_choice = candidate.column.choices is not None and not candidate.column.repeats
-    if candidate.can_add_choices and (is_source_choice or exact):
+    adds_choices = candidate.can_add_choices and (is_source_choice or bool(exact))
+    for field_name, key, result in candidate.entry.table.translations:
+        if field_name == candidate.attribute.name and result in choices.values():
+            exact |= {item: result for item in source_values if fold_cell(item) == fold_cell(key) and item not in exact}
+    unmatched = [item for item in source_values if item not in exact]
+    if adds_choices:
         near = _match_spare_choices(unmatched, choices, taken=exact.values())
         added = _name_new_choices([item for item in unmatched if item not in near], set(choices.values()))
         names = {*choices.values(), *added.values()}

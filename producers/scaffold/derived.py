@@ -11,10 +11,9 @@ from collections.abc import Collection, Mapping, Set
 from dataclasses import dataclass
 
 from ledger.core.schema import Kind, Relationship
-from ledger.plan.keys import get_candidate_keys
 from producers.config.generated import PLACEHOLDER_PREFIX
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field
-from producers.scaffold.schema import Schema, list_writable_relationships
+from producers.scaffold.schema import Schema, list_key_fields, list_writable_relationships
 
 _MAX_DEPTH = 6
 """How many levels of mandatory peers are followed. A kind may require a peer of its own kind."""
@@ -23,19 +22,11 @@ _SITE_COLUMNS = ("site", "location")  # In NetBox, and in Nautobot.
 
 
 @dataclass(frozen=True, slots=True)
-class Derived:
-    """The entry of some derived objects, and their name. ``all_entries`` has the placeholders that they need too."""
-
-    entry: DraftEntry
-    name: Expression | Constant
-    all_entries: list[DraftEntry]
-
-
-@dataclass(frozen=True, slots=True)
 class Deriver:
     """Derives objects from the rows of another entry, the *origin*, which it does not change.
 
-    ``kinds_by_url`` has the kinds to which each row of the source is mapped.
+    Its methods return the entries of the placeholders that the objects need, and then their own. They return none if
+    the kind needs more than a name. ``kinds_by_url`` has the kinds to which each row of the source is mapped.
     """
 
     schema: Schema
@@ -43,33 +34,31 @@ class Deriver:
 
     def derive_placeholder(
         self, origin: DraftEntry, relationship: Relationship, kinds: Collection[str], depth: int = 0
-    ) -> Derived | None:
+    ) -> list[DraftEntry]:
         """Return a placeholder for a relationship of the origin, of the first of ``kinds`` that allows one."""
         comment = f"Guess: a placeholder, because each {origin.kind.kind} needs a peer for {relationship.name}."
         for kind in self.schema.kinds:
             if kind.kind in kinds:
                 derived = self.derive(origin, kind, self._name_placeholder(origin, kind), comment, depth)
-                if derived is not None:
+                if derived:
                     return derived
-        return None
+        return []
 
     def derive(
         self, origin: DraftEntry, kind: Kind, name: Expression | Constant, comment: str, depth: int = 0
-    ) -> Derived | None:
-        """Return objects whose key and mandatory attributes all hold ``name``, or None if the kind needs more."""
-        key = next(iter(get_candidate_keys(kind)), ())
+    ) -> list[DraftEntry]:
+        """Return objects whose key and mandatory attributes all hold ``name``."""
+        key = list_key_fields(kind)
         mandatory = [item for item in kind.attributes.values() if not item.optional and not item.read_only]
-        is_key_one_attribute = len(key) == 1 and key[0].relationship is None
+        is_key_one_attribute = len(key) == 1 and key[0] not in kind.relationships
         needs_only_text = all(item.traits.can_hold_name and not item.enum for item in mandatory)
         if not is_key_one_attribute or not needs_only_text or depth > _MAX_DEPTH:
-            return None
+            return []
 
-        identifier = key[0].field
         entry = DraftEntry(origin.table, kind, origin.rows, list(origin.filters), comments=[comment], is_derived=True)
-        entry.identifiers = (identifier,)
-        entry.fields[identifier] = Field(identifier, name)
-        for attribute in mandatory:
-            entry.fields[attribute.name] = Field(attribute.name, name)
+        entry.identifiers = tuple(key)
+        for field in (*key, *(attribute.name for attribute in mandatory)):
+            entry.fields[field] = Field(field, name)
 
         prerequisites: list[DraftEntry] = []
         for relationship in list_writable_relationships(kind):
@@ -79,12 +68,12 @@ class Deriver:
             if site is not None:
                 entry.fields["parent"] = Field("parent", Expression.parse(site), reference=relationship.peer)
                 continue
-            placeholder = self.derive_placeholder(entry, relationship, [relationship.peer], depth + 1)
-            if placeholder is None:
-                return None
-            link_to_placeholder(entry, relationship, placeholder)
-            prerequisites += placeholder.all_entries
-        return Derived(entry, name, [*prerequisites, entry])
+            placeholders = self.derive_placeholder(entry, relationship, [relationship.peer], depth + 1)
+            if not placeholders:
+                return []
+            link_to_placeholder(entry, relationship, placeholders[-1])
+            prerequisites += placeholders
+        return [*prerequisites, entry]
 
     def _name_placeholder(self, origin: DraftEntry, kind: Kind) -> Expression | Constant:
         """Return a name such as "unassigned-floor". Each site gets its own floor, so that racks keep their site."""
@@ -113,13 +102,13 @@ class Deriver:
         return None
 
 
-def link_to_placeholder(entry: DraftEntry, relationship: Relationship, placeholder: Derived) -> None:
+def link_to_placeholder(entry: DraftEntry, relationship: Relationship, placeholder: DraftEntry) -> None:
     """Make a placeholder the peer of the rows that have no other."""
-    kind = placeholder.entry.kind.kind
+    kind, name = placeholder.kind.kind, placeholder.fields[placeholder.identifiers[0]].value
     field = entry.fields.get(relationship.name)
     if field is None:
-        entry.fields[relationship.name] = Field(relationship.name, placeholder.name, reference=kind)
+        entry.fields[relationship.name] = Field(relationship.name, name, reference=kind)
         return
-    field.add_fallback(placeholder.name)
+    field.add_fallback(name)
     if field.reference != kind:
         field.reference = relationship.peer

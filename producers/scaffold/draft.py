@@ -271,6 +271,11 @@ class DraftEntry:
         self.filters.append(condition)
         self.rows = list(filter(compile_filter(condition).matches, self.rows))
 
+    def change_column(self, column: Column, **changes: object) -> None:
+        """Change some attributes of a column, for this entry alone."""
+        columns = [item.model_copy(update=changes) if item.name == column.name else item for item in self.table.columns]
+        self.table = self.table.model_copy(update={"columns": tuple(columns)})
+
     def require(self, value: Expression | Constant) -> None:
         """Leave out the rows that lack a value. A filter can only read a path, so other rows remain as problems."""
         if isinstance(value, Expression) and value.is_path:

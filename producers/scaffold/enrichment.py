@@ -178,16 +178,11 @@ class EnrichmentFinder:
         is_flat = not layout.table.for_each and not list_nested_tables(layout.table, layout.rows)
         if named and is_flat and (has_namespace(named) or find_host_link(named, self._schema)):
             named_kinds.append(named)  # Ports and addresses name a device in each row, and do not describe it.
-        suggested, others = [], []
-        for target in self._existing.targets:
-            if self._is_suggested(target, layout.table, named_kinds):
-                suggested.append(target)
-            else:
-                others.append(target)
-
+        targets = self._existing.targets
+        suggested = [target for target in targets if self._is_suggested(target, layout.table, named_kinds)]
         if named_kinds and not _lists_hosts(layout, named_kinds, self._schema):
             return suggested  # The rows of ``cables.csv`` are no ports, although they name some.
-        return [*suggested, *others]
+        return [*suggested, *(target for target in targets if target not in suggested)]
 
     def _is_suggested(self, target: Target, table: Table, named_kinds: Sequence[Kind]) -> bool:
         """Return whether a table is named after one of a target's kinds, or after a related kind."""

@@ -39,34 +39,14 @@ class MappingDraft:
     rejected: Sequence[Pair] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Pairing:
-    """The result of ``pair_tables``.
+def pair_tables(
+    tables: Sequence[Table], schema: Schema, overrides: Overrides, trial: Trial
+) -> tuple[list[Pair], list[Pair]]:
+    """Give each described table the best of the schema's kinds that passes the trial.
 
-    Attributes:
-        pairs: The pairs, in the order of the tables.
-        rejected: The best candidate of each other table that had any. Its ``doubt`` says why it was rejected.
-        excluded: The tables that the user wants to have no kind.
+    Returns:
+        The pairs, in the order of the tables, and the best candidate of each other table, with its ``doubt``.
     """
-
-    pairs: Sequence[Pair]
-    rejected: Sequence[Pair]
-    excluded: Sequence[Table]
-
-    def explain(self, draft: MappingDraft) -> MappingDraft:
-        """Return a draft that also has the reasons why tables have no kind. A table may have got a new one since."""
-        reasons = {endpoint: list(clauses) for endpoint, clauses in draft.reasons.items()}
-        mapped = {(pair.table.endpoint, pair.table.name) for pair in draft.pairs}
-        for pair in self.rejected:
-            if (pair.table.endpoint, pair.table.name) not in mapped:
-                reasons.setdefault(pair.table.endpoint, []).append(pair.doubt)
-        for table in self.excluded:
-            reasons.setdefault(table.endpoint, []).append("--pair excludes them")
-        return replace(draft, reasons=reasons, rejected=self.rejected)
-
-
-def pair_tables(tables: Sequence[Table], schema: Schema, overrides: Overrides, trial: Trial) -> Pairing:
-    """Give each described table the best of the schema's kinds that passes the trial. One without any is left out."""
     settled, open_tables = [], []
     for table in tables:
         if kind := overrides.find_settled_kind(table):
@@ -92,7 +72,7 @@ def pair_tables(tables: Sequence[Table], schema: Schema, overrides: Overrides, t
     best_rejected = {pair.table: pair for pair in reversed(rejected)}
     for pair in pairs:
         best_rejected.pop(pair.table, None)
-    return Pairing(pairs, list(best_rejected.values()), overrides.excluded)
+    return pairs, list(best_rejected.values())
 
 
 def _select_root_causes(faults: Sequence[Pair]) -> Sequence[Pair]:

@@ -7,9 +7,8 @@ of a device is one *target*. Compared with it as host names, the rows 0 and 1 ea
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import NamedTuple
 
 from ledger.core.schema import Attribute, Kind, Relationship
 from ledger.infrahub.nodes import FieldSelection, ObservedObject
@@ -19,7 +18,7 @@ from producers.config.spellings import MatchRule, SpellingIndex
 from producers.planner.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_FIELD, NAMESPACE_KIND, has_namespace
 from producers.scaffold.catalog import Column, find_synonyms, load_vocabulary, stem
 from producers.scaffold.draft import Expression, Field
-from producers.scaffold.schema import Schema
+from producers.scaffold.schema import Schema, list_key_fields, list_writable_attributes
 
 Keys = Mapping[int, tuple[str, ...]]
 """For the index of each row that has a value: the node id of the parent if the target has one, and the value."""
@@ -58,33 +57,26 @@ class Target:
         return None, "ignore_case", "interface"
 
 
-class _KeyFields(NamedTuple):
-    """The names of an attribute that can identify an object, and of the relationship within whose peer it does."""
-
-    attribute: str
-    parent: str | None = None
-
-
 def _list_targets(schema: Schema, counts: Mapping[str, int]) -> list[Target]:
     """Return the ways to find the objects of the kinds that have any. In each, the largest kind comes first."""
-    related: dict[tuple[str, _KeyFields], list[Kind]] = defaultdict(list)
+    related: dict[tuple[str, str, str | None], list[Kind]] = defaultdict(list)
     for kind in sorted(schema.kinds, key=lambda kind: -counts.get(kind.kind, 0)):
         if not counts.get(kind.kind):
             continue
-        for key in dict.fromkeys(_list_keys(kind)):
-            definer = schema.find_definer(kind, key.attribute)
-            related[definer, key].append(kind)
+        for attribute, parent in dict.fromkeys(_list_keys(kind)):
+            related[schema.find_definer(kind, attribute), attribute, parent].append(kind)
 
     targets = []
-    for (_, key), kinds in related.items():
+    for (_, attribute, parent), kinds in related.items():
         largest = kinds[0]
-        parent = largest.relationships[key.parent] if key.parent else None
-        targets.append(Target(tuple(kinds), largest.attributes[key.attribute], parent))
+        link = largest.relationships[parent] if parent else None
+        targets.append(Target(tuple(kinds), largest.attributes[attribute], link))
     return targets
 
 
-def _list_keys(kind: Kind) -> Iterator[_KeyFields]:
-    usable = [name for name, item in kind.attributes.items() if not item.read_only and not item.is_secret]
+def _list_keys(kind: Kind) -> Iterator[tuple[str, str | None]]:
+    """Yield each attribute that can identify an object, and the relationship within whose peer it does, if any."""
+    usable = list_writable_attributes(kind)
     for key in (*get_candidate_keys(kind), *kind.uniqueness_constraints):
         fields = list(dict.fromkeys(path.field for path in key))
         attributes = [name for name in fields if name not in kind.relationships]
@@ -92,13 +84,13 @@ def _list_keys(kind: Kind) -> Iterator[_KeyFields]:
         if len(attributes) != 1 or attributes[0] not in usable:
             continue
         if len(parents) == 1 and parents[0].cardinality == "one":
-            yield _KeyFields(attributes[0], parents[0].name)
+            yield attributes[0], parents[0].name
         # A device that is unique in its site is still known by its name. A port is not.
         if all(parent.kind != "Parent" for parent in parents):
-            yield _KeyFields(attributes[0])
+            yield attributes[0], None
     for name in usable:
         if kind.attributes[name].unique or is_label(name):
-            yield _KeyFields(name)
+            yield name, None
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,8 +132,8 @@ class ExistingObjects:
         self.reader = reader
         self.targets = _list_targets(schema, counts)
         self.counts = counts
-        self._objects: dict[tuple[str, _KeyFields], list[ObservedObject]] = {}
-        self._indexes: dict[tuple[str, _KeyFields, MatchRule | None], SpellingIndex[ObservedObject]] = {}
+        self._objects: dict[Hashable, list[ObservedObject]] = {}
+        self._indexes: dict[Hashable, SpellingIndex[ObservedObject]] = {}
 
     async def match(self, column: Column, target: Target, keys: Keys, *, needs_most: bool = True) -> Match | None:
         """Return the match by the weakest rule that finds the most objects, if there is one.
@@ -170,7 +162,8 @@ class ExistingObjects:
         """Return the match of a column with the keys of a kind or a generic, as a reference spells them."""
         allowed = self.schema.parsed.concrete_kinds(peer)
         for target in self.targets:
-            kinds = tuple(kind for kind in target.kinds if kind.kind in allowed and _is_key(kind, target.attribute))
+            key = [target.attribute.name]
+            kinds = tuple(kind for kind in target.kinds if kind.kind in allowed and list_key_fields(kind) == key)
             if not kinds or target.parent is not None:
                 continue
             match = await self.match(column, replace(target, kinds=kinds), keys, needs_most=needs_most)
@@ -192,43 +185,35 @@ class ExistingObjects:
         return nodes
 
     async def _index(self, kind: Kind, target: Target, rule: MatchRule | None) -> SpellingIndex[ObservedObject]:
-        key = _KeyFields(target.attribute.name, target.parent.name if target.parent else None)
-        if (kind.kind, key) not in self._objects:
-            self._objects[kind.kind, key] = await self._read(kind, key)
-        if (kind.kind, key, rule) not in self._indexes:
-            self._indexes[kind.kind, key, rule] = _build_index(self._objects[kind.kind, key], key, rule)
-        return self._indexes[kind.kind, key, rule]
+        key = (kind.kind, target.attribute.name, target.parent)
+        if key not in self._objects:
+            self._objects[key] = await self._read(kind, target)
+        if (key, rule) not in self._indexes:
+            self._indexes[key, rule] = _build_index(self._objects[key], target, rule)
+        return self._indexes[key, rule]
 
-    async def _read(self, kind: Kind, key: _KeyFields) -> list[ObservedObject]:
-        if key.parent is None and has_namespace(kind):  # An entry that maps no namespace finds only these.
-            return await self._read_default_namespace(kind, key.attribute)
-        fields = FieldSelection([key.attribute], one=[key.parent] if key.parent else [])
+    async def _read(self, kind: Kind, target: Target) -> list[ObservedObject]:
+        if target.parent is None and has_namespace(kind):  # An entry that maps no namespace finds only these.
+            return await self._read_default_namespace(kind, target.attribute.name)
+        fields = FieldSelection([target.attribute.name], one=[target.parent.name] if target.parent else [])
         return [item async for item in self.reader.read(kind.kind, fields)]
 
     async def _read_default_namespace(self, kind: Kind, attribute: str) -> list[ObservedObject]:
-        default_ids = set()
-        async for namespace in self.reader.read(NAMESPACE_KIND, FieldSelection([DEFAULT_NAMESPACE_FLAG])):
-            if namespace.attributes[DEFAULT_NAMESPACE_FLAG]:
-                default_ids.add(namespace.id)
-
-        objects = []
-        async for item in self.reader.read(kind.kind, FieldSelection([attribute], one=[NAMESPACE_FIELD])):
-            if _get_peer_id(item, NAMESPACE_FIELD) in default_ids:
-                objects.append(item)
-        return objects
+        namespaces = self.reader.read(NAMESPACE_KIND, FieldSelection([DEFAULT_NAMESPACE_FLAG]))
+        default_ids = {item.id async for item in namespaces if item.attributes[DEFAULT_NAMESPACE_FLAG]}
+        objects = self.reader.read(kind.kind, FieldSelection([attribute], one=[NAMESPACE_FIELD]))
+        return [item async for item in objects if _get_peer_id(item, NAMESPACE_FIELD) in default_ids]
 
 
-def _build_index(
-    objects: Sequence[ObservedObject], key: _KeyFields, rule: MatchRule | None
-) -> SpellingIndex[ObservedObject]:
-    rules = [None, rule] if key.parent else [rule]  # The id of a parent must be equal.
+def _build_index(nodes: list[ObservedObject], target: Target, rule: MatchRule | None) -> SpellingIndex[ObservedObject]:
+    rules = [None, rule] if target.parent else [rule]  # The id of a parent must be equal.
     index = SpellingIndex[ObservedObject](rules)
-    for item in objects:
-        value = read_text(item.attributes[key.attribute])
-        if key.parent:
-            index.add([_get_peer_id(item, key.parent), value], item)
+    for node in nodes:
+        value = read_text(node.attributes[target.attribute.name])
+        if target.parent:
+            index.add([_get_peer_id(node, target.parent.name), value], node)
         else:
-            index.add([value], item)
+            index.add([value], node)
     return index
 
 
@@ -252,8 +237,3 @@ def is_most(count: int, total: int) -> bool:
 def is_label(name: str) -> bool:
     """Return whether a column or an attribute identifies hardware without being a key, as a serial number does."""
     return any(stem(name) in find_synonyms(label) for label in load_vocabulary().labels)
-
-
-def _is_key(kind: Kind, attribute: Attribute) -> bool:
-    keys = get_candidate_keys(kind)
-    return bool(keys) and [path.field for path in keys[0]] == [attribute.name]

@@ -565,11 +565,6 @@ def _list_lost_peers(entry: DraftEntry, link: Column, holders: Iterable[Field]) 
     return set().union(*lost_by_row)
 
 
-def _fits_attribute(column: Column) -> bool:
-    """Return whether a column is no link, or one whose peers get no kind but serve as values, like statuses."""
-    return not column.peers or column.choices is not None or bool(column.custom_type)
-
-
 class _FieldProposal:
     """Collects the new fields. Tables that share a kind also share the field for a column that they all have."""
 
@@ -595,7 +590,7 @@ class _FieldProposal:
             if self.peers.get_kinds(column.peers):
                 if self._find_lost_kinds(entry, column):
                     columns.append(column)
-            elif not self._list_holders(entry, column) and _fits_attribute(column):
+            elif not self._list_holders(entry, column) and column.fits_attribute:
                 columns.append(column)
         return columns
 

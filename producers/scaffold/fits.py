@@ -46,7 +46,7 @@ from producers.scaffold.existing import ExistingObjects, is_most, read_text
 from producers.scaffold.headings import find_host_link, is_host
 from producers.scaffold.markers import find_real_values, list_filled_rows
 from producers.scaffold.naming import has_words, make_plural, name_fields
-from producers.scaffold.schema import Schema, list_writable_relationships
+from producers.scaffold.schema import Schema, list_writable_attributes, list_writable_relationships
 
 ReadOwners = Callable[[Collection[str]], Awaitable[Mapping[str, Mapping[str, str]]]]
 """Returns the fields of some nodes that other sources own, as ``{node id: {field: source}}``."""
@@ -70,7 +70,7 @@ async def compare_with_existing(entry: DraftEntry, existing: ExistingObjects, re
     """
     kind = entry.kind
     links = [link.name for link in list_writable_relationships(kind)]
-    candidates = _list_candidates(existing.schema, entry, [*_list_writable_attributes(entry), *links])
+    candidates = _list_candidates(existing.schema, entry, [*list_writable_attributes(kind), *links])
     names = sorted({name for _, name in candidates})
     attributes = [name for name in names if name in kind.attributes]
     single = [name for name in names if name in links and kind.relationships[name].cardinality == "one"]
@@ -148,7 +148,7 @@ async def _fit_link(entry: DraftEntry, column: Column, link: Relationship, exist
     rows = _list_filled_rows(entry, column)
     names = []
     for value in cell.evaluate(rows):
-        items = parse_list_cell(value.strip()) if link.cardinality == "many" and isinstance(value, str) else value
+        items = parse_list_cell(value) if link.cardinality == "many" and isinstance(value, str) else value
         names += items if link.cardinality == "many" and isinstance(items, list) else [items]
     keys = {index: (str(name).strip(),) for index, name in enumerate(names)}
     peers = await existing.match_peers(column, link.peer, keys)
@@ -162,7 +162,7 @@ async def _fit_link(entry: DraftEntry, column: Column, link: Relationship, exist
 
 def map_clear_fits(entry: DraftEntry, mapper: AttributeMapper) -> None:
     """Add a field for each free attribute that a column clearly fits, or that the user has asked for."""
-    for column, name in _list_candidates(mapper.schema, entry, _list_writable_attributes(entry)):
+    for column, name in _list_candidates(mapper.schema, entry, list_writable_attributes(entry.kind)):
         is_held = any(mapped.column == column and not mapped.is_lossy for mapped in entry.fields.values())
         if is_held or name in entry.fields:
             continue
@@ -174,10 +174,6 @@ def map_clear_fits(entry: DraftEntry, mapper: AttributeMapper) -> None:
         except UnmappableError as doubt:
             outcome = f", so new objects get {attribute.default!r}" if _would_get_default(entry, attribute) else ""
             entry.doubts.setdefault(column.name, f"{doubt}{outcome}")
-
-
-def _list_writable_attributes(entry: DraftEntry) -> list[str]:
-    return [name for name, item in entry.kind.attributes.items() if not item.read_only and not item.is_secret]
 
 
 def _list_candidates(schema: Schema, entry: DraftEntry, fields: Sequence[str]) -> list[tuple[Column, str]]:
@@ -341,17 +337,13 @@ def remove_prefixes(entry: DraftEntry, source_prefix: str) -> None:
     """Let each unmapped column of an entry also answer to its name without the tool's prefix."""
     prefixes = _find_prefixes(entry)
     used_homes = {column.homes[0] for column in entry.table.columns}
-    columns = []
     for column in entry.table.columns:
         prefix = next((prefix for prefix in prefixes if column.name.startswith(prefix)), "")
         short_name = column.name.removeprefix(prefix)
         homes = name_fields(short_name, source_prefix)
-        if not prefix or homes[0] in used_homes or column.only_field or entry.reads(column):
-            columns.append(column)
-            continue
-        used_homes.add(homes[0])
-        columns.append(column.model_copy(update={"homes": homes, "fields": tuple(sorted(find_synonyms(short_name)))}))
-    entry.table = entry.table.model_copy(update={"columns": tuple(columns)})
+        if prefix and homes[0] not in used_homes and not column.only_field and not entry.reads(column):
+            used_homes.add(homes[0])
+            entry.change_column(column, homes=homes, fields=tuple(sorted(find_synonyms(short_name))))
 
 
 # The entries

@@ -14,12 +14,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from ledger.core.schema import Kind, Relationship
-from ledger.plan.keys import get_candidate_keys
 from producers.config.paths import KEY_COLUMN
 from producers.scaffold.catalog import Column, Table, find_synonyms, list_nouns, load_vocabulary, stem
 from producers.scaffold.draft import DraftEntry
 from producers.scaffold.naming import make_singular, split_words
-from producers.scaffold.schema import Schema, list_writable_relationships
+from producers.scaffold.schema import Schema, list_key_fields, list_writable_relationships
 
 
 def list_named_kinds(name: str, schema: Schema) -> list[Kind]:
@@ -85,12 +84,6 @@ def list_host_words(link: Relationship, schema: Schema) -> list[str]:
     return words
 
 
-def list_key_fields(kind: Kind) -> list[str]:
-    """Return the fields of a kind's first key, in their order."""
-    key = next(iter(get_candidate_keys(kind)), ())
-    return list(dict.fromkeys(path.field for path in key))
-
-
 def find_column(columns: Sequence[Column], words: Iterable[str]) -> Column | None:
     """Return the column whose heading is the earliest of some stems, with or without "name" after it."""
     for word in words:
@@ -111,7 +104,8 @@ def read_headings(entry: DraftEntry, schema: Schema) -> None:
     if host_link is not None:
         _assign_column(entry, schema, host_link.name, list_host_words(host_link, schema))
     if len(attributes) == 1:
-        _assign_column(entry, schema, attributes[0], [*words, *port_words] if host_link else words)
+        is_child = host_link is not None or bool(entry.table.for_each)
+        _assign_column(entry, schema, attributes[0], [*words, *port_words] if is_child else words)
     for link in list_writable_relationships(kind):
         if stem(link.name) in port_words:
             _assign_column(entry, schema, link.name, port_words)
@@ -123,7 +117,7 @@ def read_headings(entry: DraftEntry, schema: Schema) -> None:
             rest = find_synonyms(" ".join(parts[length:]))
             is_taken = any(not rest.isdisjoint(other.list_names()) for other in entry.table.columns)
             if stem(" ".join(parts[:length])) in words and not is_taken:
-                _replace_column(entry, column, fields=(*column.fields, *sorted(rest)))
+                entry.change_column(column, fields=(*column.fields, *sorted(rest)))
 
 
 def _assign_column(entry: DraftEntry, schema: Schema, field: str, words: Sequence[str]) -> None:
@@ -136,11 +130,6 @@ def _assign_column(entry: DraftEntry, schema: Schema, field: str, words: Sequenc
     if column is None or named or field in entry.fields:
         return
     if field in entry.kind.relationships:  # The Hostname of a port is then no longer its own name.
-        _replace_column(entry, column, only_field=field)
+        entry.change_column(column, only_field=field)
     else:
-        _replace_column(entry, column, homes=(field, *column.homes))
-
-
-def _replace_column(entry: DraftEntry, column: Column, **changes: object) -> None:
-    columns = [item.model_copy(update=changes) if item.name == column.name else item for item in entry.table.columns]
-    entry.table = entry.table.model_copy(update={"columns": tuple(columns)})
+        entry.change_column(column, homes=(field, *column.homes))

@@ -349,10 +349,9 @@ class LinkMapper:
         if _allows_placeholder(entry, relationship, links):
             # Of a generic's kinds, only one that the source links to will do: that of the widest link, such as a site.
             kinds = links[-1].kinds if links else {relationship.peer}
-            placeholder = self._deriver.derive_placeholder(entry, relationship, kinds)
-            if placeholder is not None:
-                link_to_placeholder(entry, relationship, placeholder)
-                return placeholder.all_entries
+            if placeholders := self._deriver.derive_placeholder(entry, relationship, kinds):
+                link_to_placeholder(entry, relationship, placeholders[-1])
+                return placeholders
 
         if relationship.name not in entry.fields:
             reason = "no column fits" if self._has_mapped_peers(relationship) else f"no {relationship.peer} arrives"
@@ -382,16 +381,16 @@ class LinkMapper:
         peer = self._schema.parsed.kinds[min(links[0].kinds)]  # Any will do, if it is the same each time.
         comment = f"Guess: placeholders, because each {entry.kind.kind} needs a {relationship.name}."
         placeholders = self._deriver.derive(entry, peer, name, comment)
-        if placeholders is None:  # The report shows the rows without a peer.
+        if not placeholders:  # The report shows the rows without a peer.
             return []
         for link in links:
             if not link.column.many:
-                placeholders.entry.add_filter(FilterTable(field=link.column.name, operation="is_empty"))
+                placeholders[-1].add_filter(FilterTable(field=link.column.name, operation="is_empty"))
         link_field.value, link_field.spellings = Expression(link_values[0]), spellings
-        for field in placeholders.entry.fields.values():
+        for field in placeholders[-1].fields.values():
             if field.value == name:
                 field.spellings = spellings
-        return placeholders.all_entries
+        return placeholders
 
 
 def is_far_end(schema: Schema, entry: DraftEntry, link: Column, peers: DraftEntry, end: Relationship) -> bool:

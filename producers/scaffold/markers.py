@@ -10,12 +10,12 @@ new field gets a transform such as ``{{ Notes | trim_text | omit_unknown }}`` in
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from ledger.core.attribute_kinds import ValueType
-from producers.config.markers import Markers
+from producers.config.markers import MARKERS_SETTING, Markers
 from producers.config.model import TransformTable
 from producers.config.transforms import UNKNOWN_MARKERS, find_column_paths
 from producers.planner.extract.mapping import Translation
@@ -66,30 +66,32 @@ def _list_unlisted_markers(column: Column, field: str) -> list[str | int]:
     return []
 
 
-def handle_markers(entry: DraftEntry, schema: Schema, *, has_setting: bool) -> set[str]:
+def handle_markers(header: Mapping[str, Any], entries: Sequence[DraftEntry], schema: Schema) -> Mapping[str, Any]:
     """Let the fields keep their real values, and omit the markers that ``na_values`` do not cover.
 
     Returns:
-        The real values that name a peer by way of a transform. They must be no markers, or it would not see them.
+        The header, without the markers that really name a peer by way of a transform, which would not see them.
     """
-    exempt: set[str] = set()
-    for name, mapped in entry.fields.items():
-        parts, values = list(list_parts(mapped.value)), dict(mapped.values)
-        for position, part in enumerate(parts):
-            if isinstance(part, Constant) or not (columns := _list_columns(entry, part)):
-                continue
-            real: dict[str, Any] = {}
-            for column in columns:
-                real |= find_real_values(schema, entry, column, name)
+    settings = dict(header["source"].get("settings", {}))
+    has_setting = MARKERS_SETTING in settings
+    for entry in entries:
+        for name, mapped in entry.fields.items():
+            parts, values = list(list_parts(mapped.value)), dict(mapped.values)
             is_search_key = entry.is_update_only and name in entry.identifiers  # A marker finds no object anyway.
-            if not is_search_key and (not has_setting or _has_unlisted_markers(entry, columns[0], name)):
-                parts[position] = _omit_unknown(entry, name, part, columns, sorted(real.keys() & UNKNOWN_MARKERS))
-            elif part.is_path and has_setting:
-                values |= {marker: value for marker, value in real.items() if marker not in Translation(values)}
-            elif mapped.reference:
-                exempt.update(real)
-        entry.fields[name] = replace(mapped, value=Expression.from_parts(parts), values=values)
-    return exempt
+            for position, part in enumerate(parts):
+                if isinstance(part, Constant) or not (columns := _list_columns(entry, part)):
+                    continue
+                real: dict[str, Any] = {}
+                for column in columns:
+                    real |= find_real_values(schema, entry, column, name)
+                if not is_search_key and (not has_setting or _has_unlisted_markers(entry, columns[0], name)):
+                    parts[position] = _omit_unknown(entry, name, part, columns, sorted(real.keys() & UNKNOWN_MARKERS))
+                elif has_setting and part.is_path:
+                    values |= {marker: value for marker, value in real.items() if marker not in Translation(values)}
+                elif has_setting and mapped.reference:
+                    settings[MARKERS_SETTING] = [marker for marker in settings[MARKERS_SETTING] if marker not in real]
+            entry.fields[name] = replace(mapped, value=Expression.from_parts(parts), values=values)
+    return {**header, "source": {**header["source"], "settings": settings}}
 
 
 def _list_columns(entry: DraftEntry, value: Expression) -> list[Column]:

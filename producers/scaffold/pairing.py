@@ -16,7 +16,6 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
-from typing import NamedTuple
 
 from ledger.core.errors import UsageError
 from ledger.core.schema import Kind, Relationship
@@ -41,7 +40,7 @@ NO_KIND = "none"
 _MIN_TELLING_COLUMNS = 3
 """The number of columns for which a kind must have fields to be confirmed without any relationship."""
 
-COMMON_COLUMNS = ("name", "slug", "label", "description", "comments", "status", "role", "type", "tags", "tenant")
+_COMMON_COLUMNS = ("name", "slug", "label", "description", "comments", "status", "role", "type", "tags", "tenant")
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,27 +168,6 @@ class _Candidate:
         return self.naming <= _Naming.SAME or self.is_connected or self.has_telling_fields
 
 
-class _Rank(NamedTuple):
-    """How well a kind fits a table. The lowest rank wins, across all tables, and earlier fields count more.
-
-    Attributes:
-        is_room: The table chooses last: a NetBox location is a room, and a schema's Location more likely holds sites.
-    """
-
-    is_doubtful: bool
-    is_leftover: bool
-    is_room: bool
-    lacks_name_of_new_kind: bool
-    is_substitute: bool
-    lacks_referrers: bool
-    is_unconnected: bool
-    naming: _Naming
-    negated_referrers: int
-    position: int
-    negated_shared_columns: int
-    is_other_namespace: bool
-
-
 def list_candidates(tables: Sequence[Table], schema: Schema, settled: Sequence[Pair]) -> list[Pair]:
     """Return the kinds that some described tables may have, best first. ``settled`` pairs only serve as evidence."""
     candidates = [candidate for table in tables for candidate in _match_names(table, schema)]
@@ -243,7 +221,7 @@ def _match_names(table: Table, schema: Schema) -> Iterator[_Candidate]:
         elif table.is_location and _is_for_any_location(kind):
             yield _Candidate(table, kind, _Naming.LEFTOVER)
         elif matches:
-            telling = [name for name in _list_shared_columns(table, kind, schema) if name not in COMMON_COLUMNS]
+            telling = [name for name in _list_shared_columns(table, kind, schema) if name not in _COMMON_COLUMNS]
             yield _Candidate(table, kind, *min(matches), has_telling_fields=len(telling) >= _MIN_TELLING_COLUMNS)
 
 
@@ -344,21 +322,23 @@ class _Evidence:
 # Ranking
 
 
-def _rank(candidate: _Candidate, schema: Schema, *, is_doubtful: bool) -> _Rank:
-    table, kind = candidate.table, candidate.kind
-    return _Rank(
-        is_doubtful=is_doubtful,
-        is_leftover=candidate.naming is _Naming.LEFTOVER,
-        is_room=stem(table.name) == stem("location"),
-        lacks_name_of_new_kind=candidate.naming is not _Naming.AS_NEW_KIND,
-        is_substitute=candidate.naming is _Naming.SUBSTITUTE,
-        lacks_referrers=not candidate.referrers,
-        is_unconnected=not candidate.is_connected,
-        naming=candidate.naming,
-        negated_referrers=-len(candidate.referrers),
-        position=candidate.position,
-        negated_shared_columns=-len(_list_shared_columns(table, kind, schema)),
-        is_other_namespace=not _is_in_namespace_of_endpoint(candidate, schema),
+def _rank(candidate: _Candidate, schema: Schema, *, is_doubtful: bool) -> tuple[int, ...]:
+    """Return how well a kind fits a table. The lowest rank wins, across all tables, and earlier items count more."""
+    # A NetBox location is a room, and a schema's Location more likely holds sites, so that table chooses last.
+    is_room = stem(candidate.table.name) == stem("location")
+    return (
+        is_doubtful,
+        candidate.naming is _Naming.LEFTOVER,
+        is_room,
+        candidate.naming is not _Naming.AS_NEW_KIND,
+        candidate.naming is _Naming.SUBSTITUTE,
+        not candidate.referrers,
+        not candidate.is_connected,
+        candidate.naming,
+        -len(candidate.referrers),
+        candidate.position,
+        -len(_list_shared_columns(candidate.table, candidate.kind, schema)),
+        not _is_in_namespace_of_endpoint(candidate, schema),
     )
 
 

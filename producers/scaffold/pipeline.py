@@ -26,7 +26,6 @@ from ledger.infrahub.nodes import FieldSelection, ObservedObject
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
 from producers.config.generated import KnownColumns
-from producers.config.markers import MARKERS_SETTING
 from producers.config.model import EntryTable, SyncConfiguration
 from producers.config.secret_names import may_be_secret
 from producers.config.yaml_loader import parse_yaml
@@ -82,6 +81,7 @@ class Choices:
         creates: Whether a file gets an ordinary entry even if most of its rows match existing objects.
         mapped: The update-only entries of each endpoint that is mapped already. Without any, it stays ordinary.
         written: The entries of the file that is being updated, whose made-up names must stay as they are.
+        edited: The same with the user's edits. A value that these translate to a choice needs no new one.
         added: The columns of files to map besides those that clearly fit, each with its field or an empty text.
             For a server, these are the endpoints that are only mapped on request.
         added_before: The same from earlier runs. These columns may be gone, and their fields removed.
@@ -93,6 +93,7 @@ class Choices:
     creates: bool = False
     mapped: Mapping[str, Sequence[EntryTable]] = field(default_factory=dict)
     written: Sequence[EntryTable] = ()
+    edited: Sequence[EntryTable] = ()
     added: Mapping[str, str] = field(default_factory=dict)
     added_before: Mapping[str, str] = field(default_factory=dict)
     maps_empty_columns: bool = False
@@ -175,19 +176,20 @@ async def build_scaffold(
     found = await _recognise_files(ends, existing, tables, overrides, choices) if inventory.has_files else []
     draft, proposed = await asyncio.to_thread(_draft, ends, tables, found, overrides, keyable, choices)
     with_proposal = _extend(schema, proposed)
-    if inventory.has_files:
-        draft = replace(draft, entries=fits.refer_to_equipment(draft.entries, with_proposal, counts))
     drafted = draft.entries
-    added_fields = fits.list_added_fields(choices.added, drafted) if drafted and inventory.has_files else set()
-    if inventory.has_files:
+    added_fields: set[tuple[str, str]] = set()
+    if inventory.has_files and drafted:
+        drafted = fits.refer_to_equipment(drafted, with_proposal, counts)
+        added_fields = fits.list_added_fields(choices.added, drafted)
         await fits.drop_dangling_links(drafted, existing)
-        header = await asyncio.to_thread(_settle_markers, header, drafted, with_proposal)
-        draft = await asyncio.to_thread(_finish_files, draft, choices)
+        header = await asyncio.to_thread(handle_markers, header, drafted, with_proposal)
+        draft = await asyncio.to_thread(_finish_files, replace(draft, entries=drafted), choices)
     mapped = {entry.table.endpoint for entry in draft.entries}
     unpaired = "no kind has that name (see --pair)" if inventory.has_files else "the schema has no kind for them"
-    reasons = {name: unpaired for name in inventory.counts if name not in mapped} | _join_reasons(draft)
+    explained = _explain_unmapped(draft, overrides.excluded)
+    reasons = {name: unpaired for name in inventory.counts if name not in mapped} | explained
     if not draft.entries:
-        shown = reasons if inventory.has_files else _join_reasons(draft)
+        shown = reasons if inventory.has_files else explained
         details = "".join(f" For {endpoint}, {reason}." for endpoint, reason in shown.items())
         subject = "No file clearly" if inventory.has_files else "Nothing in the source"
         raise NoFitError(f"{subject} fits the schema.{details}", drafted)
@@ -230,7 +232,7 @@ async def build_scaffold(
         configuration=text,
         extension=render_extension(extension) if extension else None,
         report=report,
-        made_up=_list_made_up(config) | _list_placeholders(draft.entries if inventory.has_files else ()),
+        made_up=_list_made_up(draft.entries),
         empty_fields=_list_empty_fields(schema, draft.pairs, report),
         pairs=draft.pairs,
         new_kinds=extended.kinds.keys() - schema.parsed.kinds.keys(),
@@ -305,9 +307,16 @@ def _require_added_values(entry: DraftEntry, report: MappingReport, added_fields
             )
 
 
-def _join_reasons(draft: MappingDraft) -> dict[str, str]:
-    """Return one clause for each endpoint. Two tables of one kind can fail for the same reason."""
-    return {endpoint: "; ".join(dict.fromkeys(reasons)) for endpoint, reasons in draft.reasons.items()}
+def _explain_unmapped(draft: MappingDraft, excluded: Sequence[Table]) -> dict[str, str]:
+    """Return why tables have no entry, in one clause for each endpoint. Two tables can fail for the same reason."""
+    reasons = {endpoint: list(clauses) for endpoint, clauses in draft.reasons.items()}
+    mapped = {(pair.table.endpoint, pair.table.name) for pair in draft.pairs}
+    for pair in draft.rejected:
+        if (pair.table.endpoint, pair.table.name) not in mapped:  # It may have got a new kind since.
+            reasons.setdefault(pair.table.endpoint, []).append(pair.doubt)
+    for table in excluded:
+        reasons.setdefault(table.endpoint, []).append("--pair excludes them")
+    return {endpoint: "; ".join(dict.fromkeys(clauses)) for endpoint, clauses in reasons.items()}
 
 
 def _list_secret_columns(entry: DraftEntry, inventory: Inventory) -> list[str]:
@@ -317,24 +326,17 @@ def _list_secret_columns(entry: DraftEntry, inventory: Inventory) -> list[str]:
     return sorted(filter(may_be_secret, names))
 
 
-def _list_made_up(config: SyncConfiguration) -> dict[str, Any]:
-    values: dict[str, Any] = {}
-    for entry in config.schema_mapping:
-        constants = [item for item in entry.fields if item.create_only and item.mapping is None]
-        values |= {f"{entry.name}.{item.name}": item.static for item in constants}
-    return values
-
-
-def _list_placeholders(entries: Sequence[DraftEntry]) -> dict[str, Any]:
-    """Return a placeholder for each link that has some, also if it is part of a key or differs from site to site."""
-    placeholders = {}
+def _list_made_up(entries: Sequence[DraftEntry]) -> dict[str, Any]:
+    """Return the constants that are no identifiers, and the placeholders of files, which may differ by site."""
+    values = {}
     for entry in entries:
-        for link in entry.fields.values():
-            if link.reference and link.is_made_up and entry.rows:
-                value = link.value
-                name = value.value if isinstance(value, Constant) else f"an unassigned {link.reference} in each site"
-                placeholders[f"{entry.kind.kind}.{link.name}"] = name
-    return placeholders
+        for name, mapped in entry.fields.items():
+            is_placeholder = mapped.reference and mapped.is_made_up and entry.rows
+            if isinstance(mapped.value, Constant) and (is_placeholder or name not in entry.identifiers):
+                values[f"{entry.kind.kind}.{name}"] = mapped.value.value
+            elif is_placeholder:
+                values[f"{entry.kind.kind}.{name}"] = f"an unassigned {mapped.reference} in each site"
+    return values
 
 
 def _list_empty_fields(schema: Schema, pairs: Sequence[Pair], report: MappingReport) -> dict[str, list[str]]:
@@ -354,7 +356,7 @@ def _list_empty_fields(schema: Schema, pairs: Sequence[Pair], report: MappingRep
 
 def _describe_tables(inventory: Inventory, schema: Schema, choices: Choices) -> tuple[list[Table], Overrides]:
     inventory.require_readable_files()
-    listed = list_tables(inventory)
+    listed = [_add_translations(inventory, table, choices.edited) for table in list_tables(inventory)]
     if not listed and inventory.unreadable:
         raise next(iter(inventory.unreadable.values()))
     overrides = Overrides(choices.pairs, listed, schema, inventory.catalog, can_extend=choices.can_extend)
@@ -369,6 +371,15 @@ def _describe_tables(inventory: Inventory, schema: Schema, choices: Choices) -> 
                     added.setdefault(column.name, "")
         tables.append(describe_file(inventory, table, rows, added))
     return tables, overrides
+
+
+def _add_translations(inventory: Inventory, table: Table, entries: Sequence[EntryTable]) -> Table:
+    translations = []
+    for entry in entries:
+        if inventory.find_name(entry.mapping or "") == table.endpoint:
+            for item in entry.fields:
+                translations += [(item.name, key, str(result)) for key, result in item.values.items()]
+    return table.model_copy(update={"translations": tuple(translations)})
 
 
 async def _recognise_files(
@@ -401,16 +412,6 @@ async def _recognise_files(
             await fits.compare_with_existing(entry, existing, ends.read_owners)
             pairs.append(Pair(entry.table, entry.kind, is_settled=True, found=entry))
     return pairs
-
-
-def _settle_markers(header: Mapping[str, Any], entries: Sequence[DraftEntry], schema: Schema) -> Mapping[str, Any]:
-    """Prepare the entries for markers, and return the header without those that must be real in the whole file."""
-    settings = dict(header["source"].get("settings", {}))
-    for entry in entries:
-        exempt = handle_markers(entry, schema, has_setting=MARKERS_SETTING in settings)
-        if exempt and MARKERS_SETTING in settings:
-            settings[MARKERS_SETTING] = [marker for marker in settings[MARKERS_SETTING] if marker not in exempt]
-    return {**header, "source": {**header["source"], "settings": settings}}
 
 
 def _finish_files(draft: MappingDraft, choices: Choices) -> MappingDraft:
@@ -465,8 +466,8 @@ def _draft(
 
     # A kind may only fit with the help of a new one: the schema's virtual machines can be in a new kind of cluster.
     trial = Trial(inventory, lambda pairs: add_kinds(pairs)[1:], can_extend=can_extend)
-    pairing = pair_tables(tables, schema, overrides, trial)
-    proposed, with_kinds, pairs = add_kinds(pairing.pairs)
+    chosen, rejected = pair_tables(tables, schema, overrides, trial)
+    proposed, with_kinds, pairs = add_kinds(chosen)
     if can_extend:
         entries = draft_own_entries(pairs, with_kinds)
         if missing_ends := propose_ends(entries, with_kinds):
@@ -484,7 +485,7 @@ def _draft(
 
     extended = _extend(schema, proposed)
     draft = draft_entries(inventory, _rebind(pairs, extended), extended, can_extend=can_extend)
-    return pairing.explain(draft), proposed
+    return replace(draft, rejected=rejected), proposed
 
 
 def _require_one_sort_of_entry(entries: Sequence[DraftEntry]) -> None:

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from ledger.core.schema import Kind, Relationship, parse_schema
+from ledger.plan.keys import get_candidate_keys
 from producers.config.generated import BUILT_IN_KINDS
 from producers.scaffold.catalog import Column, load_vocabulary, stem
 
@@ -144,6 +145,17 @@ def _find_units(text: str) -> set[str]:
 def is_built_in(kind: Kind) -> bool:
     """Return whether a kind is Infrahub's own, which an extension should leave alone."""
     return kind.kind in BUILT_IN_KINDS
+
+
+def list_key_fields(kind: Kind) -> list[str]:
+    """Return the fields of a kind's first key, in their order."""
+    key = next(iter(get_candidate_keys(kind)), ())
+    return list(dict.fromkeys(path.field for path in key))
+
+
+def list_writable_attributes(kind: Kind) -> list[str]:
+    """Return the names of the attributes of a kind that a mapping can fill."""
+    return [name for name, item in kind.attributes.items() if not item.read_only and not item.is_secret]
 
 
 def list_writable_relationships(kind: Kind) -> list[Relationship]:

@@ -120,12 +120,8 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
             columns.append(column.model_copy(update={"homes": homes, "fields": fields}))
 
     columns += _read_custom_fields(inventory, table.endpoint, {stem(column.name) for column in columns})
-    columns = [column for column in columns if not _awaits_request(inventory, column)]
+    columns = [column for column in columns if not column.peers or not all(map(inventory.awaits_request, column.peers))]
     return table.model_copy(update={"columns": (*_separate_homes(columns), *_list_id_column(inventory, table))})
-
-
-def _awaits_request(inventory: Inventory, column: Column) -> bool:
-    return bool(column.peers) and all(map(inventory.awaits_request, column.peers))
 
 
 def _list_id_column(inventory: Inventory, table: Table) -> list[Column]:
@@ -135,17 +131,6 @@ def _list_id_column(inventory: Inventory, table: Table) -> list[Column]:
         return []
     name = inventory.catalog.id_field
     return [Column(name=name, value="id", type=_infer_type(ids), derived=True, homes=(name,))]
-
-
-def _mark_name_column(table: Table, columns: Sequence[Column]) -> list[Column]:
-    """Return the columns of a file. Without ``name``, the name is ``_key`` or an item's ``ifName``."""
-    marked = list(columns)
-    for position, column in enumerate(columns):
-        noun = " ".join(split_words(column.name)).removesuffix(" name")
-        is_item_name = bool(table.for_each) and stem(noun) in map(stem, load_vocabulary().child_names)
-        if (is_item_name or column.name == KEY_COLUMN) and not any(item.is_name for item in marked):
-            marked[position] = column.model_copy(update={"fields": ("name",)})
-    return marked
 
 
 def _collect_values(rows: Iterable[Row]) -> dict[str, list[Any]]:
@@ -227,8 +212,10 @@ def describe_file(inventory: Inventory, table: Table, rows: Sequence[Row], added
     columns.sort(key=lambda column: column.name != KEY_COLUMN)
     if "id" not in added and (table.for_each or not inventory.has_repeated_ids(table.endpoint)):
         columns = [column for column in columns if column.name != "id"]
-    columns = _separate_homes(_mark_name_column(table, _mark_added(columns, added)))
-    return table.model_copy(update={"columns": (*columns, *_list_id_column(inventory, table))})
+    columns = _mark_added(columns, added)
+    if columns and columns[0].name == KEY_COLUMN and not any(column.is_name for column in columns):
+        columns[0] = columns[0].model_copy(update={"fields": ("name",)})
+    return table.model_copy(update={"columns": (*_separate_homes(columns), *_list_id_column(inventory, table))})
 
 
 def _mark_added(columns: Sequence[Column], added: Mapping[str, str]) -> list[Column]:
@@ -449,9 +436,8 @@ def _would_map(
     """Return whether an empty column would get a field if it had a value."""
     catalog = inventory.catalog
     if column is not None:
-        is_plain_value = not column.peers or column.choices is not None or bool(column.custom_type)
         has_peers = any(catalog.is_inventory(peer) and peer not in excluded for peer in column.peers)
-        return not column.derived and (is_plain_value or has_peers)
+        return not column.derived and (column.fits_attribute or has_peers)
     if not path or catalog.is_ignored(path) or is_secret(path) or path.startswith(CUSTOM_PREFIX):
         return False
     # Nothing shows its type yet. A server's list of peers may only repeat their own links.

@@ -324,12 +324,10 @@ def retain_known(
     """
     if not base:
         return Merged(generated)
-    file = YamlFile(generated)
-    old_entries, new_entries = YamlFile(base).root["schema_mapping"], file.root["schema_mapping"]
+    old_entries = YamlFile(base).root["schema_mapping"]
     unseen = {entry["mapping"] for entry in old_entries if entry["mapping"] in empty}
-    for index in reversed(range(len(new_entries))):
-        if new_entries[index]["mapping"] in unseen:
-            remove_item(new_entries, index)
+    file = YamlFile(remove_entries(generated, unseen) if unseen else generated)
+    new_entries = file.root["schema_mapping"] or []
     conflicts = []
     for index, position in _match_entries(new_entries, old_entries).items():
         old, new = old_entries[position], new_entries[index]

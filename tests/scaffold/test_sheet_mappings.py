@@ -113,6 +113,20 @@ def test_update_keeps_translations_and_markers_that_were_written_by_hand(trial: 
     assert devices == {"sw1": {"status": "active", "comments": "TBD"}, "sw2": {"status": "decommissioning"}}
 
 
+def test_added_column_gets_no_choice_for_a_value_that_was_translated_by_hand(trial: Trial) -> None:
+    trial.serve_kinds(kind("Device", dropdown("status", "active", "decommissioning")))
+    init(trial, "Name,Status\nsw1,Active\n")
+    edit(trial, "values: {", "values: {decom: decommissioning, ")
+    write_sheet(trial, "Name,Status\nsw1,Active\nsw2,Decom\nsw3,Lent\n")
+    trial.run("init", "--update", "--add", "Status")
+
+    assert "decom" not in trial.read("schema-extension.yml")
+    assert "Nothing is new." in trial.run("init", "--update")
+    trial.load_extension()
+    statuses = {name: fields["status"] for name, fields in trial.list_creates("AcmeDevice").items()}
+    assert statuses == {"sw1": "active", "sw2": "decommissioning", "sw3": "lent"}
+
+
 def test_mapping_of_0_8_0_stays_and_its_new_column_still_omits_markers(trial: Trial) -> None:
     sandbox = trial.serve_schema(load_example_schema())
     shutil.copytree(ROOT / "tests/data/init-0.8.0", trial.folder, dirs_exist_ok=True)

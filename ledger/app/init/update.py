@@ -225,6 +225,7 @@ async def _scaffold_again(
         creates=creates,
         mapped=update_only,
         written=written.schema_mapping,
+        edited=config.schema_mapping,
         added=options.added,
         added_before=lock.added,
         maps_empty_columns=lock.maps_empty_columns,
