@@ -7,16 +7,23 @@ Suppose that the settings declare ``netbox.yml``, whose ``name`` is ``netbox``, 
     deliver = "proposed_change"       name = "netbox-staging"
                                       branch = "staging"
 
-Then::
+``_find_entries`` narrows the entries down in this order:
 
-    sync netbox                                      opens a Proposed Change for main
-    sync netbox-staging                              writes to staging
-    sync --config-file netbox.yml --branch staging   does the same, because only that entry fits
+1. Source. Take the entries of the source that the file or document names. A name alone may also be an entry's own.
+2. File. Keep those with this very file. If there are none, it is a copy: drop those that are for another server.
+3. Name. If one has the given name, it is meant.
+4. Branch. Keep those for the given branch, if there are any.
+
+One entry gives its defaults, none means no defaults, and several are an error::
+
+    sync netbox                                      opens a Proposed Change for main (step 3)
+    sync netbox-staging                              writes to staging (step 1)
+    sync --config-file netbox.yml --branch staging   does the same (step 4)
     sync --config-file netbox.yml                    asks for one of the two names
     sync assets                                      uses the folder's file with that name, without defaults
 
-An entry belongs to a source, as ownership does. It therefore also fits a copy of its file, unless that copy is for
-another server.
+An invalid file is no error here, so that it cannot stop another sync. Its server is unknown, which drops no entry.
+Planning that file reports what is wrong with it.
 """
 
 from __future__ import annotations
@@ -111,9 +118,11 @@ def select_sync(settings: Settings, query: SyncQuery) -> SelectedSync:
     Raises:
         UsageError: There is no such sync, several fit, or an option does not apply to it.
     """
-    entry = _find_named_entry(settings, query)
-    source = _build_source(settings, query) if entry is None else get_scheduled_source(entry)
-    if entry is None:
+    if query.name is not None and query.document is None and query.directory is None:
+        entry = find_declared_sync(settings, query.name, query.branch)
+        source = _build_source(settings, query) if entry is None else get_scheduled_source(entry)
+    else:
+        source = _build_source(settings, query)
         entry = _find_entry_of_source(settings, source, query)
 
     branch = query.branch or (entry.branch if entry else None)
@@ -131,13 +140,13 @@ def select_sync(settings: Settings, query: SyncQuery) -> SelectedSync:
     return SelectedSync(source, entry, _get_delivery(settings, entry, query.branch), reads_other_data)
 
 
-def find_declared_sync(settings: Settings, name: str) -> SyncSettings | None:
+def find_declared_sync(settings: Settings, name: str, branch: str | None = None) -> SyncSettings | None:
     """Return the entry that has a name, or else the entry of the source that has it.
 
     Raises:
         UsageError: It is the name of a source with several entries, all of which have other names.
     """
-    return settings.find_sync(name) or _require_at_most_one(_list_entries_of(settings, name))
+    return _require_at_most_one(_find_entries(settings, name=name, branch=branch))
 
 
 def get_source_name(settings: Settings, name: str) -> str:
@@ -167,13 +176,6 @@ def find_sync_file(settings: Settings, name: str, directory: Path | None = None)
     return find_configuration(Path(), name)
 
 
-def _find_named_entry(settings: Settings, query: SyncQuery) -> SyncSettings | None:
-    if query.name is None or query.document is not None or query.directory is not None:
-        return None
-    entries = _narrow_to_branch(settings, _list_entries_of(settings, query.name), query.branch)
-    return settings.find_sync(query.name) or _require_at_most_one(entries)
-
-
 def _build_source(settings: Settings, query: SyncQuery) -> ConfigSource | DocumentSource:
     if query.document is not None:
         if query.name is None:
@@ -201,46 +203,47 @@ def _find_entry_of_source(
     if not settings.sync:
         return None
     if isinstance(source, DocumentSource):
-        name: str | None = source.name
+        source_name: str | None = source.name
         url = parse_url_option(query.url) if query.url else None
     else:
-        name = read_sync_name(Path(source.path))
+        source_name = read_sync_name(Path(source.path))
         destination = _find_destination(settings, replace(source, branch=query.branch))
         url = None if destination is None else destination.binding.url
-    if name is None:  # The file is invalid, and loading it says why.
+    if source_name is None:  # The file is invalid, and loading it says why.
         return None
-    entries = _list_fitting_entries(settings, name, source.path, url)
-    for entry in entries:
-        if entry.name == query.name:
-            return entry
-    return _require_at_most_one(_narrow_to_branch(settings, entries, query.branch))
+    entries = _find_entries(settings, source_name, source.path, url, name=query.name, branch=query.branch)
+    return _require_at_most_one(entries)
 
 
-def _list_entries_of(settings: Settings, source_name: str) -> list[SyncSettings]:
-    return [entry for entry in settings.sync if entry.read_source_name() == source_name]
-
-
-def _list_fitting_entries(
-    settings: Settings, source_name: str, path: Path | str | None, url: str | None
+def _find_entries(
+    settings: Settings,
+    source_name: str | None = None,
+    path: Path | str | None = None,
+    url: str | None = None,
+    *,
+    name: str | None = None,
+    branch: str | None = None,
 ) -> list[SyncSettings]:
-    """Return a source's entries for this file or, if there are none, those that are not for another server."""
-    entries = _list_entries_of(settings, source_name)
+    """Return the entries that can be meant, by the four steps in the module's docstring. None is "not given"."""
+    if source_name is None:
+        entries = [entry for entry in settings.sync if name in (entry.name, entry.read_source_name())]
+    else:
+        entries = [entry for entry in settings.sync if entry.read_source_name() == source_name]
+
     of_file = [entry for entry in entries if path is not None and _has_path(entry, path)]
     if of_file:
-        return of_file
-    of_server = []
+        entries = of_file
+    elif url is not None:
+        entries = [entry for entry in entries if not _is_for_other_server(settings, entry, url)]
+
     for entry in entries:
-        destination = _find_destination(settings, get_scheduled_source(entry))
-        if url is None or destination is None or url in destination.addresses:
-            of_server.append(entry)
-    return of_server
+        if entry.name == name:
+            return [entry]
 
-
-def _narrow_to_branch(settings: Settings, entries: list[SyncSettings], branch: str | None) -> list[SyncSettings]:
-    """Return the entries for a branch or, if it has none, all of them."""
     if branch is None or len(entries) < 2:
         return entries
-    return [entry for entry in entries if _find_branch(settings, entry) == branch] or entries
+    of_branch = [entry for entry in entries if _find_branch(settings, entry) == branch]
+    return of_branch or entries
 
 
 def _require_at_most_one(entries: Sequence[SyncSettings]) -> SyncSettings | None:
@@ -262,6 +265,11 @@ def _find_destination(settings: Settings, source: Source) -> DestinationSettings
         return resolve_source(settings, source).destination
     except ApplyLedgerError:  # If this source is the one to be planned, planning reports the error.
         return None
+
+
+def _is_for_other_server(settings: Settings, entry: SyncSettings, url: str) -> bool:
+    destination = _find_destination(settings, get_scheduled_source(entry))
+    return destination is not None and url not in destination.addresses
 
 
 def _find_branch(settings: Settings, entry: SyncSettings) -> str | None:
@@ -327,8 +335,8 @@ def choose_delivery(context: Context, commit: PlanCommit) -> Delivery:
     origin = find_plan_origin(settings.cache_dir, commit.artifact)
     if origin.reverts:  # It has the name of the source, but is no plan of the sync.
         return "direct"
-    entries = _list_fitting_entries(settings, commit.source, origin.document or origin.configuration, binding.url)
-    for entry in _narrow_to_branch(settings, entries, binding.branch):
+    path = origin.document or origin.configuration
+    for entry in _find_entries(settings, commit.source, path, binding.url, branch=binding.branch):
         if _get_delivery(settings, entry, binding.branch) == "direct":
             continue
         context.reporter.info(f"Using the settings of sync '{entry.name}': {binding}, with --propose.")
