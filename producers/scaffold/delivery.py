@@ -24,9 +24,9 @@ from producers.config.model import EntryTable, SyncConfiguration
 from producers.config.paths import ColumnPath, find_keys, get_path_value, split_path
 from producers.config.transforms import CompiledTransform, apply_transforms, can_see_whole_row
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
+from producers.planner.extract.record_builder import select_transforms
 from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.references import PlainValues, Reference, RowId, parse_references
-from producers.planner.extract.source import select_transforms
 from producers.planner.model import ComputedPlan
 from producers.planner.report.mapping_warnings import CUSTOM_PREFIX, list_columns
 from producers.scaffold.draft import Row, has_data

@@ -39,6 +39,7 @@ from producers.config.transforms import apply_transforms
 from producers.planner.authors.row_history import RowHistory
 from producers.planner.extract.cells import convert_value
 from producers.planner.extract.mapping import EntryMapping, FieldMapping
+from producers.planner.extract.record_builder import select_transforms
 from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.references import (
     PlainValues,
@@ -49,7 +50,7 @@ from producers.planner.extract.references import (
     parse_references,
 )
 from producers.planner.extract.rows import RowSet, SourceRow, read_row_id
-from producers.planner.extract.source import SourceSide, select_transforms
+from producers.planner.extract.source import SourceSide
 from producers.planner.model import Matches, PlanningContext
 from producers.planner.pipeline import DecidedPlan
 from producers.planner.run import PlanningRun

@@ -1,0 +1,116 @@
+"""Warnings about mapped columns: one that no row has, looks like a secret, is cleared, or blocks a merge."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
+from ledger.core.schema import Attribute
+from ledger.core.text import escape_text, format_count
+from ledger.plan.values import is_blank, matches_only_at_start
+from producers.config.paths import ABSENT, KEY_COLUMN, ColumnPath, find_keys, find_value
+from producers.config.secret_names import is_secret, is_secret_column, may_be_secret
+from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
+from producers.planner.extract.records import SourceRecord
+
+
+class ColumnCheck:
+    """What the rows of one entry have shown of their columns. Only names are kept, because a value may be a secret."""
+
+    def __init__(self, entry: EntryMapping) -> None:
+        self._entry = entry
+        self._location = f"schema_mapping.{entry.index} ({entry.kind})"
+        self._suspects = _list_suspected_secrets(entry)
+        self._transformed_columns = {transform.field for transform in entry.transforms}
+        self._has_rows = False
+        self._present_fields: set[str] = set()
+        self._secrets: dict[str, str] = {}  # The column, by field.
+        self._cleared: Counter[str] = Counter()  # By column.
+
+    def observe(
+        self, columns: Mapping[str, Any], transformed: Mapping[str, Any], present_fields: Iterable[str]
+    ) -> None:
+        """Note a selected row, with its columns before and after the transforms, and the fields that it has."""
+        self._has_rows = True
+        self._present_fields.update(present_fields)
+        for name, path in self._suspects:
+            if name not in self._secrets and _has_secret(self._entry, columns, path):
+                self._secrets[name] = ".".join(path)
+        for column in self._transformed_columns:
+            if transformed.get(column, ABSENT) is None and not is_blank(columns.get(column)):
+                self._cleared[column] += 1
+
+    def warn_about_absent_fields(self) -> Iterator[str]:
+        """Yield a warning for each field whose columns no selected row has."""
+        for mapped in self._entry.fields:
+            if not self._has_rows or mapped.name in self._present_fields:
+                continue
+            if columns := _list_expected_columns(self._entry, mapped):
+                yield f"{self._location}.{mapped.name}: no row of {self._entry.row_set} has {' or '.join(columns)}"
+
+    def warn_about_secrets(self) -> Iterator[str]:
+        """Yield a warning for each field that maps a secret."""
+        for name, column in sorted(self._secrets.items()):
+            yield (
+                f"{self._location}.{name}: {escape_text(column)} looks like a secret, which Infrahub would show and "
+                "the ledger would keep for ever. Remove the field or, if it is no secret, set its refuse_secrets to "
+                "false"
+            )
+
+    def warn_about_cleared(self) -> Iterator[str]:
+        """Yield a warning for each column in which transforms have replaced values with null."""
+        for column, count in sorted(self._cleared.items()):
+            yield (
+                f"{self._location}.transforms: the result none clears {column} in {format_count(count, 'row')}, where "
+                "infrahub-sync would keep the value. If that is intended, give the result a new column name"
+            )
+
+
+def warn_about_patterns(mapping: CompiledMapping, records: Iterable[SourceRecord]) -> Iterator[str]:
+    """Yield a warning for each attribute with values of which the schema's pattern matches only the start."""
+    with_pattern: dict[int, list[Attribute]] = {}  # By entry index.
+    for entry in mapping.entries:
+        attributes = [mapped.attribute for mapped in entry.fields]
+        with_pattern[entry.index] = [attribute for attribute in attributes if attribute and attribute.regex]
+
+    counts: Counter[str] = Counter()
+    for record in records:
+        for attribute in with_pattern[record.entry.index]:
+            if matches_only_at_start(attribute, record.values.get(attribute.name)):
+                counts[f"{record.kind}.{attribute.name}"] += 1
+    for name, count in sorted(counts.items()):
+        yield (
+            f"{name}: the schema's pattern matches only the start of {format_count(count, 'value')}. "
+            "Infrahub stores such values, but refuses to merge a branch that has them"
+        )
+
+
+def _list_expected_columns(entry: EntryMapping, mapped: FieldMapping) -> list[str]:
+    """Return the columns that a field reads, and that a row can lack without an error."""
+    if not mapped.is_transformed:
+        return [".".join(path) for path in mapped.paths]
+    columns = set()
+    for transform in entry.transforms:
+        for path in mapped.input_paths.intersection(transform.optional_paths):
+            columns.add(".".join(path))
+    return sorted(columns)
+
+
+def _list_suspected_secrets(entry: EntryMapping) -> list[tuple[str, ColumnPath]]:
+    """Return each field with each of its columns whose name may be that of a secret."""
+    suspects = []
+    for mapped in entry.fields:
+        for path in sorted(mapped.input_paths):
+            if path[-1] != KEY_COLUMN and may_be_secret(".".join(path)) and not mapped.allows_secrets:
+                suspects.append((mapped.name, path))
+    return suspects
+
+
+def _has_secret(entry: EntryMapping, columns: Mapping[str, Any], path: ColumnPath) -> bool:
+    keys = find_keys(columns, path)
+    if keys is None:
+        return False
+    column, value = ".".join(path), find_value(columns, path)
+    neighbours = [entry.row_set, *keys[:-1], *map(str, find_value(columns, tuple(keys[:-1])))]
+    return is_secret(column) or (not is_blank(value) and is_secret_column(column, [value], neighbours))

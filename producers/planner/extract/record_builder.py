@@ -1,0 +1,418 @@
+"""Turning one row into a record of one entry: first its filters, then its transforms, then its fields.
+
+Suppose that an entry maps devices, whose ``status`` is mandatory, from a file with ``na_values: [TBD]``::
+
+    name  status  serial  rack
+    sw1   active  A1      R1      The record has all four.
+    sw2   active          R1      Its serial is null, which clears it.
+    sw3   active  A3      TBD     It says nothing about the rack.
+    sw4           A4      R1      It says nothing about the status.
+    TBD   active  A5      R1      It has an error, because an identifier must be known.
+
+With ``na_values``, a field is *unknown* if it reads a marker, or is mandatory and blank. An existing object keeps its
+value, and a new one gets what the field gives for a blank (ADR 0119).
+
+An error in a row is stored on its record, so that one plan reports all of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence, Set
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from ledger.core.attribute_kinds import ValueType
+from ledger.core.errors import ApplyLedgerError, RefusalError
+from ledger.core.schema import Attribute
+from ledger.core.text import escape_text
+from ledger.plan.canonical import canonical_value, same_bytes
+from ledger.plan.errors import UnserializablePayloadValueError
+from ledger.plan.masking import mask_quotes
+from ledger.plan.values import is_blank, normal_form
+from producers.config.markers import blank_cells
+from producers.config.paths import (
+    ABSENT,
+    KEY_COLUMN,
+    ColumnPath,
+    count_parent_steps,
+    find_value,
+    follow_path,
+    get_path_value,
+    split_path,
+)
+from producers.config.secret_names import find_secret_key
+from producers.config.transforms import ROW_VARIABLE, CompiledTransform, apply_transforms, omit_unknown_results
+from producers.errors import InvalidRowError, PlanningError
+from producers.planner.extract.cells import convert_for_filter, convert_value, find_unknown_cells
+from producers.planner.extract.exclusions import list_key_fields
+from producers.planner.extract.filtering import EntryFilters
+from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
+from producers.planner.extract.parent_links import choose_parent_links, count_field_steps
+from producers.planner.extract.records import MissingList, SourceRecord, describe_typed_value, share_text
+from producers.planner.extract.references import (
+    ParentRow,
+    PlainValues,
+    Reference,
+    RowId,
+    UniqueId,
+    join_name_parts,
+    parse_references,
+)
+from producers.planner.extract.rows import SourceRow, read_row_id
+from producers.sources.object_types import parse_type_name, parse_url_type
+
+
+class MappedRow(NamedTuple):
+    """What an entry makes of a row.
+
+    Attributes:
+        excluded_by: The text of the filter that excludes the row. The record then has only its key.
+        transformed: The columns after the transforms, or None if the row did not get that far.
+        present_fields: The fields for which the row has a column.
+    """
+
+    record: SourceRecord
+    excluded_by: str | None = None
+    transformed: Mapping[str, Any] | None = None
+    present_fields: Sequence[str] = ()
+
+
+class RecordBuilder:
+    """Builds the records of one entry during one read. Its ``filters`` must observe each row first."""
+
+    def __init__(self, mapping: CompiledMapping, entry: EntryMapping, *, is_text: bool) -> None:
+        self.filters = EntryFilters(entry, is_text=is_text)
+        self._mapping = mapping
+        self._entry = entry
+        self._is_text = is_text
+        self._key_fields = [mapped for mapped in entry.fields if mapped.name in list_key_fields(mapping, entry)]
+        self._key_transforms = select_transforms(entry, self._key_fields)
+        self._unknown_if_blank = _list_unknown_if_blank(mapping, entry)
+        self._looks_into_row = any(transform.looks_into_row for transform in entry.transforms)
+        self._has_row_column: bool | None = None  # As in the first row that the entry has selected.
+        self._parent_links: dict[int, list[FieldMapping]] = {}  # By missing levels.
+
+    def build(self, row: SourceRow) -> MappedRow:
+        """Return the record of a row, or raise ``PlanningError`` if ``row`` is ambiguous in a transform."""
+        entry, columns = self._entry, row.columns
+        record = SourceRecord(entry, row.number, row.item_numbers, url_type=parse_url_type(columns))
+        _set_row_id(row, record)
+        unknown = find_unknown_cells(entry, columns, self._mapping.markers)
+        try:
+            condition = self.filters.find_excluding(columns, is_partial=row.is_partial, unknown=unknown)
+            if condition is not None and row.has_only_key and condition.path != (KEY_COLUMN,):
+                # To exclude a host that did not answer would drop its ports. Without values, it finds no object.
+                return MappedRow(record)
+            if condition is not None:
+                self._extract_key(row, record)
+                return MappedRow(record, excluded_by=condition.text)
+            # Transforms work on a copy, so other entries of this endpoint see the original row.
+            transforms = _select_key_transforms(entry) if row.has_only_key else entry.transforms
+            transformed = apply_transforms(transforms, columns, unknown) if transforms else columns
+        except ApplyLedgerError as exc:
+            record.errors += (_add_row_context(exc, record, columns),)
+            record.invalid_fields |= {mapped.name for mapped in entry.fields}
+            return MappedRow(record)
+        if self._looks_into_row:
+            self._require_one_meaning_of_row(row)
+        known = omit_unknown_results(transforms, columns, transformed)
+        present_fields = self._extract_fields(row, known, unknown, record)
+        return MappedRow(record, None, transformed, present_fields)
+
+    def _require_one_meaning_of_row(self, row: SourceRow) -> None:
+        """Refuse the plan if ``row.name`` is the name of a rack's row for one rack, and the rack's own for another."""
+        entry, has_column = self._entry, ROW_VARIABLE in row.columns
+        if self._has_row_column is None:
+            self._has_row_column = has_column
+        if self._has_row_column != has_column:
+            raise PlanningError(
+                f"A transform of schema_mapping.{entry.index} ({entry.kind}) uses row, which is ambiguous because only "
+                f"some rows of {row.row_set} have a column of that name.",
+                next_action="write _row for the whole row, or _row['row'] for the column",
+            )
+
+    def _extract_key(self, row: SourceRow, record: SourceRecord) -> None:
+        """Copy what an excluded row has of its key, by which others may refer to it. The row need not be valid."""
+        columns = row.columns
+        for transform in self._key_transforms:
+            with suppress(ApplyLedgerError):
+                columns = apply_transforms((transform,), columns)
+        for mapped in self._key_fields:
+            with suppress(ApplyLedgerError):
+                self._extract_field(mapped, row, columns, record)
+
+    def _extract_fields(
+        self, row: SourceRow, transformed: Mapping[str, Any], unknown: Set[ColumnPath], record: SourceRecord
+    ) -> list[str]:
+        """Copy every field to the record, and return the names of those for which the row has a column."""
+        present = []
+        for mapped in self._entry.fields:
+            try:
+                if unknown and not unknown.isdisjoint(mapped.input_paths):
+                    present.append(mapped.name)
+                    self._extract_unknown_field(mapped, row, unknown, record)
+                elif self._extract_field(mapped, row, transformed, record) or _has_input(mapped, row.columns):
+                    present.append(mapped.name)
+            except ApplyLedgerError as exc:
+                values = {**row.columns, mapped.name: find_value(transformed, mapped.path)}
+                record.errors += (_add_row_context(exc, record, values).about(mapped.name),)
+                record.invalid_fields |= {mapped.name}
+        for mapped in self._unknown_if_blank:  # The record says nothing, so a new object lacks it and is a problem.
+            if mapped.relationship is not None:
+                record.null_references -= {mapped.name}
+            elif is_blank(record.values.get(mapped.name)):
+                record.values.pop(mapped.name, None)
+        return present
+
+    def _extract_unknown_field(
+        self, mapped: FieldMapping, row: SourceRow, unknown: Set[ColumnPath], record: SourceRecord
+    ) -> None:
+        """Copy what a field gives for a blank, as a first value. For ``Rack or Site``, that is the site."""
+        entry = self._entry
+        if entry.update_only:  # It creates nothing, and a row without its key finds no object.
+            return
+        if mapped.name in entry.identifiers:
+            column = escape_text(".".join(min(mapped.input_paths & unknown)))
+            raise InvalidRowError(
+                f"The cell {column} says that it is unknown, but the identifier {mapped.name} needs it.",
+                next_action="complete the row or, if that is a real value, list it in the field's values",
+            )
+
+        trial = SourceRecord(entry, row.number)
+        with suppress(ApplyLedgerError):  # Many expressions cannot handle a blank.
+            transforms = tuple(select_transforms(entry, [mapped]))
+            self._extract_field(mapped, row, apply_transforms(transforms, blank_cells(row.columns, unknown)), trial)
+        has_value = not is_blank(trial.values.get(mapped.name)) and not trial.defaulted
+        if has_value or trial.references.get(mapped.name):
+            record.values |= trial.values
+            record.references |= trial.references
+            record.first_values |= {mapped.name}
+
+    def _extract_field(
+        self, mapped: FieldMapping, row: SourceRow, transformed: Mapping[str, Any], record: SourceRecord
+    ) -> bool:
+        """Copy a field's value to the record, and return whether the row has the field."""
+        if len(mapped.paths) > 1 and not mapped.is_static:
+            name = join_name_parts(self._mapping, mapped, transformed)
+            if name is not ABSENT:
+                _set_references(record, mapped.name, None if name is None else (UniqueId(name),))
+            return name is not ABSENT
+        value = mapped.static if mapped.is_static else get_path_value(transformed, mapped.path)
+        if value is ABSENT:
+            return False
+        if mapped.relationship is not None and (ancestor := row.find_ancestor(value)):
+            _set_references(record, mapped.name, (ParentRow(ancestor.position),))
+            return True
+        value = convert_value(value, mapped, is_cell=self._is_text and not mapped.is_static)
+        if mapped.attribute is not None:
+            if mapped.refuses_secrets:
+                _require_no_secret(mapped.attribute, value)
+            _set_attribute(record, mapped.attribute, value)
+            if isinstance(mapped.qualify, str):
+                _set_qualified_name(record, mapped.name, get_path_value(transformed, split_path(mapped.qualify)))
+        else:
+            _set_references(record, mapped.name, self._parse_references(mapped, value, transformed))
+        return True
+
+    def _parse_references(
+        self, mapped: FieldMapping, value: Any, columns: Mapping[str, Any]
+    ) -> tuple[Reference, ...] | None:
+        if value is None:
+            return None
+        is_many = mapped.relationship is not None and mapped.relationship.cardinality == "many"
+        if mapped.reference_by is not None:
+            plain = PlainValues(text=mapped.reference_by, number=mapped.reference_by)
+        elif mapped.is_static:  # Whoever writes a constant knows the peer by name.
+            plain = PlainValues(text="key", number="key")
+        else:
+            plain = PlainValues(text="key", number=self._mapping.get_number_meaning(mapped.reference or ""))
+        references = parse_references(value, many=is_many, field=mapped.name, plain=plain)
+        if references and isinstance(references[0], RowId) and not mapped.is_static and not isinstance(value, list):
+            return (_add_peer_type(references[0], columns, mapped.path),)
+        return references
+
+    def build_missing_list(self, row: SourceRow) -> MissingList | None:
+        """Return the list that a placeholder or an unidentifiable row stands for, unless all its items are excluded."""
+        if not row.missing_levels:
+            return MissingList(self._entry, row.position, links={}, is_unreadable_row=True)
+        if self._excludes_all_items(row):
+            return None
+        return MissingList(self._entry, row.get_real_row().position, self._read_parent_links(row))
+
+    def _excludes_all_items(self, placeholder: SourceRow) -> bool:
+        """Return whether a filter such as that on ``_parent.status`` decides without seeing an item."""
+        convert = convert_for_filter if self._is_text else None
+        for condition in self._entry.filters:
+            if count_parent_steps(condition.path) < placeholder.missing_levels:
+                continue
+            found = follow_path(placeholder.columns, condition.path)
+            if not found.values or any(isinstance(value, Mapping | list) for value in found.values):
+                continue  # The filter may be unable to see its value, and there may be no item that shows it.
+            with suppress(InvalidRowError):
+                if not condition.accepts(found, convert):
+                    return True
+        return False
+
+    def _read_parent_links(self, placeholder: SourceRow) -> dict[str, tuple[Reference, ...] | None]:
+        entry, levels = self._entry, placeholder.missing_levels
+        if levels not in self._parent_links:
+            self._parent_links[levels] = choose_parent_links(self._mapping, entry, levels)
+        fields = self._parent_links[levels]
+
+        columns = placeholder.columns
+        if any(mapped.is_transformed for mapped in fields):
+            for transform in entry.transforms:
+                with suppress(InvalidRowError):  # Most transforms need an item.
+                    columns = apply_transforms((transform,), columns)
+
+        record = SourceRecord(entry, placeholder.number)
+        links: dict[str, tuple[Reference, ...] | None] = {}
+        for mapped in fields:
+            if count_field_steps(mapped) < levels:
+                links[mapped.name] = None
+                continue
+            with suppress(ApplyLedgerError):
+                self._extract_field(mapped, placeholder, columns, record)
+            if not record.references.get(mapped.name):  # The row lacks this column too.
+                return {}
+            links[mapped.name] = record.references[mapped.name]
+        return links
+
+
+def _list_unknown_if_blank(mapping: CompiledMapping, entry: EntryMapping) -> list[FieldMapping]:
+    """Return the mandatory fields, in which a blank counts as a marker."""
+    if mapping.markers is None or entry.update_only:
+        return []
+    fields = []
+    for mapped in entry.fields:
+        target = mapped.relationship or mapped.attribute
+        if target is not None and not target.optional and not mapped.is_static and mapped.name not in entry.identifiers:
+            fields.append(mapped)
+    return fields
+
+
+def _has_input(mapped: FieldMapping, columns: Mapping[str, Any]) -> bool:
+    """Return whether a row has a column that a field reads, even if a transform omits its value."""
+    return any(find_value(columns, path) is not ABSENT for path in mapped.input_paths)
+
+
+def _select_key_transforms(entry: EntryMapping) -> tuple[CompiledTransform, ...]:
+    """Return the transforms that need only a row's key. The others would fail, or write their defaults."""
+    known = {KEY_COLUMN}
+    selected = []
+    for transform in entry.transforms:
+        if transform.columns <= known:
+            selected.append(transform)
+            known.add(transform.field)
+    return tuple(selected)
+
+
+def select_transforms(entry: EntryMapping, fields: Iterable[FieldMapping]) -> list[CompiledTransform]:
+    """Return the transforms that some fields of an entry need, in order."""
+    needed: set[str] = set()
+    for mapped in fields:
+        if mapped.is_transformed:
+            for path in mapped.paths:
+                needed.update((path[0], ".".join(path)))
+    transforms: list[CompiledTransform] = []
+    for transform in reversed(entry.transforms):  # A transform can use the result of an earlier one.
+        if transform.field in needed:
+            transforms.insert(0, transform)
+            needed.update(transform.columns)
+    return transforms
+
+
+def _set_row_id(row: SourceRow, record: SourceRecord) -> None:
+    """Set the record's row id. Add an error if a plan cannot store it, or if the row lacks its ``id_column``."""
+    entry = record.entry
+    row_id = read_row_id(row, entry.id_paths)
+    try:
+        if row_id is not None:
+            for path in entry.id_paths:
+                canonical_value(find_value(row.columns, path), kind=record.kind, field=".".join(path))
+            record.row_id = row_id
+        elif entry.id_column:
+            raise InvalidRowError(
+                f"The row has no id in {' and '.join(entry.id_column)}.",
+                next_action="correct the entry's id_column, which is read before transforms, or filter the row out",
+            )
+    except (UnserializablePayloadValueError, InvalidRowError) as exc:
+        record.errors += (_add_row_context(exc, record, {}),)
+
+
+def _require_no_secret(attribute: Attribute, value: Any) -> None:
+    takes_only_json = attribute.traits.type in (ValueType.LIST, ValueType.JSON)
+    if takes_only_json and isinstance(value, str):  # The usual error would quote the text.
+        raise InvalidRowError(
+            f"The value for {attribute.name} is text that is not a JSON list or object.",
+            next_action="correct it in the source, or remove the field from the mapping",
+        )
+    key = find_secret_key(value, attribute.name)
+    if key is not None:
+        raise InvalidRowError(
+            f"The value for {attribute.name} has the key '{escape_text(key)}', which suggests a secret "
+            "that the ledger would keep for ever.",
+            next_action="remove the key from the source or the field from the mapping. "
+            "If it is no secret, set the field's refuse_secrets to false",
+        )
+
+
+def _set_attribute(record: SourceRecord, attribute: Attribute, value: Any) -> None:
+    normal = normal_form(attribute, value, kind=record.kind)
+    record.values[attribute.name] = share_text(normal)
+    if value is normal:  # As for most values.
+        return
+    if value is None and attribute.optional:  # ``normal_form`` has put the default in place of the null.
+        record.defaulted += (attribute.name,)
+    is_scalar = not isinstance(value, list | tuple | Mapping)
+    if is_scalar and not same_bytes(value, normal):
+        record.original_values[attribute.name] = describe_typed_value(value)
+
+
+def _set_qualified_name(record: SourceRecord, field_name: str, name: Any) -> None:
+    if name and isinstance(name, str):
+        canonical_value(name, kind=record.kind, field=field_name)  # Raises if a plan cannot store the text.
+        record.qualified_names += ((field_name, name),)
+
+
+def _set_references(record: SourceRecord, name: str, references: tuple[Reference, ...] | None) -> None:
+    if references is None:
+        record.null_references |= {name}
+        return
+    for reference in references:
+        canonical_value(reference.text, kind=record.kind, field=name)  # Raises if a plan cannot store the text.
+    record.references[name] = references
+
+
+def _add_peer_type(reference: RowId, columns: Mapping[str, Any], path: ColumnPath) -> RowId:
+    """Return a reference with the type that the row keeps beside it, without which region 5 could pass for site 5.
+
+    ``scope_type`` has the type for each of the paths ``scope``, ``scope.id`` and ``scope_id``.
+    """
+    url_type = reference.url_type
+    if len(path) > 1 and path[-1] == "id":
+        path = path[:-1]
+        peer = find_value(columns, path)
+        url_type = parse_url_type(peer) if isinstance(peer, Mapping) else None
+    type_path = (*path[:-1], f"{path[-1].removesuffix('_id')}_type")
+    content_type = parse_type_name(find_value(columns, type_path)) or reference.content_type
+    if (url_type, content_type) == (reference.url_type, reference.content_type):
+        return reference
+    return replace(reference, url_type=url_type, content_type=content_type)
+
+
+def _add_row_context(error: ApplyLedgerError, record: SourceRecord, values: Mapping[str, Any]) -> ApplyLedgerError:
+    """Return a copy of an error that names the row, and quotes none of the secrets among its values."""
+    fields = [(str(name), value) for name, value in values.items()]
+    message = f"{record.label}: {mask_quotes(error.message, fields)}"
+    next_action = mask_quotes(error.next_action, fields)
+    if isinstance(error, RefusalError):
+        return type(error)(
+            message,
+            checked=f"{record.label}: {error.checked}",
+            expected=error.expected,
+            found=mask_quotes(error.found, fields),
+            next_action=next_action,
+        )
+    return type(error)(message, next_action=next_action)
