@@ -1,4 +1,4 @@
-"""Execution of one commit or resume command: admit the plan, decide what becomes of it, and do that.
+"""Execution of one commit or resume command: prepare, admit the plan, decide on it, and apply the decision.
 
 A plan that passes admission is applied, waits for approval, or is *delivered*: applied to a branch of its own, for
 which a Proposed Change is then opened. A delivered run passes through here twice. The default branch's writer admits it
@@ -168,6 +168,25 @@ async def _execute(session: WriterSession, command: RunCommand, signals: Signals
         return outcome
 
 
+@dataclass(frozen=True, slots=True)
+class _Preparation:
+    """What a run has at hand before its plan is checked.
+
+    Attributes:
+        raw: The bytes of the plan's files, not verified yet.
+        admission: The checks, with the open destination and its policy.
+        base: The default branch's binding, if the destination is another branch.
+    """
+
+    raw: RawPlanArtifact
+    admission: Admission
+    base: BindingRow | None
+
+
+_Decision = PlanSuperseded | ApprovalRequested | Delivery
+"""The event that keeps a run from starting, or else how its plan is to reach the destination."""
+
+
 class _Run:
     """The execution of one valid command.
 
@@ -202,6 +221,7 @@ class _Run:
         self._freshness = FreshnessMonitor(log.history, batch_size=session.keeper.settings.freshness_batch_size)
 
     async def execute(self, *, may_hand_over: bool) -> RunOutcome:
+        """Prepare, admit, decide and apply. See :func:`execute_command` for the errors."""
         died_while_delivering = self._history.run.running and self._history.run.proposal is not None
         if died_while_delivering:  # A refusal now could leave an unrecorded Proposed Change behind.
             return await self._deliver(is_takeover=True)
@@ -209,38 +229,29 @@ class _Run:
         self._keeper.hooks.on_failpoint(Failpoint.BEFORE_ADMISSION)
         async with AsyncExitStack() as resources:
             try:
-                await self._require_unfrozen()
-                await check_writes(self._session, self._control, self._log)  # Admission relies on what this finds.
-                raw = await self._read_plan(resources)
-                destination = await self._control.read(partial(self._open_destination, resources))
-                deployment_id = await self._identify_server(destination)
-                base = await self._prepare_branch(destination)
-                server = await record_server(self._session, deployment_id, base.id if base else None)
-                destination_policy = await record_policy(self._ledger, self._keeper, destination.schema, base)
-                admission = await self._build_admission(destination, destination_policy, server)
-                plan = await admission.admit(raw)
-                decision = "direct" if self._is_delivered else await self._decide(admission, plan.artifact)
-                if decision == "direct":
-                    await self._freshness.check_statements(plan.artifact, plan.schema, destination.reader)
+                prepared = await self._prepare(resources)
+                plan = await prepared.admission.admit(prepared.raw)
+                decision = await self._decide(prepared.admission, plan)
             except Exception as exception:  # noqa: BLE001 - unexpected ones are raised again
                 if may_hand_over:
                     raise_if_access_denied(exception)
                 return await self._end_after(exception)
+            return await self._apply_decision(decision, plan, prepared)
 
-            self._keeper.hooks.on_failpoint(Failpoint.BEFORE_PLAN_STORED)
-            if isinstance(decision, PlanSuperseded):
-                return await self._end_at_gate(decision)
-            await self._accept_plan(plan.artifact, destination_policy.max_deletes)
-            if isinstance(decision, ApprovalRequested):
-                return await self._end_at_gate(decision)
-            # A proposal needs this too, because only the default branch follows a rename.
-            await record_schema(self._ledger, self._keeper, plan.schema, plan.artifact, is_branch=base is not None)
-            if decision == "proposed_change":
-                await self._record_delivery_start(plan.artifact)
-                return await self._deliver(is_takeover=False)
-            return await self._apply(plan, base)
+    # Preparing
 
-    # Admission
+    async def _prepare(self, resources: AsyncExitStack) -> _Preparation:
+        """Read the plan's files, open the destination, and record what has changed there since the last run."""
+        await self._require_unfrozen()
+        await check_writes(self._session, self._control, self._log)  # Admission relies on what this finds.
+        raw = await self._read_plan(resources)
+        destination = await self._control.read(partial(self._open_destination, resources))
+        deployment_id = await self._identify_server(destination)
+        base = await self._prepare_branch(destination)
+        server = await record_server(self._session, deployment_id, base.id if base else None)
+        destination_policy = await record_policy(self._ledger, self._keeper, destination.schema, base)
+        admission = await self._build_admission(destination, destination_policy, server)
+        return _Preparation(raw, admission, base)
 
     async def _require_unfrozen(self) -> None:
         try:
@@ -313,15 +324,17 @@ class _Run:
             raise build_command_error(self._command, "an approval of the committed plan", "none")
         return approval.request
 
-    # What becomes of an admitted plan
+    # Deciding
 
-    async def _decide(
-        self, admission: Admission, artifact: PlanArtifact
-    ) -> PlanSuperseded | ApprovalRequested | Delivery:
-        """Return the event that keeps the run from starting, or else how it is to reach the destination.
+    async def _decide(self, admission: Admission, plan: AdmittedPlan) -> _Decision:
+        """Return what becomes of an admitted plan."""
+        decision = "direct" if self._is_delivered else await self._check_gates(admission, plan.artifact)
+        if decision == "direct":
+            await self._freshness.check_statements(plan.artifact, plan.schema, admission.destination.reader)
+        return decision
 
-        This also closes the Proposed Changes that the plan withdraws or conflicts with.
-        """
+    async def _check_gates(self, admission: Admission, artifact: PlanArtifact) -> _Decision:
+        """Apply the rules of approval and delivery, and close the proposals that give way to the plan."""
         gate_event = await check_approval(admission, artifact)
         if gate_event is not None:
             await self._control.raise_if_stopped()  # Otherwise an approval would undo the stop.
@@ -335,6 +348,24 @@ class _Run:
         must_deliver = await check_delivery(admission, artifact)
         await withdraw_rival_proposals(self._session, artifact, self._commit.source)
         return "proposed_change" if must_deliver else "direct"
+
+    # Applying the decision
+
+    async def _apply_decision(self, decision: _Decision, plan: AdmittedPlan, prepared: _Preparation) -> RunOutcome:
+        """Supersede the plan, let it wait for approval, deliver it, or apply it to this destination."""
+        self._keeper.hooks.on_failpoint(Failpoint.BEFORE_PLAN_STORED)
+        if isinstance(decision, PlanSuperseded):
+            return await self._end_at_gate(decision)
+        await self._accept_plan(plan.artifact, prepared.admission.destination_policy.max_deletes)
+        if isinstance(decision, ApprovalRequested):
+            return await self._end_at_gate(decision)
+        # A proposal needs this too, because only the default branch follows a rename.
+        is_branch = prepared.base is not None
+        await record_schema(self._ledger, self._keeper, plan.schema, plan.artifact, is_branch=is_branch)
+        if decision == "proposed_change":
+            await self._record_delivery_start(plan.artifact)
+            return await self._deliver(is_takeover=False)
+        return await self._apply(plan, prepared.base)
 
     async def _accept_plan(self, artifact: PlanArtifact, max_deletes: int) -> None:
         """Store the plan for audits, pause the schedule if it is a revert, and record what it withdraws."""
@@ -376,7 +407,7 @@ class _Run:
         await self._finish()
         return RunOutcome.from_history(self._history)
 
-    # Applying
+    # Writing to the destination
 
     async def _apply(self, plan: AdmittedPlan, base: BindingRow | None) -> RunOutcome:
         if base is not None and not self._is_delivered:  # Elsewhere, the default branch's freeze stops every write.

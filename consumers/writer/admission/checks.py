@@ -223,11 +223,17 @@ class Admission:
                 ).findings
         return findings
 
-    def _check_destination(self, artifact: PlanArtifact) -> Sequence[Finding]:
+    def _find_other_destination(self, artifact: PlanArtifact) -> DestinationBinding | None:
+        """Return the destination that the plan was made for, if the plan does not belong here."""
         planned = artifact.manifest.destination_binding
-        if planned is None or self.policy.allow_destination_change:  # An old plan names no destination.
-            return []
-        if self.is_delivered or any(planned.same_as(binding) for binding in self.bindings):
+        if planned is None:  # An old plan names no destination.
+            return None
+        belongs_here = self.is_delivered or any(planned.same_as(binding) for binding in self.bindings)
+        return None if belongs_here else planned
+
+    def _check_destination(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        planned = self._find_other_destination(artifact)
+        if planned is None or self.policy.allow_destination_change:
             return []
         return RefusalError(
             f"The plan was created for {planned.normalised()}, not for {self.bindings[0]}.",
@@ -239,12 +245,11 @@ class Admission:
 
     def _check_server(self, artifact: PlanArtifact) -> Sequence[Finding]:
         """Refuse a plan that was made before the server was replaced or restored."""
-        manifest, changes = artifact.manifest, self.server.changes
-        planned, binding = manifest.server, manifest.destination_binding
-        is_for_other_log = binding is not None and not any(binding.same_as(name) for name in self.bindings)
-        if is_for_other_log and not self.is_delivered:  # ``_check_destination`` decides about that.
+        if self._find_other_destination(artifact) is not None:  # ``_check_destination`` decides about that.
             return []
 
+        manifest, changes = artifact.manifest, self.server.changes
+        planned = manifest.server
         if planned is not None and planned.deployment_id not in (None, self.server.deployment_id):
             is_outdated = self.server.deployment_id is not None
         elif self.is_delivered or not changes:
