@@ -50,6 +50,11 @@ class Intake:
     async def run(self, on_ready: Callable[[], None]) -> None:
         """Consume the commit topic until cancelled. Call ``on_ready`` after each successful poll.
 
+        The commits come from ``publish_commit`` in ``producers/publish.py``. :meth:`handle` stores each one in the
+        inbox, which is its destination's queue in PostgreSQL. The writer that holds the destination's lease takes it
+        from there (``execute_command`` in ``consumers/writer/run.py``), and has its plan verified by
+        ``Admission.admit`` in ``consumers/writer/admission/checks.py``.
+
         Raises:
             UnavailableError: The brokers or the ledger are unavailable, or the topic is missing or was re-created.
             ApplyLedgerError: Messages expired before they were read, or the ledger is misconfigured.

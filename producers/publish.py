@@ -12,6 +12,10 @@ from ledger.store.inbox import MessageLocation
 async def publish_commit(settings: KafkaSettings, commit: PlanCommit) -> MessageLocation:
     """Publish a commit, and return its topic, partition and offset once all in-sync replicas have it.
 
+    The commit comes from ``ledger.app.runs.submit``, once its plan is saved. It has the plan's checksum and location,
+    but not its operations. Next, ``Intake.run`` in ``consumers/intake.py`` takes it from the topic. Without Kafka, a
+    commit skips both steps and goes straight to the inbox.
+
     Raises:
         RefusalError: The commit is too large. Nothing was sent.
         UnavailableError: The brokers did not acknowledge the commit, which may still be on the topic. Publishing it

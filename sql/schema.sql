@@ -1100,6 +1100,10 @@ $$;
 -- Append events as the holder of the lease. One call records an outcome and starts the next operation, so applying a
 -- plan costs one commit per operation.
 --
+-- The outcomes come from ApplyLoop.run in consumers/writer/apply.py, through WriterStore.append. insert_events() gives
+-- each event its position, and a hash that covers the previous one. The projector later reads the events, and
+-- apply_event in ledger/lifecycle/run_fold.py folds them into the run's summary.
+--
 --   p_events  a JSON array of new_event objects, which may be empty. The outcome of the operation in flight clears the
 --             marker.
 --   p_next    the marker of the operation to start, as a JSON object, or null. Unless it also has

@@ -1,6 +1,7 @@
 """The rules by which events change a run.
 
-Apart from the check in ``verify``, nothing else derives a run's state.
+Two others derive a run's state from its events, and must agree with these rules. The database does so to refuse a
+command, as in ``check_run_accepts`` in ``sql/schema.sql``. ``verify`` does so to check the log independently.
 """
 
 from __future__ import annotations
@@ -53,6 +54,10 @@ _MAX_PLANNED = 2**31 - 1
 
 def apply_event(run: Run, loaded: LoadedEvent) -> Run:
     """Return a run after its next event. An event that the run already includes has no effect (G9).
+
+    The events come from the log, where ``ledger.append`` in ``sql/schema.sql`` has put the writer's. ``fold_runs`` in
+    ``ledger/projections/run_tables.py`` calls this for each one, and saves the result in the table ``ledger.run``. That
+    row is the run's summary, which ``runs show``, the API and the dashboard read.
 
     Only ``created``, ``updated``, ``deleted``, ``planned_changes`` and ``reverts`` need the plan.
     """

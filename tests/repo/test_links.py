@@ -1,7 +1,8 @@
-"""Relative links in the documentation point to existing files and headings."""
+"""Relative links in the documentation point to existing files, headings and functions."""
 
 from __future__ import annotations
 
+import ast
 import re
 from collections.abc import Iterator
 from functools import cache
@@ -14,6 +15,7 @@ from scripts.paths import ROOT
 DOCUMENTS = [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "docs").rglob("*.md"))]
 _LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 _HEADING = re.compile(r"^#{1,6} +(.+?) *$", re.MULTILINE)
+_FUNCTION = (ast.FunctionDef, ast.AsyncFunctionDef)
 
 
 def _extract_links(text: str) -> Iterator[str]:
@@ -51,6 +53,29 @@ def test_every_relative_link_resolves(document: Path) -> None:
 def test_broken_links_are_detected() -> None:
     text = "[a](docs/nowhere.md) [b](README.md#nowhere) [c](../outside.md) [d](README.md#apply-ledger) [e](https://x.y)"
     assert _find_broken_links(ROOT / "README.md", text) == ["docs/nowhere.md", "README.md#nowhere", "../outside.md"]
+
+
+def _list_functions(path: Path) -> list[str]:
+    """Return the functions that a Python or SQL file defines, with methods as ``Class.method``."""
+    text = path.read_text(encoding="utf-8")
+    if path.suffix == ".sql":
+        return re.findall(r"(?m)^create function ([\w.]+)\(", text)
+    names = []
+    for node in ast.parse(text).body:
+        if isinstance(node, _FUNCTION):
+            names.append(node.name)
+        elif isinstance(node, ast.ClassDef):
+            names += [f"{node.name}.{member.name}" for member in node.body if isinstance(member, _FUNCTION)]
+    return names
+
+
+def test_each_step_of_the_tour_links_to_the_file_that_defines_its_function() -> None:
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    tour = readme.partition("\n## How it works\n")[2].partition("\n## ")[0]
+    steps = re.findall(r"(?m)^\d\. \[`([\w.]+)`\]\(([^)]+)\)", tour)
+    assert len(steps) == 6
+    for function, file in steps:
+        assert function in _list_functions(ROOT / file), f"{file} does not define {function}."
 
 
 def test_every_page_is_in_the_menu_or_linked_from_an_index() -> None:

@@ -127,7 +127,11 @@ class Admission:
         return "proposed_change" in (self.destination_policy.deliver, self.commit.policy.deliver, self.policy.deliver)
 
     async def admit(self, raw: RawPlanArtifact) -> AdmittedPlan:
-        """Run all checks and return the parsed plan.
+        """Verify the plan against its commit, the ledger and the destination, and return it parsed.
+
+        ``_Run.execute`` in ``consumers/writer/run.py`` calls this for a commit from the inbox, with the files that the
+        commit names. It then decides whether the plan must wait for approval or be proposed. A plan that may be written
+        goes to ``ApplyLoop.run`` in ``consumers/writer/apply.py``.
 
         Raises:
             ErrorGroup: At least one check failed. The error lists every failure.
