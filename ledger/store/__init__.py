@@ -1,5 +1,6 @@
 """The interface to the ledger: its log, plans, projections, inbox and leases.
 
-Callers use ``ledger.Ledger``. It inherits its methods from one ``...Queries`` class per module, and gives them all the
-``_session`` on which they run the named queries in ``sql/queries``. Only ``writer.WriterStore`` appends under a lease.
+``ledger.Ledger`` opens a pool of connections, and has a part for each subject: ``ledger.runs`` is a ``RunQueries``, for
+example. Each part runs the named queries in ``sql/queries`` on that pool (ADR 0121). Only ``writer.WriterStore``
+appends under a lease, on a connection of its own.
 """

@@ -1,4 +1,4 @@
-"""The ledger interface for reading events, submitting commands and storing plans."""
+"""The connection to the ledger, and the parts that query it (ADR 0121)."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class Login(NamedTuple):
 
 
 class Ledger:
-    """A pooled connection to the ledger, with a part for each subject. The parts share the connection.
+    """A pool of connections to the ledger, with a part for each subject. The parts share the pool.
 
     Use it as an async context manager, or call :meth:`close`::
 
@@ -49,8 +49,8 @@ class Ledger:
             await ledger.inbox.submit_commit(binding_id, commit)
             run = await ledger.runs.get(binding_id, commit.run_id)
 
-    Any method can raise ``LedgerUnavailableError`` once its retries are exhausted. A command may then have been
-    recorded, but it is safe to submit it again.
+    Any method of any part can raise ``LedgerUnavailableError`` once its retries are exhausted. A command may then have
+    been recorded, but it is safe to submit it again. Two calls never share a transaction.
     """
 
     def __init__(self, session: PooledSession, *, is_projector: bool) -> None:

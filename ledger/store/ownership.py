@@ -92,7 +92,7 @@ class Release(NamedTuple):
 class OwnershipQueries:
     """Which source claims and owns each field.
 
-    They read the tables as far as they have been projected. Call :meth:`wait_until_current` first if a plan or a
+    The methods read the tables as far as they have been projected. Call :meth:`wait_until_current` first if a plan or a
     refusal depends on the result. The returned mappings are by node id, and give a new copy on each access.
     On a branch, they include what it inherits from the default branch.
     """

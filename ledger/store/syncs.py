@@ -1,4 +1,4 @@
-"""Queries for schedules and the status of syncs."""
+"""Queries for the status of syncs, and for what their passes record."""
 
 from __future__ import annotations
 
