@@ -10,7 +10,7 @@ from consumers.writer.history import RunHistory
 from consumers.writer.lease import LeaseKeeper
 from ledger.core.errors import RefusalError
 from ledger.events.commit import PlanCommit, Policy
-from ledger.store.inbox import RunCommand
+from ledger.store.inbox import InboxQueries, RunCommand
 from ledger.store.ledger import Ledger
 
 
@@ -69,7 +69,7 @@ def get_request_fields(command: RunCommand) -> dict[str, Any]:
     return {}
 
 
-async def load_commit(ledger: Ledger, binding_id: int, command: RunCommand) -> PlanCommit:
+async def load_commit(inbox: InboxQueries, binding_id: int, command: RunCommand) -> PlanCommit:
     """Return the commit of the run that a command starts or resumes.
 
     Raises:
@@ -78,7 +78,7 @@ async def load_commit(ledger: Ledger, binding_id: int, command: RunCommand) -> P
     try:
         if command.kind == "commit":
             return PlanCommit.model_validate(dict(command.body))
-        commit = await ledger.inbox.get_run_commit(binding_id, command.run_id)
+        commit = await inbox.get_run_commit(binding_id, command.run_id)
     except ValidationError as error:
         raise build_command_error(command, "the fields of a plan commit", _describe_invalid_fields(error)) from error
     if commit is None:

@@ -20,8 +20,7 @@ from ledger.core.principal import WRITER, Principal
 from ledger.database.errors import StoreError
 from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.infrahub.nodes import FieldSelection, NodeReader, ObservedObject
-from ledger.store.inbox import RunCommand
-from ledger.store.ledger import Ledger
+from ledger.store.inbox import InboxQueries, RunCommand
 
 _log = structlog.get_logger(__name__)
 _T = TypeVar("_T")
@@ -66,10 +65,12 @@ class Signals:
 class RunControl:
     """Watches for requests to end one run."""
 
-    def __init__(self, ledger: Ledger, keeper: LeaseKeeper, run_id: str, signals: Signals, base_id: int | None) -> None:
+    def __init__(
+        self, inbox: InboxQueries, keeper: LeaseKeeper, run_id: str, signals: Signals, base_id: int | None
+    ) -> None:
         """Set up the watch. For a delivered run, a stop command on the default branch ``base_id`` counts too."""
         self._base_id = base_id
-        self._ledger = ledger
+        self._inbox = inbox
         self._keeper = keeper
         self._run_id = run_id
         self._signals = signals
@@ -139,7 +140,7 @@ class RunControl:
 
     async def _poll_stop_command(self, binding_id: int) -> RunCommand | None:
         try:
-            return await self._ledger.inbox.get_pending_stop(binding_id, self._run_id)
+            return await self._inbox.get_pending_stop(binding_id, self._run_id)
         except StoreError as error:
             # A failed poll must not stop the run. If the ledger is down, the next append fails.
             _log.warning("could not poll for a stop command", run_id=self._run_id, error=str(error))

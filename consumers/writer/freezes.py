@@ -17,6 +17,7 @@ from consumers.writer.history import RunHistory
 from ledger.core.errors import Finding
 from ledger.lifecycle.approval_rules import find_agnostic_targets
 from ledger.plan.errors import DefaultBranchFrozenError
+from ledger.store.freezes import FreezeQueries
 from ledger.store.inbox import RunCommand
 from ledger.store.ledger import Ledger
 
@@ -41,10 +42,10 @@ def find_agnostic_operations(plan: AdmittedPlan, history: RunHistory) -> set[str
     return operation_ids
 
 
-async def check_default_branch(ledger: Ledger, binding_id: int, base_id: int, run_id: str) -> Sequence[Finding]:
+async def check_default_branch(freezes: FreezeQueries, binding_id: int, base_id: int, run_id: str) -> Sequence[Finding]:
     """Return why a run with branch-agnostic writes is refused, if only the default branch ``base_id`` is frozen."""
-    freeze = await ledger.freezes.get(base_id)
-    if freeze is None or await ledger.freezes.get(binding_id) is not None:
+    freeze = await freezes.get(base_id)
+    if freeze is None or await freezes.get(binding_id) is not None:
         return ()
     return DefaultBranchFrozenError(
         f"The plan has writes that reach every branch, and {freeze.describe()}",

@@ -25,6 +25,7 @@ from ledger.plan.manifest import PlanHeader, PlanManifest
 from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact
 from ledger.plan.split import find_dependants, may_apply, split_plan
 from ledger.plan.write import encode_plan
+from ledger.store.approvals import ApprovalQueries
 from ledger.store.ledger import Ledger
 
 
@@ -47,29 +48,29 @@ async def record_withdrawals(ledger: Ledger, keeper: LeaseKeeper, manifest: Plan
             continue
         targets = set(map(TargetId, withdrawn))
         if source == approval.list_sources(transfers)[-1]:
-            await _withdraw_from_rejection(ledger, keeper, approval, targets, manifest.run_id)
+            await _withdraw_from_rejection(ledger.approvals, keeper, approval, targets, manifest.run_id)
         if source == approval.request.source:
             await _withdraw_from_request(ledger, keeper, approval, targets, manifest.run_id)
 
 
 async def supersede_lapsed_reverts(
-    ledger: Ledger, keeper: LeaseKeeper, manifest: PlanManifest, source: str, max_deletes: int
+    approvals: ApprovalQueries, keeper: LeaseKeeper, manifest: PlanManifest, source: str, max_deletes: int
 ) -> None:
     """Let a revert replace the earlier one of the same run that a lower ``max_deletes`` has held. No pass does that."""
     if manifest.reverts is None:
         return
-    for approval in await ledger.approvals.list_pending(keeper.lease.binding_id, source):
+    for approval in await approvals.list_pending(keeper.lease.binding_id, source):
         if approval.request.reverts == manifest.reverts and approval.has_lapsed(max_deletes):
             body = PlanSuperseded(plan_checksum=approval.request.plan_checksum, superseded_by=manifest.run_id)
             await keeper.record(body, run_id=approval.run_id, key=0)
 
 
 async def _withdraw_from_rejection(
-    ledger: Ledger, keeper: LeaseKeeper, approval: Approval, targets: set[TargetId], by_run: str
+    approvals: ApprovalQueries, keeper: LeaseKeeper, approval: Approval, targets: set[TargetId], by_run: str
 ) -> None:
     if approval.state != "rejected":
         return
-    rejected = await ledger.approvals.find_rejected_targets(keeper.lease.binding_id, approval)
+    rejected = await approvals.find_rejected_targets(keeper.lease.binding_id, approval)
     if rejected & targets:
         body = RejectionWithdrawn(withdrawn_by=by_run, remaining=len(rejected - targets))
         await keeper.record(body, run_id=approval.run_id, key=by_run)

@@ -25,7 +25,8 @@ from ledger.lifecycle.policy_comparison import inherit_policy
 from ledger.ownership.precedence import resolve_precedence
 from ledger.plan.kinds import collect_kinds
 from ledger.plan.read import PlanArtifact
-from ledger.store.ledger import Ledger
+from ledger.store.ownership import OwnershipQueries
+from ledger.store.policies import PolicyQueries
 
 _log = structlog.get_logger(__name__)
 
@@ -57,7 +58,7 @@ def _format_value(value: object) -> str:
 
 
 async def record_policy(
-    ledger: Ledger,
+    policies: PolicyQueries,
     keeper: LeaseKeeper,
     schema: DestinationSchema,
     base: BindingRow | None = None,
@@ -78,10 +79,10 @@ async def record_policy(
     if settings.precedence is not None:
         declared["precedence"] = resolve_precedence(settings.precedence, schema)
 
-    position, recorded = await ledger.policies.get_last(lease.binding_id)
-    policy = await ledger.policies.read(lease.binding_id, base.id if base else None, inherits=settings.inherits_policy)
+    position, recorded = await policies.get_last(lease.binding_id)
+    policy = await policies.read(lease.binding_id, base.id if base else None, inherits=settings.inherits_policy)
     if is_worker_start and declared:
-        if policy.set_by == "default_branch" and (former := await ledger.policies.get_worker_policy(lease.binding_id)):
+        if policy.set_by == "default_branch" and (former := await policies.get_worker_policy(lease.binding_id)):
             # The branch has only inherited while its own worker was away.
             policy = former.model_copy(update={"approve_deletes": policy.approve_deletes})
         policy = policy.model_copy(update=declared | {"set_by": "worker"})
@@ -122,11 +123,11 @@ async def record_inheritance(session: WriterSession, base: DestinationBinding) -
 
 
 async def record_schema(
-    ledger: Ledger, keeper: LeaseKeeper, schema: DestinationSchema, plan: PlanArtifact, *, is_branch: bool
+    ownership: OwnershipQueries, keeper: LeaseKeeper, schema: DestinationSchema, plan: PlanArtifact, *, is_branch: bool
 ) -> None:
     """Append ``schema.recorded`` for the kinds that are new in a plan, and for those that have changed."""
     kinds = await asyncio.to_thread(_collect_plan_kinds, plan)
-    history = await ledger.ownership.read_field_history(keeper.lease.binding_id)
+    history = await ownership.read_field_history(keeper.lease.binding_id)
     for number, change in enumerate(history.find_changes(schema, kinds, is_branch=is_branch), start=history.count):
         key = f"{plan.manifest.run_id}/{number}"  # The count starts again with each new branch of the same name.
         await keeper.record(change, key=key)

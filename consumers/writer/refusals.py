@@ -11,13 +11,13 @@ from consumers.writer.lease import LeaseExpiringError, LeaseLostError
 from consumers.writer.log import RunLog
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalError, UnavailableError
 from ledger.database.errors import StoreError
+from ledger.database.plans import PlanQueries
 from ledger.events.catalog import MAX_BODY_BYTES, MAX_DETAIL_BYTES, Freshness, PlanRefused, Truncation
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.responses import ResponseCause
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.errors import StoppedBeforeStartError
 from ledger.store.inbox import RunCommand
-from ledger.store.ledger import Ledger
 
 RETRY_LATER_ERRORS = (ConfigurationError, UnavailableError)
 """Problems that are not the plan's, and after which the command stays open for this writer or another."""
@@ -99,25 +99,31 @@ def _complete_finding(finding: Finding) -> Finding:
 
 
 async def record_refusal(
-    ledger: Ledger, log: RunLog, command: RunCommand, findings: Sequence[Finding], freshness: Freshness | None = None
+    plans: PlanQueries,
+    log: RunLog,
+    command: RunCommand,
+    findings: Sequence[Finding],
+    freshness: Freshness | None = None,
 ) -> None:
     """Append ``plan.refused``, and close the command in the same transaction."""
     # If this command has already started the run, that event names its actor and reason.
     request = {} if has_started_run(command, log.history) else get_request_fields(command)
-    kept, truncation = await _truncate_findings(ledger, findings)
+    kept, truncation = await _truncate_findings(plans, findings)
     body = PlanRefused(findings=kept, truncation=truncation, freshness=freshness, **request)
     log.add_event(body)
     await log.finish([command.inbox_id], "refused")
 
 
-async def _truncate_findings(ledger: Ledger, findings: Sequence[Finding]) -> tuple[list[Finding], Truncation | None]:
+async def _truncate_findings(
+    plans: PlanQueries, findings: Sequence[Finding]
+) -> tuple[list[Finding], Truncation | None]:
     """Return the findings that fit into an event. If some do not, store as many as a detail holds (G11)."""
     encoded = [canonical_json_bytes(finding.model_dump(mode="json")) for finding in findings]
     kept = _count_fitting(encoded, MAX_BODY_BYTES // 2)  # The other half is for the event's other fields.
     if kept == len(findings):
         return list(findings), None
     stored = encoded[: _count_fitting(encoded, MAX_DETAIL_BYTES - 1)]
-    digest = await ledger.plans.store_detail(b"[" + b",".join(stored) + b"]")
+    digest = await plans.store_detail(b"[" + b",".join(stored) + b"]")
     return list(findings[:kept]), Truncation(total=len(findings), sha256=digest)
 
 

@@ -149,10 +149,10 @@ async def _execute(session: WriterSession, command: RunCommand, signals: Signals
         return RunOutcome.from_history(log.history)
 
     try:
-        commit = await load_commit(session.ledger, session.binding_id, command)
+        commit = await load_commit(session.ledger.inbox, session.binding_id, command)
         policy = parse_policy(command, commit)
     except RefusalError as error:
-        await record_refusal(session.ledger, log, command, error.findings)
+        await record_refusal(session.ledger.plans, log, command, error.findings)
         return RunOutcome(command.run_id, log.history.run, tuple(error.findings))
 
     attributes: Attributes = {"apply_ledger.run_id": command.run_id, "apply_ledger.operations": commit.operations_count}
@@ -217,7 +217,7 @@ class _Run:
         self._ledger = session.ledger
         self._keeper = session.keeper
         self._guard = LeaseGuard(session.keeper)
-        self._control = RunControl(session.ledger, session.keeper, command.run_id, signals, delivered_from)
+        self._control = RunControl(session.ledger.inbox, session.keeper, command.run_id, signals, delivered_from)
         self._freshness = FreshnessMonitor(log.history, batch_size=session.keeper.settings.freshness_batch_size)
 
     async def execute(self, *, may_hand_over: bool) -> RunOutcome:
@@ -249,7 +249,7 @@ class _Run:
         deployment_id = await self._identify_server(destination)
         base = await self._prepare_branch(destination)
         server = await record_server(self._session, deployment_id, base.id if base else None)
-        destination_policy = await record_policy(self._ledger, self._keeper, destination.schema, base)
+        destination_policy = await record_policy(self._ledger.policies, self._keeper, destination.schema, base)
         admission = await self._build_admission(destination, destination_policy, server)
         return _Preparation(raw, admission, base)
 
@@ -289,7 +289,7 @@ class _Run:
     async def _identify_server(self, destination: OpenDestination) -> str | None:
         deployment_id = await self._control.read(destination.branches.read_deployment_id)
         if not self._keeper.settings.separate:
-            await require_single_log(self._ledger, self._session.binding.url, deployment_id)
+            await require_single_log(self._ledger.servers, self._session.binding.url, deployment_id)
         return deployment_id
 
     async def _prepare_branch(self, destination: OpenDestination) -> BindingRow | None:
@@ -361,7 +361,7 @@ class _Run:
             return await self._end_at_gate(decision)
         # A proposal needs this too, because only the default branch follows a rename.
         is_branch = prepared.base is not None
-        await record_schema(self._ledger, self._keeper, plan.schema, plan.artifact, is_branch=is_branch)
+        await record_schema(self._ledger.ownership, self._keeper, plan.schema, plan.artifact, is_branch=is_branch)
         if decision == "proposed_change":
             await self._record_delivery_start(plan.artifact)
             return await self._deliver(is_takeover=False)
@@ -380,7 +380,9 @@ class _Run:
         if is_first_admission and not self._is_delivered:
             await record_restore(self._session, artifact.manifest)
             await record_withdrawals(self._ledger, self._keeper, artifact.manifest, commit.source)
-            await supersede_lapsed_reverts(self._ledger, self._keeper, artifact.manifest, commit.source, max_deletes)
+            await supersede_lapsed_reverts(
+                self._ledger.approvals, self._keeper, artifact.manifest, commit.source, max_deletes
+            )
 
     # Delivering
 
@@ -433,7 +435,7 @@ class _Run:
     async def _check_default_branch(self, plan: AdmittedPlan, base: BindingRow | None) -> Sequence[Finding]:
         if base is None or not plan.agnostic_operations:
             return ()
-        return await check_default_branch(self._ledger, self._session.binding_id, base.id, self._run_id)
+        return await check_default_branch(self._ledger.freezes, self._session.binding_id, base.id, self._run_id)
 
     async def _record_start(self, base: BindingRow | None) -> None:
         """Record ``run.started`` or ``run.resumed``, unless the last writer left the run open."""
@@ -483,7 +485,7 @@ class _Run:
         return outcome
 
     async def _refuse(self, findings: Sequence[Finding]) -> RunOutcome:
-        await record_refusal(self._ledger, self._log, self._command, findings, self._freshness.result)
+        await record_refusal(self._ledger.plans, self._log, self._command, findings, self._freshness.result)
         return RunOutcome(self._run_id, self._history.run, tuple(findings))
 
     async def _end_at_gate(self, body: ApprovalRequested | PlanSuperseded) -> RunOutcome:

@@ -11,6 +11,7 @@ from ledger.events.catalog import ServerIdentified
 from ledger.lifecycle.servers import ServerHistory
 from ledger.plan.manifest import PlanManifest
 from ledger.store.ledger import Ledger
+from ledger.store.servers import ServerQueries
 
 
 class UnknownAddressError(ConfigurationError):
@@ -35,11 +36,11 @@ async def require_single_binding(
             )
 
 
-async def require_single_log(ledger: Ledger, url: str, deployment_id: str | None) -> None:
+async def require_single_log(servers: ServerQueries, url: str, deployment_id: str | None) -> None:
     """Raise ``UnknownAddressError`` if ``url`` would begin a second log of a known server (G2)."""
-    if deployment_id is None or await ledger.servers.is_url_in_use(url):
+    if deployment_id is None or await servers.is_url_in_use(url):
         return
-    known_url = await ledger.servers.find_log_of_server(deployment_id)
+    known_url = await servers.find_log_of_server(deployment_id)
     if known_url not in (None, url):
         raise UnknownAddressError(
             f"The Infrahub at {url} is the one that the ledger knows as {known_url}.",

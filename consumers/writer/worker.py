@@ -49,6 +49,7 @@ from ledger.events.run_state import RunState
 from ledger.lifecycle.run import Run
 from ledger.store.inbox import CommandListener, RunCommand
 from ledger.store.ledger import Ledger
+from ledger.store.workers import WorkerQueries
 
 _log = structlog.get_logger(__name__)
 
@@ -145,7 +146,7 @@ class Worker:
                     } - own
             if pending is not None:
                 for binding in list(pending):
-                    if await _try_inheriting(default.writer, binding, ledger):
+                    if await _try_inheriting(default.writer, binding, ledger.workers):
                         pending.remove(binding)
                 if not pending:
                     return
@@ -173,10 +174,10 @@ class Worker:
             await asyncio.wait_for(ledger.workers.remove(self._id), _HEARTBEAT_TTL)
 
 
-async def _try_inheriting(default: BindingWriter, binding: DestinationBinding, ledger: Ledger) -> bool:
+async def _try_inheriting(default: BindingWriter, binding: DestinationBinding, workers: WorkerQueries) -> bool:
     """Record that a branch inherits its policy. Return False if that has to be tried again."""
     try:
-        if await ledger.workers.has_entry(binding):
+        if await workers.has_entry(binding):
             return False
         async with default.claim_branch(binding.branch) as session:
             await record_inheritance(session, default.binding)

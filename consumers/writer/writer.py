@@ -198,7 +198,7 @@ async def publish_policy(session: WriterSession) -> None:
     if needs_schema(session.keeper.settings):
         async with session.opener(session.binding, run_id="", guard=LeaseGuard(session.keeper)) as destination:
             schema = destination.schema
-    policy = await record_policy(session.ledger, session.keeper, schema, is_worker_start=True)
+    policy = await record_policy(session.ledger.policies, session.keeper, schema, is_worker_start=True)
     declared = [name for name, value in session.keeper.settings if value is not None]
     for message, advice in describe_leftover_settings(policy, declared):
         _log.warning(message, next_action=advice, url=session.binding.url, branch=session.binding.branch)
@@ -216,7 +216,7 @@ async def require_files(ledger: Ledger, binding_id: int, command: RunCommand, ro
     if command.kind == "narrow" or await ledger.approvals.is_remainder(binding_id, command.run_id):
         return
     try:
-        commit = await load_commit(ledger, binding_id, command)
+        commit = await load_commit(ledger.inbox, binding_id, command)
         require_valid_location(commit)
     except RefusalError:
         return  # Every host refuses this command, and it must not block the queue (G10).

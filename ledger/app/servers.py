@@ -30,7 +30,7 @@ async def check_new_address(context: Context, destination: DestinationSettings) 
             deployment_id = await reader.branches.read_deployment_id()
     except ApplyLedgerError:
         return
-    await require_single_log(ledger, url, deployment_id)
+    await require_single_log(ledger.servers, url, deployment_id)
 
 
 async def add_server(

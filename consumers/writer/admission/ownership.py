@@ -33,6 +33,7 @@ from ledger.plan.errors import OwnershipConflictError
 from ledger.plan.model import RemovedObject
 from ledger.plan.read import PlanArtifact
 from ledger.plan.values import is_blank, normal_form, same_value
+from ledger.store.history import HistoryQueries
 from ledger.store.ledger import Ledger
 
 _CACHED_OBJECTS = 1_024
@@ -67,7 +68,7 @@ async def check_ownership(
     # A large plan takes seconds to judge, which on the event loop would delay the renewal of the lease.
     rules = await asyncio.to_thread(_Rules, source, artifact, destination.schema, effects, ownership, history)
     violations = await asyncio.to_thread(rules.check_fields)
-    findings = await _report_violations(ledger, violations, effects, SecretFields(destination.schema))
+    findings = await _report_violations(ledger.history, violations, effects, SecretFields(destination.schema))
     findings += await asyncio.to_thread(rules.check_deletes)
     creates = await asyncio.to_thread(rules.check_existing_creates)
     findings += creates.findings
@@ -368,7 +369,7 @@ def _build_violation(
 
 
 async def _report_violations(
-    ledger: Ledger, violations: Sequence[_Violation], effects: PlanEffects, secrets: SecretFields
+    history: HistoryQueries, violations: Sequence[_Violation], effects: PlanEffects, secrets: SecretFields
 ) -> list[Finding]:
     """Return a finding for each violation. The ledger supplies the names of the nodes that the plan does not name."""
     if not violations:
@@ -379,7 +380,7 @@ async def _report_violations(
             peers = [violation.theirs, violation.ours, violation.reviewed.value if violation.reviewed else None]
             mentioned.update(peer for peer in peers if isinstance(peer, str))
     # Search all bindings, because a branch has no rows for the nodes that it inherits.
-    known = await ledger.history.list_nodes(None, mentioned - effects.names.keys())
+    known = await history.list_nodes(None, mentioned - effects.names.keys())
     names = {node.key: (node.kind, node.identity) for node in known} | effects.names
     return await asyncio.to_thread(lambda: [_report_field(violation, names, secrets) for violation in violations])
 

@@ -18,9 +18,11 @@ from consumers.writer.admission.freshness.observations import lacks_observed_val
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, RefusalError, Remedy
 from ledger.core.text import format_count
+from ledger.database.plans import PlanQueries
 from ledger.plan.errors import StalePlanError
 from ledger.plan.manifest import PlanManifest, SourceRevision
 from ledger.store.ledger import Ledger
+from ledger.store.sources import SourceQueries
 
 
 async def check_ledger_id(ledger: Ledger, manifest: PlanManifest) -> Sequence[Finding]:
@@ -60,7 +62,7 @@ async def check_staleness(
         has_waited: Whether the plan has waited for a decision. Its observed values, if it has them, are then checked
             in place of its revision.
     """
-    relies_on_freshness = has_waited and await _has_observed_values(ledger, binding_id, manifest)
+    relies_on_freshness = has_waited and await _has_observed_values(ledger.plans, binding_id, manifest)
     planned, planned_binding = manifest.source_revision, manifest.destination_binding
     is_same_destination = planned_binding is not None and any(planned_binding.same_as(name) for name in bindings)
     if planned is not None and is_same_destination:
@@ -74,19 +76,21 @@ async def check_staleness(
         if current.transfers != planned.transfers or not may_move_on:
             return _build_revision_error(source, planned, current)
     if relies_on_freshness:
-        return await _check_since_start(ledger, binding_id, manifest.run_id, source)
-    return await _check_by_time(ledger, binding_id, manifest, source)
+        return await _check_since_start(ledger.sources, binding_id, manifest.run_id, source)
+    return await _check_by_time(ledger.sources, binding_id, manifest, source)
 
 
-async def _has_observed_values(ledger: Ledger, binding_id: int, manifest: PlanManifest) -> bool:
+async def _has_observed_values(plans: PlanQueries, binding_id: int, manifest: PlanManifest) -> bool:
     if manifest.coverage is not None:  # This spares reading the plan, unless another tool has made it.
         return True
-    return not lacks_observed_values(await ledger.plans.read(binding_id, manifest.run_id))
+    return not lacks_observed_values(await plans.read(binding_id, manifest.run_id))
 
 
-async def _check_since_start(ledger: Ledger, binding_id: int, run_id: str, source: str) -> StalePlanError | None:
+async def _check_since_start(
+    sources: SourceQueries, binding_id: int, run_id: str, source: str
+) -> StalePlanError | None:
     """Check an approved plan. Once its run has started, passes no longer withdraw its changes."""
-    later_run = await ledger.sources.find_later_run(binding_id, source, run_id)
+    later_run = await sources.find_later_run(binding_id, source, run_id)
     if later_run is None:
         return None
     message = f"Another plan of source '{source}' was applied after this one had started."
@@ -114,9 +118,11 @@ def _describe_revision(revision: SourceRevision) -> str:
     return f"{applied} and {format_count(revision.transfers, 'transfer')} of claims"
 
 
-async def _check_by_time(ledger: Ledger, binding_id: int, manifest: PlanManifest, source: str) -> StalePlanError | None:
+async def _check_by_time(
+    sources: SourceQueries, binding_id: int, manifest: PlanManifest, source: str
+) -> StalePlanError | None:
     """Compare creation times, for a held plan or one that was made without this destination's ledger."""
-    stored = await ledger.sources.get_last_applied_manifest(binding_id, source)
+    stored = await sources.get_last_applied_manifest(binding_id, source)
     if stored is None:
         return None
     last = json.loads(stored)

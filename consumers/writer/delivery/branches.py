@@ -49,6 +49,7 @@ from ledger.lifecycle.proposals import BRANCH_PREFIX
 from ledger.store.branches import BranchLife
 from ledger.store.ledger import Ledger
 from ledger.store.runs import RunFilter
+from ledger.store.servers import ServerQueries
 
 _BRANCH_ENDED = "the branch was merged or deleted"
 _UNKNOWN_ACTOR = "somebody in Infrahub"
@@ -219,14 +220,14 @@ async def _find_next_ending(ledger: Ledger, branches: BranchClient, own_branch_i
         proposal_ending = await _find_proposal_ending(ledger, branches)
     branch_ending = await _find_branch_ending(ledger, branches, own_branch_id)
     ending = branch_ending or proposal_ending
-    if ending is None or await is_server_unaccepted(ledger, branches):
+    if ending is None or await is_server_unaccepted(ledger.servers, branches):
         return None
     return ending
 
 
-async def is_server_unaccepted(ledger: Ledger, branches: BranchClient) -> bool:
+async def is_server_unaccepted(servers: ServerQueries, branches: BranchClient) -> bool:
     """Return whether another server answers than the one that the ledger knows, and nobody has accepted it yet."""
-    return await ledger.servers.is_unaccepted(branches.binding.url, await branches.read_deployment_id())
+    return await servers.is_unaccepted(branches.binding.url, await branches.read_deployment_id())
 
 
 async def _try_recording(ending: _Ending, claim: BranchClaimer | None) -> bool:

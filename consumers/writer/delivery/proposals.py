@@ -114,7 +114,7 @@ async def remove_expired_branches(session: WriterSession) -> None:
         try:
             await session.ledger.freezes.require_unfrozen(session.binding_id)
             async with session.open_branches() as branches:
-                if await is_server_unaccepted(session.ledger, branches):
+                if await is_server_unaccepted(session.ledger.servers, branches):
                     return
                 await record_endings(session.ledger, branches, session.claim_branch)  # A deletion would hide a merge.
                 is_server_ready = True

@@ -69,7 +69,8 @@ async def check_writes(
 async def check_leftover_writes(session: WriterSession, shutdown: asyncio.Event | None = None) -> None:
     """Call :func:`check_writes` for a writer that executes no run."""
     signals = Signals(shutdown or asyncio.Event())
-    await check_writes(session, RunControl(session.ledger, session.keeper, run_id="", signals=signals, base_id=None))
+    control = RunControl(session.ledger.inbox, session.keeper, run_id="", signals=signals, base_id=None)
+    await check_writes(session, control)
 
 
 def _judge_from_log(write: UncheckedWrite) -> WriteObserved | None:

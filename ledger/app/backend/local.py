@@ -42,6 +42,7 @@ from ledger.plan.files import COVERAGE_FILE
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.read import PlanArtifact
 from ledger.review.context import ReviewContext
+from ledger.store.approvals import ApprovalQueries
 from ledger.store.inbox import MessageLocation
 from ledger.store.ledger import Ledger
 from ledger.store.syncs import OpenProblem, PassSummary, SyncTarget
@@ -137,7 +138,7 @@ class LocalBackend:
         return replace(
             review,
             approval=approval,
-            rejected=frozenset(await _find_rejected_targets(ledger, row.id, approval)),
+            rejected=frozenset(await _find_rejected_targets(ledger.approvals, row.id, approval)),
             outdated=await describe_outdated_request(ledger, row.id, approval),
         )
 
@@ -319,11 +320,11 @@ def _parse_artifact_digest(body: bytes) -> str | None:
         return None
 
 
-async def _find_rejected_targets(ledger: Ledger, binding_id: int, approval: Approval) -> set[str]:
+async def _find_rejected_targets(approvals: ApprovalQueries, binding_id: int, approval: Approval) -> set[str]:
     """Return the changes of a run whose rejection still holds."""
     if approval.state != "rejected":
         return set()
-    return set(await ledger.approvals.find_rejected_targets(binding_id, approval))
+    return set(await approvals.find_rejected_targets(binding_id, approval))
 
 
 async def find_staleness(ledger: Ledger, binding_id: int, manifest: PlanManifest) -> list[Finding]:

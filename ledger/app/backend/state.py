@@ -22,8 +22,10 @@ from ledger.lifecycle.held_changes import HeldChange, HeldItem
 from ledger.lifecycle.transfers import TransferHistory
 from ledger.ownership.rules import Ownership
 from ledger.plan.manifest import PlanManifest, SourceRevision
+from ledger.store.approvals import ApprovalQueries
 from ledger.store.ledger import Ledger
-from ledger.store.syncs import SyncTarget
+from ledger.store.sources import SourceQueries
+from ledger.store.syncs import SyncQueries, SyncTarget
 from producers.planner.decisions import Decisions
 from producers.planner.request import LedgerState, Releases
 
@@ -44,7 +46,7 @@ async def read_state(
     if branch.base is not None:
         await context.witness.check(ledger, binding.with_branch(branch.base))
     if not destination.separate:
-        await require_single_log(ledger, binding.url, deployment_id)
+        await require_single_log(ledger.servers, binding.url, deployment_id)
     await check_unknown_outcomes(context, destination)
     if infrahub is not None:
         await notice_endings(context, destination, infrahub)
@@ -53,7 +55,7 @@ async def read_state(
     # This comes first, so that a write during any of the later reads makes the plan stale.
     revision = await ledger.sources.get_revision(row.id, source) if row else SourceRevision()
     ownership = await read_ownership(context, binding, base=base, apply_here=apply_here)
-    baseline = await _read_baseline(ledger, (row, base), source)
+    baseline = await _read_baseline(ledger.sources, (row, base), source)
     state = LedgerState(
         ledger_id=await ledger.read_id(),
         position=0 if row is None else row.head_position,
@@ -61,7 +63,7 @@ async def read_state(
         ownership=ownership,
         releases=await _read_releases(ledger, row, base, source, ownership),
         has_pruning_schedule=await ledger.schedules.has_pruning_schedule(source, binding.url),
-        missed_nodes=await _read_missed_nodes(ledger, binding, branch.base, source),
+        missed_nodes=await _read_missed_nodes(ledger.syncs, binding, branch.base, source),
         fingerprints=(baseline.source_fingerprints or {}) if baseline else {},
         mapping_version=baseline.mapping_version if baseline else None,
         approval=policy.get_approval_policy(source),
@@ -78,22 +80,22 @@ async def read_state(
     )
 
 
-async def _read_baseline(ledger: Ledger, rows: Sequence[BindingRow | None], source: str) -> PlanManifest | None:
+async def _read_baseline(sources: SourceQueries, rows: Sequence[BindingRow | None], source: str) -> PlanManifest | None:
     """Return a source's last applied plan in the first binding that has one. A new branch has the default branch's."""
     for row in rows:
-        baseline = None if row is None else await ledger.sources.get_baseline_manifest(row.id, source)
+        baseline = None if row is None else await sources.get_baseline_manifest(row.id, source)
         if baseline is not None:
             return baseline
     return None
 
 
 async def _read_missed_nodes(
-    ledger: Ledger, binding: DestinationBinding, base_branch: str | None, source: str
+    syncs: SyncQueries, binding: DestinationBinding, base_branch: str | None, source: str
 ) -> dict[str, str]:
     missed = {}
     for branch in (base_branch, binding.branch):  # A branch inherits the claims of the default branch.
         if branch is not None:
-            missed.update(await ledger.syncs.read_missed_nodes(SyncTarget(source, binding.url, branch)))
+            missed.update(await syncs.read_missed_nodes(SyncTarget(source, binding.url, branch)))
     return missed
 
 
@@ -109,7 +111,7 @@ async def _read_releases(
         return Releases()
     periods = {}
     for other in sorted({release.source for release in releases.values()} - {source}):
-        baseline = await _read_baseline(ledger, (row, base), other)
+        baseline = await _read_baseline(ledger.sources, (row, base), other)
         if baseline is not None and baseline.prune_after:
             periods[other] = baseline.prune_after
     times = {node_id: release.at for node_id, release in releases.items()}
@@ -125,7 +127,7 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
     transfers = await ledger.sources.read_transfers(row.id)
     others = await _list_changes_of_others(ledger, row.id, source, transfers)
     others = [change for change in others if not _is_rejected_for_dropped_row(change, state.ownership, transfers)]
-    lifted_keys = await _find_lifted_keys(ledger, row.id, source, state.ownership, transfers)
+    lifted_keys = await _find_lifted_keys(ledger.approvals, row.id, source, state.ownership, transfers)
     proposed = (
         await ledger.approvals.list_proposed_changes(proposed_run) if proposed_run and not proposed_run.reverts else []
     )
@@ -137,7 +139,7 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
         proposal=proposal,
         proposed=proposed,
         proposed_claims=await ledger.proposals.find_proposed_claims(row.id, source),
-        outgoing_keys=lifted_keys | await _find_outgoing_keys(ledger, row.id, source, others),
+        outgoing_keys=lifted_keys | await _find_outgoing_keys(ledger.approvals, row.id, source, others),
         requested_claims={change.target: change.approval.request.source for change in others if change.claims_node},
         # A revert waits under the name of the source, whose passes say nothing about it.
         waiting=[change for change in waiting if change.approval.request.reverts is None],
@@ -185,27 +187,27 @@ async def _list_changes_of_others(
 
 
 async def _find_outgoing_keys(
-    ledger: Ledger, binding_id: int, source: str, changes_of_others: Sequence[HeldChange]
+    approvals: ApprovalQueries, binding_id: int, source: str, changes_of_others: Sequence[HeldChange]
 ) -> dict[str, Approval]:
     """Return the requests of other sources to rename or delete a node, by its id. A rename may wait as a claim."""
     requests: dict[str, Approval] = {}
-    for other in {approval.request.source for approval in await ledger.approvals.list_pending(binding_id)} - {source}:
-        claims = await ledger.approvals.list_waiting_claims(binding_id, other)
+    for other in {approval.request.source for approval in await approvals.list_pending(binding_id)} - {source}:
+        claims = await approvals.list_waiting_claims(binding_id, other)
         requests.update({claim.target: claim.approval for claim in claims if claim.is_doubted_rename})
     requests.update({change.target: change.approval for change in changes_of_others if change.gives_up_key})
     return requests
 
 
 async def _find_lifted_keys(
-    ledger: Ledger, binding_id: int, source: str, ownership: Ownership, transfers: TransferHistory
+    approvals: ApprovalQueries, binding_id: int, source: str, ownership: Ownership, transfers: TransferHistory
 ) -> dict[str, Approval]:
     """Return the renames and deletes that other sources will ask for again after a lifted rejection, by node id."""
-    lifts = await ledger.approvals.list_rival_lifts(binding_id, source)
+    lifts = await approvals.list_rival_lifts(binding_id, source)
     requests: dict[str, Approval] = {}
-    for claim in await ledger.approvals.list_losses(binding_id, lifts):
+    for claim in await approvals.list_losses(binding_id, lifts):
         if claim.is_doubted_rename:
             requests[claim.target] = claim.approval
-    for change in await ledger.approvals.list_changes(binding_id, lifts):
+    for change in await approvals.list_changes(binding_id, lifts):
         if change.gives_up_key and not _is_rejected_for_dropped_row(change, ownership, transfers):
             requests[change.target] = change.approval
     return requests

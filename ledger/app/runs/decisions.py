@@ -97,7 +97,7 @@ async def approve_plan(
     # The database refuses to approve a run that is rejected after this check.
     kind = EventKind.REJECTION_LIFTED if is_lift else EventKind.PLAN_APPROVED
     checksum = select_checksum(approval.request.plan_checksum, expected_checksum)
-    async with naming_successor(ledger, row.id, run_id), naming_freeze(ledger, row.id):
+    async with naming_successor(ledger.runs, row.id, run_id), naming_freeze(ledger.freezes, row.id):
         await ledger.approvals.decide_plan(
             row.id, run_id, kind, checksum, reason=reason, by=_get_decider(context, token)
         )
@@ -128,7 +128,7 @@ async def reject_plan(
     targets = _resolve_names(only, await ledger.plans.read(row.id, run_id), run) if only else []
     checksum = select_checksum(approval.request.plan_checksum, expected_checksum)
     decider = _get_decider(context, token)
-    async with naming_successor(ledger, row.id, run_id):
+    async with naming_successor(ledger.runs, row.id, run_id):
         await ledger.approvals.decide_plan(
             row.id, run_id, EventKind.PLAN_REJECTED, checksum, reason=reason, by=decider, targets=targets
         )
@@ -150,7 +150,7 @@ def validate_decision_reason(context: Context, reason: str) -> None:
 async def _get_approval(ledger: Ledger, row: BindingRow, run_id: str) -> Approval:
     approval = await ledger.approvals.get(row.id, run_id)
     if approval is None:
-        await refuse_if_superseded(ledger, row.id, run_id)  # A duplicate has no request of its own.
+        await refuse_if_superseded(ledger.runs, row.id, run_id)  # A duplicate has no request of its own.
         raise ConflictError(
             f"Run {run_id} is not waiting for approval on {row.binding}.",
             next_action="list the waiting runs with `apply-ledger runs`",

@@ -22,7 +22,7 @@ from ledger.database.log import UNREGISTERED_ID
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
 from ledger.events.commit import PlanCommit
 from ledger.infrahub.destination import InfrahubOpener
-from ledger.store.ledger import Ledger
+from ledger.store.approvals import ApprovalQueries
 
 
 class _NoLease:
@@ -45,7 +45,7 @@ async def check_commit(
         commit = commit.attribute_to(Principal(name=login.name, proof="database_login", via=login.name))
     row = await ledger.bindings.get(destination.binding)
     binding_id = UNREGISTERED_ID if row is None else row.id
-    await refuse_if_superseded(ledger, binding_id, commit.run_id)
+    await refuse_if_superseded(ledger.runs, binding_id, commit.run_id)
     history = await read_history(commit.run_id, ledger.events.iter_all(binding_id, run_id=commit.run_id))
     opener = InfrahubOpener(lambda _: build_infrahub_settings(settings, destination), schema_cache=get_schema_cache())
     findings, reasons = [], []
@@ -58,7 +58,7 @@ async def check_commit(
             destination=opened,
             commit=commit,
             policy=commit.policy,
-            approved=await _find_approved_request(ledger, binding_id, commit),
+            approved=await _find_approved_request(ledger.approvals, binding_id, commit),
             history=history,
             freshness=FreshnessMonitor(history),
             destination_policy=enforced,
@@ -86,9 +86,11 @@ async def check_commit(
     )
 
 
-async def _find_approved_request(ledger: Ledger, binding_id: int, commit: PlanCommit) -> ApprovalRequested | None:
+async def _find_approved_request(
+    approvals: ApprovalQueries, binding_id: int, commit: PlanCommit
+) -> ApprovalRequested | None:
     """Return the request for this plan, if it has been committed before and a person has approved it."""
-    approval = await ledger.approvals.get(binding_id, commit.run_id)
+    approval = await approvals.get(binding_id, commit.run_id)
     if approval is None or approval.state != "approved" or approval.request.plan_checksum != commit.plan_checksum:
         return None
     return approval.request

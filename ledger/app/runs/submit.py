@@ -34,13 +34,15 @@ from ledger.database.errors import (
     LedgerPermissionError,
     StoreError,
 )
-from ledger.database.log import BindingRow
+from ledger.database.log import BindingQueries, BindingRow
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.events.run_state import RunState
 from ledger.plan.errors import DeletesNotAllowedError, get_refusal_exit_code
 from ledger.store import inbox
+from ledger.store.freezes import FreezeQueries
 from ledger.store.ledger import Ledger
-from ledger.store.syncs import SyncTarget
+from ledger.store.runs import RunQueries
+from ledger.store.syncs import SyncQueries, SyncTarget
 from producers.commit import build_commit
 from producers.config.settings import BRANCH_VARIABLE
 
@@ -139,7 +141,7 @@ async def resume_run(
     await require_single_binding(ledger, destination.binding, destination.alias_bindings)
     commit = await ledger.inbox.get_run_commit(row.id, run_id)  # If there is none, the inbox refuses the command.
     merged = policy.apply_to(Policy() if commit is None else commit.policy)
-    async with naming_successor(ledger, row.id, run_id), naming_freeze(ledger, row.id):
+    async with naming_successor(ledger.runs, row.id, run_id), naming_freeze(ledger.freezes, row.id):
         stored = await ledger.inbox.submit_resume(
             row.id, run_id=run_id, principal=context.principal, reason=reason, policy=merged, command_id=command_id
         )
@@ -176,7 +178,7 @@ async def stop_run(
     run_id = parse_run_id(run)
     row = await select_run_binding(context, run_id, target)
     ledger = await context.get_ledger()
-    async with naming_successor(ledger, row.id, run_id):
+    async with naming_successor(ledger.runs, row.id, run_id):
         stored = await ledger.inbox.submit_stop(
             row.id, run_id=run_id, principal=context.principal, reason=reason, command_id=command_id
         )
@@ -185,22 +187,22 @@ async def stop_run(
 
 
 @asynccontextmanager
-async def naming_successor(ledger: Ledger, binding_id: int, run_id: str) -> AsyncIterator[None]:
+async def naming_successor(runs: RunQueries, binding_id: int, run_id: str) -> AsyncIterator[None]:
     """Name the successor in the error, if the database refuses a command in the block and the run is superseded."""
     try:
         yield
     except CommandRefusedError:
-        await refuse_if_superseded(ledger, binding_id, run_id)
+        await refuse_if_superseded(runs, binding_id, run_id)
         raise
 
 
 @asynccontextmanager
-async def naming_freeze(ledger: Ledger, binding_id: int) -> AsyncIterator[None]:
+async def naming_freeze(freezes: FreezeQueries, binding_id: int) -> AsyncIterator[None]:
     """Say in the error who has frozen the destination and why, if the database refuses a command for that reason."""
     try:
         yield
     except DestinationFrozenError:
-        await ledger.freezes.require_unfrozen(binding_id)
+        await freezes.require_unfrozen(binding_id)
         raise
 
 
@@ -208,24 +210,24 @@ async def refuse_if_frozen(ledger: Ledger, commit: PlanCommit) -> None:
     """Raise ``DestinationFrozenError`` if the inbox would, but before the plan is uploaded or the commit published."""
     row = await ledger.bindings.get(commit.binding)
     if row is not None and await ledger.inbox.get_run_commit(row.id, commit.run_id) is None:
-        async with _recording_refusal(ledger, commit):
+        async with _recording_refusal(ledger.syncs, commit):
             await ledger.freezes.require_unfrozen(row.id)
 
 
 @asynccontextmanager
-async def _recording_refusal(ledger: Ledger, commit: PlanCommit) -> AsyncIterator[None]:
+async def _recording_refusal(syncs: SyncQueries, commit: PlanCommit) -> AsyncIterator[None]:
     """Record that a source is no longer in sync, if a freeze refuses its commit in the block. Nothing is queued."""
     try:
         yield
     except DestinationFrozenError:
         with suppress(StoreError):  # Do not hide the freeze.
-            await ledger.syncs.mark_outdated(SyncTarget(commit.source, commit.binding.url, commit.binding.branch))
+            await syncs.mark_outdated(SyncTarget(commit.source, commit.binding.url, commit.binding.branch))
         raise
 
 
-async def refuse_if_superseded(ledger: Ledger, binding_id: int, run_id: str) -> None:
+async def refuse_if_superseded(runs: RunQueries, binding_id: int, run_id: str) -> None:
     """Raise ``CommandRefusedError`` with the name of a run's successor, if it has one."""
-    run = await ledger.runs.get(binding_id, run_id)
+    run = await runs.get(binding_id, run_id)
     if run is not None and run.successor is not None:
         raise CommandRefusedError(
             f"Run {run_id} is already superseded by run {run.successor}.",
@@ -309,7 +311,7 @@ async def match_run_binding(context: Context, run_id: str, target: Target) -> Bi
     """Return the same binding as :func:`select_run_binding`, for reading a run of any source."""
     ledger = await context.get_ledger()
     if target.binding_id is not None:
-        return await _get_binding(ledger, target.binding_id)
+        return await _get_binding(ledger.bindings, target.binding_id)
     rows = await find_run_bindings(ledger, run_id)
     url = parse_url_option(target.url) if target.url else None
     matches = []
@@ -417,8 +419,8 @@ async def send_commit(context: Context, commit: PlanCommit, destination: Destina
         return await publish(context, commit, row.id if row else None)
     if row is None:
         binding_id = await ledger.bindings.register(commit.binding)
-        row = await _get_binding(ledger, binding_id)
-    async with _recording_refusal(ledger, commit):
+        row = await _get_binding(ledger.bindings, binding_id)
+    async with _recording_refusal(ledger.syncs, commit):
         stored = await ledger.inbox.submit_commit(row.id, commit)
     await context.witness.check(ledger, commit.binding)  # This saves a receipt that covers the commit.
     return await build_receipt(ledger, row, commit.run_id, stored)
@@ -465,8 +467,8 @@ async def publish(context: Context, commit: PlanCommit, binding_id: int | None) 
     )
 
 
-async def _get_binding(ledger: Ledger, binding_id: int) -> BindingRow:
-    row = await ledger.bindings.get_by_id(binding_id)
+async def _get_binding(bindings: BindingQueries, binding_id: int) -> BindingRow:
+    row = await bindings.get_by_id(binding_id)
     if row is None:
         raise NotFoundError(f"There is no binding {binding_id}.", next_action="list them with GET /api/v1/bindings")
     return row
