@@ -1,4 +1,4 @@
-"""Execution of one commit or resume command: admit the plan, decide what becomes of it, and do that.
+"""Execution of one commit or resume command: prepare, admit the plan, decide on it, and apply the decision.
 
 A plan that passes admission is applied, waits for approval, or is *delivered*: applied to a branch of its own, for
 which a Proposed Change is then opened. A delivered run passes through here twice. The default branch's writer admits it
@@ -149,10 +149,10 @@ async def _execute(session: WriterSession, command: RunCommand, signals: Signals
         return RunOutcome.from_history(log.history)
 
     try:
-        commit = await load_commit(session.ledger, session.binding_id, command)
+        commit = await load_commit(session.ledger.inbox, session.binding_id, command)
         policy = parse_policy(command, commit)
     except RefusalError as error:
-        await record_refusal(session.ledger, log, command, error.findings)
+        await record_refusal(session.ledger.plans, log, command, error.findings)
         return RunOutcome(command.run_id, log.history.run, tuple(error.findings))
 
     attributes: Attributes = {"apply_ledger.run_id": command.run_id, "apply_ledger.operations": commit.operations_count}
@@ -166,6 +166,25 @@ async def _execute(session: WriterSession, command: RunCommand, signals: Signals
         if outcome.run is None or outcome.state.is_resumable:
             run_span.set_error(outcome.ending)
         return outcome
+
+
+@dataclass(frozen=True, slots=True)
+class _Preparation:
+    """What a run has at hand before its plan is checked.
+
+    Attributes:
+        raw: The bytes of the plan's files, not verified yet.
+        admission: The checks, with the open destination and its policy.
+        base: The default branch's binding, if the destination is another branch.
+    """
+
+    raw: RawPlanArtifact
+    admission: Admission
+    base: BindingRow | None
+
+
+_Decision = PlanSuperseded | ApprovalRequested | Delivery
+"""The event that keeps a run from starting, or else how its plan is to reach the destination."""
 
 
 class _Run:
@@ -198,10 +217,11 @@ class _Run:
         self._ledger = session.ledger
         self._keeper = session.keeper
         self._guard = LeaseGuard(session.keeper)
-        self._control = RunControl(session.ledger, session.keeper, command.run_id, signals, delivered_from)
+        self._control = RunControl(session.ledger.inbox, session.keeper, command.run_id, signals, delivered_from)
         self._freshness = FreshnessMonitor(log.history, batch_size=session.keeper.settings.freshness_batch_size)
 
     async def execute(self, *, may_hand_over: bool) -> RunOutcome:
+        """Prepare, admit, decide and apply. See :func:`execute_command` for the errors."""
         died_while_delivering = self._history.run.running and self._history.run.proposal is not None
         if died_while_delivering:  # A refusal now could leave an unrecorded Proposed Change behind.
             return await self._deliver(is_takeover=True)
@@ -209,38 +229,29 @@ class _Run:
         self._keeper.hooks.on_failpoint(Failpoint.BEFORE_ADMISSION)
         async with AsyncExitStack() as resources:
             try:
-                await self._require_unfrozen()
-                await check_writes(self._session, self._control, self._log)  # Admission relies on what this finds.
-                raw = await self._read_plan(resources)
-                destination = await self._control.read(partial(self._open_destination, resources))
-                deployment_id = await self._identify_server(destination)
-                base = await self._prepare_branch(destination)
-                server = await record_server(self._session, deployment_id, base.id if base else None)
-                destination_policy = await record_policy(self._ledger, self._keeper, destination.schema, base)
-                admission = await self._build_admission(destination, destination_policy, server)
-                plan = await admission.admit(raw)
-                decision = "direct" if self._is_delivered else await self._decide(admission, plan.artifact)
-                if decision == "direct":
-                    await self._freshness.check_statements(plan.artifact, plan.schema, destination.reader)
+                prepared = await self._prepare(resources)
+                plan = await prepared.admission.admit(prepared.raw)
+                decision = await self._decide(prepared.admission, plan)
             except Exception as exception:  # noqa: BLE001 - unexpected ones are raised again
                 if may_hand_over:
                     raise_if_access_denied(exception)
                 return await self._end_after(exception)
+            return await self._apply_decision(decision, plan, prepared)
 
-            self._keeper.hooks.on_failpoint(Failpoint.BEFORE_PLAN_STORED)
-            if isinstance(decision, PlanSuperseded):
-                return await self._end_at_gate(decision)
-            await self._accept_plan(plan.artifact, destination_policy.max_deletes)
-            if isinstance(decision, ApprovalRequested):
-                return await self._end_at_gate(decision)
-            # A proposal needs this too, because only the default branch follows a rename.
-            await record_schema(self._ledger, self._keeper, plan.schema, plan.artifact, is_branch=base is not None)
-            if decision == "proposed_change":
-                await self._record_delivery_start(plan.artifact)
-                return await self._deliver(is_takeover=False)
-            return await self._apply(plan, base)
+    # Preparing
 
-    # Admission
+    async def _prepare(self, resources: AsyncExitStack) -> _Preparation:
+        """Read the plan's files, open the destination, and record what has changed there since the last run."""
+        await self._require_unfrozen()
+        await check_writes(self._session, self._control, self._log)  # Admission relies on what this finds.
+        raw = await self._read_plan(resources)
+        destination = await self._control.read(partial(self._open_destination, resources))
+        deployment_id = await self._identify_server(destination)
+        base = await self._prepare_branch(destination)
+        server = await record_server(self._session, deployment_id, base.id if base else None)
+        destination_policy = await record_policy(self._ledger.policies, self._keeper, destination.schema, base)
+        admission = await self._build_admission(destination, destination_policy, server)
+        return _Preparation(raw, admission, base)
 
     async def _require_unfrozen(self) -> None:
         try:
@@ -278,7 +289,7 @@ class _Run:
     async def _identify_server(self, destination: OpenDestination) -> str | None:
         deployment_id = await self._control.read(destination.branches.read_deployment_id)
         if not self._keeper.settings.separate:
-            await require_single_log(self._ledger, self._session.binding.url, deployment_id)
+            await require_single_log(self._ledger.servers, self._session.binding.url, deployment_id)
         return deployment_id
 
     async def _prepare_branch(self, destination: OpenDestination) -> BindingRow | None:
@@ -313,15 +324,17 @@ class _Run:
             raise build_command_error(self._command, "an approval of the committed plan", "none")
         return approval.request
 
-    # What becomes of an admitted plan
+    # Deciding
 
-    async def _decide(
-        self, admission: Admission, artifact: PlanArtifact
-    ) -> PlanSuperseded | ApprovalRequested | Delivery:
-        """Return the event that keeps the run from starting, or else how it is to reach the destination.
+    async def _decide(self, admission: Admission, plan: AdmittedPlan) -> _Decision:
+        """Return what becomes of an admitted plan."""
+        decision = "direct" if self._is_delivered else await self._check_gates(admission, plan.artifact)
+        if decision == "direct":
+            await self._freshness.check_statements(plan.artifact, plan.schema, admission.destination.reader)
+        return decision
 
-        This also closes the Proposed Changes that the plan withdraws or conflicts with.
-        """
+    async def _check_gates(self, admission: Admission, artifact: PlanArtifact) -> _Decision:
+        """Apply the rules of approval and delivery, and close the proposals that give way to the plan."""
         gate_event = await check_approval(admission, artifact)
         if gate_event is not None:
             await self._control.raise_if_stopped()  # Otherwise an approval would undo the stop.
@@ -336,6 +349,24 @@ class _Run:
         await withdraw_rival_proposals(self._session, artifact, self._commit.source)
         return "proposed_change" if must_deliver else "direct"
 
+    # Applying the decision
+
+    async def _apply_decision(self, decision: _Decision, plan: AdmittedPlan, prepared: _Preparation) -> RunOutcome:
+        """Supersede the plan, let it wait for approval, deliver it, or apply it to this destination."""
+        self._keeper.hooks.on_failpoint(Failpoint.BEFORE_PLAN_STORED)
+        if isinstance(decision, PlanSuperseded):
+            return await self._end_at_gate(decision)
+        await self._accept_plan(plan.artifact, prepared.admission.destination_policy.max_deletes)
+        if isinstance(decision, ApprovalRequested):
+            return await self._end_at_gate(decision)
+        # A proposal needs this too, because only the default branch follows a rename.
+        is_branch = prepared.base is not None
+        await record_schema(self._ledger.ownership, self._keeper, plan.schema, plan.artifact, is_branch=is_branch)
+        if decision == "proposed_change":
+            await self._record_delivery_start(plan.artifact)
+            return await self._deliver(is_takeover=False)
+        return await self._apply(plan, prepared.base)
+
     async def _accept_plan(self, artifact: PlanArtifact, max_deletes: int) -> None:
         """Store the plan for audits, pause the schedule if it is a revert, and record what it withdraws."""
         binding_id, commit = self._session.binding_id, self._commit
@@ -349,7 +380,9 @@ class _Run:
         if is_first_admission and not self._is_delivered:
             await record_restore(self._session, artifact.manifest)
             await record_withdrawals(self._ledger, self._keeper, artifact.manifest, commit.source)
-            await supersede_lapsed_reverts(self._ledger, self._keeper, artifact.manifest, commit.source, max_deletes)
+            await supersede_lapsed_reverts(
+                self._ledger.approvals, self._keeper, artifact.manifest, commit.source, max_deletes
+            )
 
     # Delivering
 
@@ -376,7 +409,7 @@ class _Run:
         await self._finish()
         return RunOutcome.from_history(self._history)
 
-    # Applying
+    # Writing to the destination
 
     async def _apply(self, plan: AdmittedPlan, base: BindingRow | None) -> RunOutcome:
         if base is not None and not self._is_delivered:  # Elsewhere, the default branch's freeze stops every write.
@@ -402,7 +435,7 @@ class _Run:
     async def _check_default_branch(self, plan: AdmittedPlan, base: BindingRow | None) -> Sequence[Finding]:
         if base is None or not plan.agnostic_operations:
             return ()
-        return await check_default_branch(self._ledger, self._session.binding_id, base.id, self._run_id)
+        return await check_default_branch(self._ledger.freezes, self._session.binding_id, base.id, self._run_id)
 
     async def _record_start(self, base: BindingRow | None) -> None:
         """Record ``run.started`` or ``run.resumed``, unless the last writer left the run open."""
@@ -452,7 +485,7 @@ class _Run:
         return outcome
 
     async def _refuse(self, findings: Sequence[Finding]) -> RunOutcome:
-        await record_refusal(self._ledger, self._log, self._command, findings, self._freshness.result)
+        await record_refusal(self._ledger.plans, self._log, self._command, findings, self._freshness.result)
         return RunOutcome(self._run_id, self._history.run, tuple(findings))
 
     async def _end_at_gate(self, body: ApprovalRequested | PlanSuperseded) -> RunOutcome:
