@@ -23,11 +23,12 @@ from examples.demo.environment import (
     print_step,
     require,
     run_cli,
+    sign_in,
     start_installation,
 )
 from ledger import Application, ApplyLedgerError, ConfigSource, Plan, PlanOptions
 from ledger.app.context import Context
-from ledger.app.tokens import Role, create_token, verify_token
+from ledger.app.tokens import Role, create_token
 
 NETBOX = Path(__file__).with_name("netbox.config.yml")
 LIBRARY = Path(__file__).with_name("library.config.yml")
@@ -38,20 +39,6 @@ NEW_SWITCH = "dmi01-akron-sw02"
 MOVED_ROUTER = "dmi01-albany-rtr01"
 RETIRED_SWITCH = "dmi01-buffalo-sw01"
 TICKET = "CHG-1002 Office moves"
-
-
-async def sign_in(context: Context, name: str) -> Application:
-    """Return an application that acts with a new operator's token, so that the ledger records a proven name.
-
-    A team would run ``apply-ledger token create``, and let ``apply-ledger serve`` check the token.
-    """
-    token = await create_token(context, name, Role.OPERATOR)
-    caller = await verify_token((await context.get_ledger()).tokens, token.text)
-    if caller is None:
-        raise SystemExit(f"The demo failed: the token of {name} is not valid.")
-    signed_in = context.acting_as(name)
-    signed_in.principal = caller.principal
-    return Application(signed_in)
 
 
 def edit_netbox(export: Path) -> None:

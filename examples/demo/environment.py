@@ -18,6 +18,9 @@ from typing import Any
 import httpx
 from rich.console import Console
 
+from ledger import Application
+from ledger.app.context import Context
+from ledger.app.tokens import Role, create_token, verify_token
 from scripts.paths import ROOT
 
 DATA = Path(__file__).resolve().parents[1] / "data"
@@ -75,6 +78,20 @@ def configure(state: Path) -> None:
         INFRAHUB_SYNC_CACHE_DIR=str(state.resolve() / "runs"),
         INFRAHUB_API_TOKEN=secrets.token_urlsafe(24),
     )
+
+
+async def sign_in(context: Context, name: str) -> Application:
+    """Return an application that acts with a new operator's token, so that the ledger records a proven name.
+
+    A team would run ``apply-ledger token create``, and let ``apply-ledger serve`` check the token.
+    """
+    token = await create_token(context, name, Role.OPERATOR)
+    caller = await verify_token((await context.get_ledger()).tokens, token.text)
+    if caller is None:
+        raise SystemExit(f"The demo failed: the token of {name} is not valid.")
+    signed_in = context.acting_as(name)
+    signed_in.principal = caller.principal
+    return Application(signed_in)
 
 
 class Sandbox:

@@ -85,6 +85,7 @@ async def require_review_starts_with_the_router(window: MonitoredPage) -> None:
             await expect(page.get_by_role("heading", name=RETIRED_ROUTER)).to_be_in_viewport(ratio=1)
             await expect(page.get_by_role("rowheader", name=RETIRED_ROUTER)).to_be_in_viewport()
             await window.require_accessible(contrast_only=scheme == "dark")
+    await expect(page.locator("main")).to_contain_text("by ada (token)")
     await expect(page.get_by_role("button", name="Delete")).to_have_css("background-color", "rgb(179, 38, 30)")
 
 

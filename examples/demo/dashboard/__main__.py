@@ -30,9 +30,10 @@ from examples.demo.environment import (
     print_line,
     print_step,
     require,
+    sign_in,
     start_installation,
 )
-from ledger import Application, ApplyLedgerError
+from ledger import ApplyLedgerError
 from ledger.app.context import Context
 from ledger.app.tokens import Role, create_token
 from ledger.core.http_server import open_listener
@@ -96,10 +97,11 @@ async def start_dashboard(sandbox: Sandbox, state: Path, port: int) -> AsyncIter
         settings = SETTINGS.format(url=url, issuer=issuer, client_id=CLIENT_ID, sandbox=sandbox.url)
         (state / "apply-ledger.toml").write_text(settings, encoding="utf-8")
         scenario.copy_sources(state)
-        async with Context.open() as context, Application.open() as app:
+        async with Context.open() as context:
+            ada = await sign_in(context, "ada")
             token = await create_token(context, "linus", Role.APPROVER)
             approver_token = SecretStr(token.text)
-            await scenario.record_scenario(app, sandbox, state, approver_token)
+            await scenario.record_scenario(ada, sandbox, state, approver_token)
 
         command = [*CLI, "up", "--host", HOST, "--port", str(port)]
         environment = os.environ | {"APPLY_LEDGER_OIDC_CLIENT_SECRET": client_secret}

@@ -29,19 +29,18 @@ def copy_sources(state: Path) -> None:
     shutil.copytree(DATA / "netbox-demo-data/day1", state / "netbox", dirs_exist_ok=True)
 
 
-async def record_scenario(app: Application, sandbox: Sandbox, state: Path, approver_token: SecretStr) -> None:
-    """Import the sources, and then cause a conflict, a manual edit and a delete."""
-    ada = app.acting_as("ada")
+async def record_scenario(ada: Application, sandbox: Sandbox, state: Path, approver_token: SecretStr) -> None:
+    """Import the sources, and then cause a conflict, a manual edit and a delete. The approver is another person."""
     first_import = await ada.sync(state / "netbox.yml", reason="CHG-1001 Import NetBox")
-    await app.approve(first_import.plan.run, reason="Matches the pilot", token=approver_token)
-    await app.wait(first_import.plan.run)
+    await ada.approve(first_import.plan.run, reason="Matches the pilot", token=approver_token)
+    await ada.wait(first_import.plan.run)
 
     with sandbox.reject_writes(nth=4):  # This gives the chart and the page of the sync a failure to show.
         await ada.sync(state / "assets.yml", reason="CHG-1002 Add asset sheet")
     await ada.sync(state / "assets.yml", reason="CHG-1002 Add asset sheet")
 
     await ada.sync(state / "discovery.yml", reason="CHG-1003 Add discovery")
-    require(await app.conflicts(), "the serial numbers do not conflict.")
+    require(await ada.conflicts(), "the serial numbers do not conflict.")
 
     sandbox.query(SET_ASSET_TAG, id=_read_devices(sandbox)[EDITED_SWITCH]["id"], tag=EDITED_TAG)
     await ada.sync(state / "assets.yml", reason="Weekly check of the asset sheet")
