@@ -18,6 +18,7 @@ PYTEST := -m pytest --numprocesses 2 --dist loadfile --no-loadscope-reorder --ma
 LIVE := (live or live_crash)
 NEEDS_PROGRAM := (broker or browser or postgres15 or pgbouncer or promtool or tinyproxy or nginx)
 PYTHON_ONLY := (not $(LIVE) and not $(NEEDS_PROGRAM))
+# tests/support/stages.py marks a test slow by its fixtures.
 QUICK := ($(PYTHON_ONLY) and (main_scenario or not slow))
 NAMES_A_PATH = $(findstring tests,$(PYTEST_ARGS))$(findstring benchmarks,$(PYTEST_ARGS))
 
@@ -51,7 +52,7 @@ sandbox: SCHEMA = examples/data/schema-api.json
 sandbox: $(PRODUCT) ## serve an in-memory Infrahub (PORT=8000 SCHEMA=FILE)
 	@$(BIN)/python -m scripts.servers.sandbox --schema $(SCHEMA) --port $(PORT)
 
-test: $(TOOLS) ## run the quick tests, or all in a folder or file (PYTEST_ARGS="tests/writer -x")
+test: $(TOOLS) ## run the quick tests and main scenarios, or all in a folder or file (PYTEST_ARGS="tests/writer -x")
 	@rm -rf $(STATE)
 	@$(RUN) $(PYTEST) -m "$(if $(NAMES_A_PATH),$(PYTHON_ONLY),$(QUICK))" $(PYTEST_ARGS)
 

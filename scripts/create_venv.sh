@@ -27,14 +27,42 @@ choose_python() {
     echo "$newer"
 }
 
+# Succeed if a Python was built with profile-guided optimisation, which pyenv leaves out by default.
+# Debian's program is, but reports the flags of its shared library. So a distribution's Python counts as well.
+is_optimised() {
+    case $("$1" -c 'import sysconfig; print(sysconfig.get_config_var("CONFIG_ARGS"))' 2>/dev/null) in
+    *--enable-optimizations* | *"'--prefix=/usr'"*) return 0 ;;
+    *) return 1 ;;
+    esac
+}
+
+# Print the first optimised Python on PATH that has the same version as $1, if there is one.
+find_optimised() {
+    local candidate version
+    version=$(read_version "$1")
+    while read -r candidate; do
+        if is_optimised "$candidate" && [ "$(read_version "$candidate")" = "$version" ]; then
+            echo "$candidate"
+            return
+        fi
+    done < <(type -aP "$1" "python3.$version")
+}
+
 create_environment() {
-    local python
+    local python optimised
     python=$(choose_python "$@")
     if [ -z "$python" ]; then
         echo "No Python 3.$OLDEST or later with venv was found${PYTHON:+ at $PYTHON}." >&2
         echo "On Debian, run: sudo apt-get update && sudo apt-get install python3 python3-venv" >&2
         echo "To name another one, run: make demo PYTHON=/path/to/python3" >&2
         exit 1
+    fi
+    if [ -z "${PYTHON:-}" ]; then
+        optimised=$(find_optimised "$python")
+        if [ -n "$optimised" ] && "$optimised" -m venv "$venv" >/dev/null 2>&1; then
+            return
+        fi
+        rm -f "$venv"/bin/python* # venv would keep the links of a failed attempt.
     fi
     "$python" -m venv "$venv"
 }

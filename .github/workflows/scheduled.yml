@@ -14,21 +14,21 @@ defaults:
     shell: bash # In a container, the default is sh.
 
 jobs:
-  quick:
+  python-versions:
     runs-on: ubuntu-latest
     strategy:
       fail-fast: false
       matrix:
         python: ["3.11", "3.13", "3.14"]
     container: python:${{ matrix.python }}-bookworm
-    timeout-minutes: 30
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v4
-      - name: Run the quick tests with a random hash seed
+      - name: Run the tests with a random hash seed
         run: |
           export PYTHONHASHSEED=$RANDOM
           echo "To repeat this run, set PYTHONHASHSEED=$PYTHONHASHSEED."
-          make test
+          make test test-slow
 
   parallel-plans:
     runs-on: ubuntu-latest
@@ -36,8 +36,8 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - name: Run the quick tests with the query plans of a large ledger
-        run: PARALLEL_PLANS=yes make test
+      - name: Run the tests of the database with the query plans of a large ledger
+        run: PARALLEL_PLANS=yes make test PYTEST_ARGS="tests/store tests/sql tests/projections tests/audit tests/writer tests/service"
 
   newest-versions:
     runs-on: ubuntu-latest

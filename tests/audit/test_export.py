@@ -81,6 +81,7 @@ def truncate_consistently(export: Path) -> None:
 
 
 @pytest.mark.rules("G8")
+@pytest.mark.main_scenario
 async def test_export_is_verified_against_its_checkpoint(export: Path, key: PublicKey, keys: KeyFolder) -> None:
     report = await verify_signed(export, [key])
     assert (report.problems, report.runs, report.signed_position) == ([], 4, report.head_position - 1)

@@ -161,7 +161,6 @@ async def network(
             yield Network(pipeline, ledger)
 
 
-@pytest.mark.main_scenario
 async def test_ports_stay_with_a_switch_whose_name_passes_to_another(network: Network) -> None:
     await network.sync_rows("sw1 sw2", [1, 2])
     port, before = network.find_port("sw1"), (await network.read_binding()).head_position
@@ -173,7 +172,6 @@ async def test_ports_stay_with_a_switch_whose_name_passes_to_another(network: Ne
         assert list_names(host.value) == list_names(host.claims[0].value) == [name]
 
 
-@pytest.mark.main_scenario
 @also_in_earlier_log
 async def test_moved_cable_is_in_the_histories_of_the_switches_that_it_left_and_reached(network: Network) -> None:
     load = await network.sync_rows("sw1 sw2 sw3", [1, 2])
@@ -447,7 +445,6 @@ async def read_host_ids(network: Network, port: str) -> list[str | None]:
     return state.peer_ids["host"]
 
 
-@pytest.mark.main_scenario
 async def test_link_leads_to_the_switch_that_has_replaced_another_by_hand(network: Network) -> None:
     new_id = await replace_switch_by_hand(network)
     run = await network.load("ports", {"Port": {"eth9": {"host": "sw1"}}})

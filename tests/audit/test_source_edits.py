@@ -134,7 +134,6 @@ def sync(name: str, sandbox: RunningSandbox, tmp_path: Path) -> Iterator[Sync]:
 
 
 @BOTH
-@pytest.mark.main_scenario
 async def test_update_names_only_those_who_changed_its_columns_since_the_last_write(sync: Sync) -> None:
     assert set((await sync.read_statements()).values()) == {""}
     await sync.apply()

@@ -216,6 +216,7 @@ def test_any_gap_or_reordering_is_found_and_a_checkpoint_reveals_recomputed_hash
         assert report.signed_position is None
 
 
+@pytest.mark.main_scenario
 def test_problem_names_the_edited_event(log: Log) -> None:
     log.change(4, event_id=uuid.UUID(int=0))
     report = log.verify()

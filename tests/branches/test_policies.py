@@ -115,6 +115,7 @@ async def has_rules(pipeline: Pipeline, require_approval: str, max_deletes: int)
     return (policy.require_approval, policy.max_deletes) == (require_approval, max_deletes)
 
 
+@pytest.mark.slow
 async def test_branch_keeps_only_the_stricter_settings_of_a_removed_entry(main: Pipeline, staging: Pipeline) -> None:
     async with AsyncExitStack() as old_worker:
         await old_worker.enter_async_context(working(main, staging))

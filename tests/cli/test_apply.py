@@ -58,6 +58,7 @@ def lose_next_response(cli: CommandLine) -> None:
 
 @pytest.mark.rules("P122", "P125", "P126", "H30", "H31")
 @pytest.mark.slow
+@pytest.mark.main_scenario
 def test_apply_exits_0_and_the_next_plan_is_empty(cli: CommandLine, planned: dict[str, Any]) -> None:
     run = cli.read(0, "apply", *reviewed(planned), "--reason", "first import")
     assert (run["state"], run["applied"], run["failed_operation"]) == ("applied", 2, None)
@@ -213,6 +214,7 @@ def test_repeated_apply_tries_nothing_once_its_run_is_overtaken(
 
 
 @pytest.mark.rules("G11", "P117", "P118")
+@pytest.mark.main_scenario
 def test_one_attempt_names_all_faults_of_a_damaged_plan(cli: CommandLine, planned: dict[str, Any]) -> None:
     run_dir = Path(planned["run_dir"])
     operations = run_dir / "plan" / "operations.jsonl"

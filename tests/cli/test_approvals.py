@@ -36,7 +36,6 @@ def waiting(cli: CommandLine) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 def test_waiting_plan_is_applied_by_its_approval(cli: CommandLine, waiting: str, approver: dict[str, str]) -> None:
     again = cli.sync(*PRUNE, code=7)
     assert (again["outcome"], again["run"]["run_id"]) == ("duplicate", waiting)

@@ -38,7 +38,6 @@ def read_halts(cli: CommandLine, *options: str) -> str:
     return report.partition('<section id="freezes">')[2].partition("</section>")[0]
 
 
-@pytest.mark.main_scenario
 def test_freeze_halts_all_writes_and_is_recorded_like_a_pause(own: CommandLine) -> None:
     own.expect(64, "freeze", "--reason", " ")
     own.expect(64, "freeze", "--reason", "FREEZE-1", "--branch", "mistyped")

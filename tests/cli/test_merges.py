@@ -51,7 +51,6 @@ def find_id(store: SandboxStore, name: str, branch: str = "main") -> str:
     return node.id
 
 
-@pytest.mark.main_scenario
 def test_renames_pruning_and_owners_carry_over_a_merge(cli: CommandLine, store: SandboxStore) -> None:
     store.create_branch("week1")
     first_run = sync(cli, "week1", make_tags("abcd"))

@@ -21,7 +21,6 @@ def sync_as(cli: CommandLine, source: str, description: str, *options: str) -> s
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 def test_conflict_is_listed_until_the_sources_agree(cli: CommandLine) -> None:
     sync_as(cli, "first", "warm")
     sync_as(cli, "second", "scorching")

@@ -44,6 +44,7 @@ def _write_sources(cli: CommandLine) -> None:
 
 
 @pytest.mark.rules("C48", "C51")
+@pytest.mark.main_scenario
 def test_diff_and_apply_work_by_name_and_run_id(cli: CommandLine) -> None:
     cli.sandbox.store.create("BuiltinTag", {"name": "a"}, branch=cli.branch)
     planned = cli.read(0, "diff", "--name", "tags")
@@ -178,6 +179,7 @@ def test_moved_server_keeps_its_log_after_an_outage_at_the_start(
     assert cli.plan()["claims_count"] == 0
 
 
+@pytest.mark.main_scenario
 def test_document_from_stdin_keeps_its_content_and_destination(cli: CommandLine) -> None:
     cli.variables |= {"INFRAHUB_ADDRESS": "", "INFRAHUB_DEFAULT_BRANCH": ""}
     command = ("plan", "--document", "-", "--name", "sites", "--url", cli.sandbox.url, "--branch", cli.branch)

@@ -76,6 +76,7 @@ def test_help_of_each_command_has_the_short_options_and_no_python_type() -> None
     assert {command: types for command, types in types_by_command.items() if types} == {}
 
 
+@pytest.mark.slow
 def test_help_imports_no_heavy_library() -> None:
     code = "import sys; from ledger.cli.main import main; main(['--help']); print(*sys.modules)"
     result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
@@ -198,6 +199,7 @@ def test_system_error_is_one_line(offline: CommandLine, monkeypatch: pytest.Monk
 
 
 @pytest.mark.parametrize(("redirection", "code"), [("> /dev/full", 1), (">&- 2>&-", 0)])
+@pytest.mark.slow
 def test_broken_stdout_gives_no_traceback(redirection: str, code: int) -> None:
     command = f"{shlex.join(PROGRAM)} --version {redirection}"
     result = subprocess.run(command, shell=True, capture_output=True, text=True, check=False)
@@ -211,6 +213,7 @@ def test_closed_stdin_counts_as_no_terminal() -> None:
     assert (result.returncode, "no terminal" in result.stderr) == (ExitCode.USAGE, True)
 
 
+@pytest.mark.slow
 def test_closed_pipe_is_not_success() -> None:
     reader, writer = os.pipe()
     os.close(reader)

@@ -14,7 +14,10 @@ from tests.live.infrahub import LiveInfrahub
 from tests.support.servers.sandbox import RunningSandbox
 
 
-@pytest.fixture(scope="module", params=["sandbox", pytest.param("real", marks=pytest.mark.live)])
+@pytest.fixture(
+    scope="module",
+    params=[pytest.param("sandbox", marks=pytest.mark.slow), pytest.param("real", marks=pytest.mark.live)],
+)
 def server(request: pytest.FixtureRequest) -> Iterator[tuple[str, str]]:
     """Provide the URL and token of a server that has the probe kinds."""
     if request.param == "sandbox":

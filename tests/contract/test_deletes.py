@@ -54,6 +54,7 @@ def test_cascade_ignores_permissions(session: Session) -> None:
         check_cascade_ignores_permissions(session, credential)
 
 
+@pytest.mark.slow
 def test_cascade_ignores_permissions_in_sandbox() -> None:
     with (
         RunningSandbox(sandbox_document(), token="admin", reader_token="deleter") as sandbox,

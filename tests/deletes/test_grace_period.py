@@ -105,7 +105,6 @@ def list_causes(result: SyncResult) -> set[str]:
 # The period
 
 
-@pytest.mark.main_scenario
 async def test_sync_is_idle_and_in_sync_until_the_period_ends(net: Network, context: Context) -> None:
     await net.sync("d1 p1@d1")
     release = (await net.sync("")).run

@@ -59,7 +59,6 @@ async def is_intact(site: Installation) -> bool:
     return all(report.is_intact for report in (await verify(site.context, log_only=True)).reports)
 
 
-@pytest.mark.main_scenario
 async def test_approver_can_revert_a_wrong_import(site: Installation, load: str, token: SecretStr) -> None:
     await approve(site, revert(site, load, WAITS), token)
     assert (read_names(site), await is_intact(site)) == ("", True)

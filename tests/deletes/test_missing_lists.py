@@ -110,7 +110,6 @@ async def test_only_a_missing_list_keeps_its_objects(poller: Poller, nested: Row
     assert (plan.counts["create"], plan.counts["update"], await poller.list_unconfirmed()) == (0, 0, [])
 
 
-@pytest.mark.main_scenario
 async def test_list_that_no_row_has_is_no_mass_loss(poller: Poller) -> None:
     await poller.sync(host("a", "a1 a2 a3"), host("b", "b1 b2"))
     plan = (await poller.sync(host("a"), host("b"), options=PlanOptions(prune=True))).plan

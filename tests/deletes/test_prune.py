@@ -153,7 +153,6 @@ async def test_prune_after_a_doubtful_read_is_held(lab: Lab, monkeypatch: pytest
 
 @pytest.mark.slow
 @pytest.mark.rules("C55")
-@pytest.mark.main_scenario
 async def test_prune_of_most_of_a_kind_is_held_unless_allowed(lab: Lab) -> None:
     for names in ("pqrs", "pq"):  # Rows that earlier passes dropped count too.
         await load(lab, {"Tag": {name: {} for name in names}})
@@ -170,7 +169,6 @@ async def test_prune_of_most_of_a_kind_is_held_unless_allowed(lab: Lab) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 async def test_objects_in_use_count_toward_a_mass_delete(lab: Lab) -> None:
     await lab.sync("a", {"Campus": {"ams": {}, "ber": {}, "unused": {}}})
     await lab.sync("b", {"Host": {"x": {"place": "ams"}, "y": {"place": "ber"}}})
@@ -180,7 +178,6 @@ async def test_objects_in_use_count_toward_a_mass_delete(lab: Lab) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("confirmed", "reason"), [({"token": "old"}, "the token of a changed"), (None, "not know")])
-@pytest.mark.main_scenario
 async def test_prune_is_held_until_the_settings_are_confirmed(
     lab: Lab, confirmed: dict[str, str] | None, reason: str
 ) -> None:
@@ -195,7 +192,6 @@ async def test_prune_is_held_until_the_settings_are_confirmed(
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 async def test_foreign_child_blocks_its_parent_and_what_that_needs(lab: Lab) -> None:
     inventory = HOST | {"Tag": {"t": {}, "free": {}}, "Host": {"h": {"tags": ["t"]}}}
     await load(lab, inventory)

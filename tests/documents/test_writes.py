@@ -207,6 +207,7 @@ async def test_losing_value_is_not_new_after_a_document_has_omitted_it(lab: Docu
     assert lab.find("a").read("note") == "y"
 
 
+@pytest.mark.slow
 async def test_address_without_namespace_is_in_the_default_one(tmp_path: Path) -> None:
     with RunningSandbox(ROOT / "examples/data/schema-api.json", token="document-token") as sandbox:
         lab = DocumentLab(Pipeline(tmp_path, sandbox, "main"))

@@ -126,6 +126,7 @@ async def test_writer_that_wakes_after_a_takeover_appends_and_sends_nothing(site
 
 @pytest.mark.rules("G3", "G4", "G7", "G8")
 @pytest.mark.slow
+@pytest.mark.main_scenario
 async def test_append_that_commits_after_the_kill_is_not_repeated(site: Site) -> None:
     async def is_append_waiting() -> bool:
         return bool(await site.admin.fetchval("select count(*) from pg_locks where not granted"))

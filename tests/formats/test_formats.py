@@ -83,6 +83,7 @@ def test_released_schema_is_unchanged(release: Path) -> None:
 
 @each_release
 @pytest.mark.rules("G8")
+@pytest.mark.slow
 async def test_export_verifies_against_its_checkpoint(release: Path) -> None:
     checkpoint = read_checkpoint(release / "checkpoint.json")
     key = load_public_key(str(release / "public-key.txt"))

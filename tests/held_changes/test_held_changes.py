@@ -274,7 +274,6 @@ async def test_bad_row_that_takes_the_name_of_a_kept_object_ends_no_rejection(si
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 async def test_hold_survives_a_failed_run_that_withdraws_what_it_needed(site: Installation) -> None:
     for names in ("abcde", "abced"):
         write_tracked(site, *make_tags(names))
@@ -334,7 +333,6 @@ def write_described(site: Installation, names: str, objects: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 async def test_rejected_rename_to_a_new_name_lasts_until_its_id_is_replaced(site: Installation) -> None:
     for names in ("abc", "bzc"):
         write_described(site, names, names.upper())

@@ -74,7 +74,6 @@ async def test_values_that_are_lost_behind_a_waiting_request_add_up(site: Instal
         assert [hold.label for hold in (await strict.sync("config.yml")).plan.holds] == ["approval rule", "values lost"]
 
 
-@pytest.mark.main_scenario
 async def test_release_stays_held_below_the_threshold_until_it_is_approved(site: Installation) -> None:
     await hold_releases(site)
     run = (await export(site, "abcd")).held_run

@@ -38,7 +38,6 @@ async def require_left_alone(net: Network) -> None:
     assert [(item.name, item.field) for item in await check_drift(net.context) if not item.kept_by] == []
 
 
-@pytest.mark.main_scenario
 async def test_kept_edit_needs_no_attention(net: Network) -> None:
     edit(net, "sw1", note="mine")
     request = await net.sync()

@@ -24,7 +24,6 @@ def list_reasons(run: Plan) -> list[str]:
 
 
 @pytest.mark.parametrize("sources", ["a", "ab"])
-@pytest.mark.main_scenario
 async def test_emptied_value_link_or_list_is_held_even_if_nothing_is_written(lab: Lab, sources: str) -> None:
     for source in sources:
         await lab.sync(source, hosts(6))

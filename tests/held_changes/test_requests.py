@@ -101,7 +101,6 @@ async def team(site: Installation) -> ApprovalTeam:
     return ApprovalTeam(site, SecretStr((await create_token(site.context, "grace", Role.APPROVER)).text), Policy())
 
 
-@pytest.mark.main_scenario
 async def test_small_edits_flow_past_a_bulk_change_and_later_ones_collect_in_one_request(team: ApprovalTeam) -> None:
     await team.start("abc")
     oldest = await team.request("abcxyz")

@@ -59,6 +59,7 @@ async def test_every_edit_moves_the_revision(main: LiveBranch, tmp_path: Path, o
 
 
 @pytest.mark.parametrize("action", ["Merge", "Rebase"])
+@pytest.mark.slow
 async def test_merge_and_rebase_move_the_revision_even_without_a_new_time(
     main: LiveBranch, tmp_path: Path, action: str
 ) -> None:
@@ -72,6 +73,7 @@ async def test_merge_and_rebase_move_the_revision_even_without_a_new_time(
     assert await hand.read_revision(before) != before
 
 
+@pytest.mark.slow
 async def test_listing_is_not_reused_if_it_has_a_write_that_its_revision_lacks(tmp_path: Path) -> None:
     with RunningSandbox(REAL_SCHEMA, token=TOKEN) as sandbox:
         hand = HandEdits(LiveBranch(LiveInfrahub(sandbox.url, TOKEN), "main"), tmp_path, is_sandbox=True)
@@ -87,6 +89,7 @@ async def test_listing_is_not_reused_if_it_has_a_write_that_its_revision_lacks(t
         await hand.assert_plans_agree()
 
 
+@pytest.mark.slow
 async def test_listing_is_not_reused_after_a_merge(tmp_path: Path) -> None:
     now = datetime.now(UTC)
     with RunningSandbox(REAL_SCHEMA, token=TOKEN, clock=lambda: now) as sandbox:
@@ -109,6 +112,7 @@ async def test_listing_is_not_reused_after_a_merge(tmp_path: Path) -> None:
         assert SITE in hand.listed_kinds
 
 
+@pytest.mark.slow
 async def test_edit_of_the_last_of_many_objects_moves_the_revision(main: LiveBranch, tmp_path: Path) -> None:
     hand = HandEdits(main, tmp_path, is_sandbox=True)
     tags = [hand.create(TAG) for _ in range(11)]
@@ -116,6 +120,7 @@ async def test_edit_of_the_last_of_many_objects_moves_the_revision(main: LiveBra
     await hand.check_revisions([lambda: hand.update(tags[8], description={"value": "the last by name"})])
 
 
+@pytest.mark.slow
 async def test_write_that_is_overtaken_by_a_later_one_moves_the_revision(tmp_path: Path) -> None:
     now = datetime.now(UTC)
     with RunningSandbox(REAL_SCHEMA, token=TOKEN, clock=lambda: now) as sandbox:

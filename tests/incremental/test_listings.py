@@ -15,6 +15,8 @@ from tests.infrahub.lab import ClientLab
 from tests.support.plans.sandbox_schema import sandbox_schema
 from tests.support.servers.sandbox import RunningSandbox
 
+pytestmark = pytest.mark.slow
+
 TAG = "LabTag"
 
 

@@ -198,7 +198,6 @@ async def test_write_between_the_comparison_and_the_plan_is_read(site: Installat
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 async def test_change_of_either_side_is_applied(site: Installation) -> None:
     await settle(site)
     path = site.cli.folder / "data/tags.jsonl"

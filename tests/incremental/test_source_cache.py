@@ -261,7 +261,6 @@ async def test_read_is_full_if_the_log_or_the_cache_cannot_be_trusted(
 
 @pytest.mark.slow
 @pytest.mark.rules("C37")
-@pytest.mark.main_scenario
 async def test_delete_is_never_planned_from_cached_rows(server: LoggedServer, tmp_path: Path) -> None:
     with RunningSandbox(SCHEMA, token="sandbox-token") as sandbox:
         lab = Lab(Pipeline(tmp_path, sandbox, "main"))

@@ -35,7 +35,6 @@ async def fail_update(site: Installation, fault: FaultRule) -> Run:
     return result.run
 
 
-@pytest.mark.main_scenario
 async def test_refused_value_is_failed_in_every_view(site: Installation, private_dsns: dict[str, str]) -> None:
     run = await fail_update(site, FaultRule(answer=FaultAnswer.INVALID_VALUE))
 

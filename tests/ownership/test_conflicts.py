@@ -188,7 +188,6 @@ async def test_lost_one_to_one_link_does_not_claim_its_free_end(lab: Lab) -> Non
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 async def test_forced_one_to_one_link_unlinks_previous_peer(lab: Lab) -> None:
     first: Inventory = {"Host": {"x": {"twin": "y"}, "y": {}}}
     await lab.sync("a", first)

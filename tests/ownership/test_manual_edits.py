@@ -38,7 +38,6 @@ async def test_overwrite_says_which_edits_it_undoes(lab: Lab) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("before", ["a", None])
-@pytest.mark.main_scenario
 async def test_kept_edit_stays_until_the_source_changes_and_then_waits(lab: Lab, before: str | None) -> None:
     await lab.sync("a", hosts(note=before, mtu=1), **KEEP)
     lab.edit("h", note="mine")

@@ -90,6 +90,7 @@ def run_pass(state: ObjectOwnership, part: str, source: str, statement: str, pre
         pytest.param("links", (0, 0, 0), 5, marks=pytest.mark.slow),
     ],
 )
+@pytest.mark.slow
 def test_rules_follow_the_model(part: str, ranks: tuple[int, ...], length: int) -> None:
     precedence = build_precedence(ranks)
     statements = ["x", BLANK, SILENT, DROPPED] if part == "peers" else ["x", "y", BLANK, SILENT, DROPPED]

@@ -149,7 +149,6 @@ def host(name: str, port_note: str, **fields: Any) -> dict[str, Any]:
 # What such an entry writes and owns
 
 
-@pytest.mark.main_scenario
 async def test_rows_update_existing_objects_and_the_others_are_only_counted(team: AssetTeam) -> None:
     strangers = [{"name": "printer", "mtu": "many"}, {"name": "sw11"}, {"name": " "}, {"name": "10.0.0.1"}]
     run = await team.sync_sheet({"name": "SW1.corp.example ", "serial": "A1"}, *strangers, prune=True)
@@ -510,7 +509,6 @@ def list_held(plan: Plan) -> list[tuple[str, str | None]]:
     return sorted((change.kind, change.hold_cause) for change in writes)
 
 
-@pytest.mark.main_scenario
 async def test_unchanged_row_stays_with_its_device_and_its_ports(team: AssetTeam) -> None:
     row, mapping = host("SW1", "uplink", serial="F1", note=""), [HOSTS, PORTS]
     await team.sync_sheet(row, mapping=mapping)

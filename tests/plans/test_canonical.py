@@ -81,6 +81,7 @@ def test_value_without_canonical_form_is_refused_by_kind_field_and_type(value: A
 
 
 @given(VALUES, VALUES)
+@pytest.mark.slow
 def test_values_round_trip_and_are_the_same_only_if_their_bytes_are(left: Any, right: Any) -> None:
     assert same_bytes(parse_json(encode(left)), left)
     assert same_bytes(left, right) == (encode(left) == encode(right))

@@ -42,6 +42,7 @@ async def count_applied(dsns: dict[str, str]) -> dict[str, int]:
         return dict(await reader.fetch("select source, sum(applied) from ledger.run group by 1"))
 
 
+@pytest.mark.main_scenario
 async def test_rows_do_not_depend_on_the_page_size(ledger: Ledger, dsns: dict[str, str]) -> None:
     head = await ledger.projections.update(BINDING_ID, page_size=1)
     assert await count_applied(dsns) == {"netbox": 3, "library": 2}

@@ -149,7 +149,6 @@ async def test_transfer_is_refused_until_the_proposal_has_ended(site: Installati
     assert (await get_sync(site.context, "renamed")).state == ("in_sync" if is_merged else "rejected")
 
 
-@pytest.mark.main_scenario
 async def test_new_changes_wait_until_the_open_proposal_is_merged(site: Installation) -> None:
     await sync(site, "a")
     first = await propose(site, "ab", a=NEW)
@@ -208,7 +207,6 @@ async def propose_as_other(site: Installation, names: str) -> SyncResult:
 
 
 @pytest.mark.parametrize("rows", ["c", "cx"], ids=["claimed directly", "claimed in a proposal"])
-@pytest.mark.main_scenario
 async def test_claim_of_another_source_closes_the_proposal_that_deletes_its_object(
     site: Installation, rows: str
 ) -> None:
@@ -283,7 +281,6 @@ async def test_direct_pass_closes_the_proposal_that_it_repeats(site: Installatio
     assert (await site.get_status()).rejected_runs == ()
 
 
-@pytest.mark.main_scenario
 async def test_closing_rejects_the_changes_until_that_is_lifted(site: Installation) -> None:
     rejected = (await propose(site, "a")).run
     assert rejected is not None
@@ -527,7 +524,6 @@ async def test_agnostic_write_is_held_apart_and_applied_directly(site: Installat
 
 
 @pytest.mark.parametrize("serial_branch", ["agnostic"])
-@pytest.mark.main_scenario
 async def test_plan_that_mixes_in_agnostic_writes_needs_an_approver(site: Installation) -> None:
     await sync(site, "ab")
     write(site, "ab", a={"serial": "1"}, b=NEW)
@@ -553,7 +549,6 @@ async def test_agnostic_and_ordinary_change_that_need_each_other_wait_for_an_app
     assert result["held_run"]["approval"]["request"]["needs_approver"]
 
 
-@pytest.mark.main_scenario
 async def test_plain_sync_proposes_if_the_destination_says_so(site: Installation) -> None:
     write(site, "a")
     site.cli.declare('deliver = "proposed_change"')

@@ -72,7 +72,6 @@ def producer(request: pytest.FixtureRequest) -> CommandLine:
 # Both backends
 
 
-@pytest.mark.main_scenario
 def test_passes_create_rename_and_then_have_nothing_to_do(producer: CommandLine) -> None:
     configuration, rows = producer.folder / "config.yml", producer.folder / "data/tags.jsonl"
     configuration.write_text(configuration.read_text() + "track_renames: true")

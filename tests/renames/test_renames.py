@@ -102,7 +102,6 @@ async def test_old_name_finds_renamed_peer_for_source_that_links_to_it(lab: Lab)
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 async def test_row_with_new_id_and_same_key_keeps_its_node(lab: Lab) -> None:
     await lab.sync("a", numbered("old"), config=TRACKED)
     assert count_changes(await lab.sync("a", numbered("old", first_id=7), config=TRACKED)) == {}
@@ -152,7 +151,6 @@ async def test_skipped_row_without_a_match_keeps_only_an_unchanged_id(
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 async def test_row_that_was_away_is_renamed_after_approval(lab: Lab) -> None:
     await lab.sync("a", numbered("x", "y"), config=TRACKED)
     await lab.sync("b", {"Host": {"y": {}}})
@@ -365,7 +363,6 @@ def move_source(lab: Lab, folder: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 async def test_ids_of_another_system_rename_nothing(lab: Lab) -> None:
     await lab.sync("a", numbered("x", "y", "z"), config=TRACKED)
     move_source(lab, "other")
@@ -429,7 +426,6 @@ async def test_of_two_new_keys_the_odd_one_is_held(lab: Lab) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 async def test_row_that_fits_two_nodes_is_skipped_with_its_dependants(lab: Lab) -> None:
     await lab.sync("a", numbered("x"), config=TRACKED)
     await lab.sync("b", {"Host": {"y": {}}})

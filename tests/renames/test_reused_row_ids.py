@@ -57,7 +57,6 @@ async def test_row_is_renamed_once_its_new_id_is_recorded(site: Installation) ->
     assert sorted(site.read()) == ["a", "x"]
 
 
-@pytest.mark.main_scenario
 async def test_approval_ends_the_doubt_about_an_id(site: Installation) -> None:
     await sync(site, {1: "a", 2: "b"})
     await sync(site, {1: "a"}, PARTIAL)

@@ -56,7 +56,6 @@ async def test_known_row_keeps_syncing_and_newcomer_waits_for_a_name(lab: Lab, s
 
 
 @pytest.mark.parametrize("note", ["south", "north"], ids=["different", "identical"])
-@pytest.mark.main_scenario
 async def test_unknown_twins_both_wait_with_their_children(lab: Lab, note: str) -> None:
     lab.pipeline.add("LabPort", name="eth0", host=lab.pipeline.add("LabHost", name="sw1"))
     run = await lab.plan("a", build_twins(note=note), **TRACKED)

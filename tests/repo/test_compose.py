@@ -115,6 +115,7 @@ def test_prometheus_scrapes_every_port_that_a_worker_can_take(path: str) -> None
 
 
 @pytest.mark.parametrize("command", ["> backup/keys.tar", "tar -cf backup/settings.tar"])
+@pytest.mark.slow
 def test_backup_is_private_and_never_overwritten(command: str, tmp_path: Path) -> None:
     stubs = "docker() { echo data; }; tar() { :; }; pg_dump() { :; }"
     script = f"{stubs}; umask 022\n{find_script(command)}"
@@ -135,6 +136,7 @@ def test_restore_reads_every_file_of_the_backup_and_recreates_the_login() -> Non
     assert "role" in SERVICES["worker"]["depends_on"], "Compose recreates the login when it runs a worker"
 
 
+@pytest.mark.slow
 def test_header_saves_private_passwords_once(tmp_path: Path) -> None:
     paragraphs = (ROOT / "docker-compose.yml").read_text(encoding="utf-8").split("\n#\n")
     (first_step,) = (paragraph for paragraph in paragraphs if paragraph.startswith("# First,"))

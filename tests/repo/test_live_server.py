@@ -16,6 +16,7 @@ from tests.live.infrahub import ADDRESS, HOME, TOKEN, get_live_infrahub
 _IDLE_COMMAND = [sys.executable, "-c", "import signal; print('up', flush=True); signal.pause()"]
 
 
+@pytest.mark.slow
 def test_process_can_be_stopped_from_saved_state(tmp_path: Path) -> None:
     ManagedProcesses(tmp_path).spawn("api", _IDLE_COMMAND, os.environ)
     reloaded = ManagedProcesses(tmp_path)
@@ -27,6 +28,7 @@ def test_process_can_be_stopped_from_saved_state(tmp_path: Path) -> None:
     assert ManagedProcesses(tmp_path).pid("api") is None
 
 
+@pytest.mark.slow
 def test_reused_pid_is_not_signalled(tmp_path: Path) -> None:
     processes = ManagedProcesses(tmp_path)
     with subprocess.Popen(_IDLE_COMMAND, stdout=subprocess.PIPE, start_new_session=True) as unrelated:

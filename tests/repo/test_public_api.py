@@ -83,6 +83,7 @@ def test_reference_lists_every_exported_name() -> None:
     assert import_all("ledger").keys() - listed == {"Settings"}  # It has its own page.
 
 
+@pytest.mark.slow
 def test_importing_a_subpackage_does_not_load_the_api() -> None:
     code = "import sys; from ledger import app, core; print(*sys.modules)"
     result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)

@@ -68,7 +68,6 @@ async def assert_edits_are_kept(site: Installation, names: str, description: str
 # Restores
 
 
-@pytest.mark.main_scenario
 async def test_each_restore_is_repaired_by_one_decision(site: Installation, store: SandboxStore) -> None:
     await sync(site, "abcd")
     backup = store.back_up()
@@ -246,7 +245,6 @@ async def test_later_plan_does_not_end_the_hold_of_a_proposed_repair(site: Insta
 # Another server
 
 
-@pytest.mark.main_scenario
 async def test_other_server_gets_no_write_unasked(site: Installation, store: SandboxStore) -> None:
     empty = store.back_up()
     await sync(site, "ab")

@@ -57,7 +57,6 @@ async def test_values_that_a_person_set_before_the_apply_stay(lab: RevertLab) ->
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 async def test_later_run_keeps_its_values_and_claims(lab: RevertLab) -> None:
     await lab.load("a", host(note="1", mtu=1))
     run = await lab.load("a", host(note="2", mtu=2))
@@ -137,7 +136,6 @@ async def test_created_object_stays_if_it_has_changed(lab: RevertLab, edit: str)
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 async def test_links_written_from_the_reverse_end_are_restored(lab: RevertLab) -> None:
     await lab.load("a", {"Host": {"g": {}, "h": {}}, "Campus": {"north": {"hosts": ["g", "h"]}}})
     before = await lab.dump()
@@ -191,7 +189,6 @@ async def test_taken_name_is_reported_with_the_names_of_both_objects(lab: Revert
     assert "must be unique, and LabHost 'old' " in problem.message
 
 
-@pytest.mark.main_scenario
 async def test_recreated_object_lists_what_is_lost_and_stays_unclaimed(lab: RevertLab) -> None:
     old = lab.pipeline.add("LabHost", name="h", key="hunter2", place=lab.pipeline.add("LabCampus", name="north"))
     run = await lab.run(destroy("Host"))

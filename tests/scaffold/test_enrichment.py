@@ -107,7 +107,6 @@ def test_rows_are_recognised_by_what_identifies_them(
     assert list_updating_entries(trial) == entries
 
 
-@pytest.mark.main_scenario
 def test_sheet_updates_its_matches_and_reports_the_other_rows(
     trial: Trial, sandbox: RunningSandbox, cli_database: Path
 ) -> None:

@@ -110,7 +110,6 @@ def test_update_adds_what_is_new_once_and_keeps_edits(trial: Trial, is_loaded: b
     assert (devices["sw1"]["owner"], devices["sw1"]["tenant"]) == ("x", "Retail")
 
 
-@pytest.mark.main_scenario
 def test_removed_entry_and_field_stay_away_and_nothing_new_refers_to_them(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     rows = start(trial)

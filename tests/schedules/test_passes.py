@@ -120,7 +120,6 @@ async def test_delete_is_applied_if_sync_opts_out(site: Installation) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 async def test_schedule_makes_the_deletes_of_a_manual_sync_wait(site: Installation) -> None:
     await site.sync()
     site.write("ab")
@@ -249,7 +248,6 @@ async def test_stop_that_is_not_stored_does_not_pause(site: Installation, monkey
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 async def test_revert_pauses_sync(site: Installation, caplog: pytest.LogCaptureFixture) -> None:
     await site.sync()
     site.write(description="new")

@@ -31,7 +31,6 @@ async def sync(site: Installation, description: str, *, invalid_rows: int = 0) -
 
 @pytest.mark.rules("P145")
 @pytest.mark.slow
-@pytest.mark.main_scenario
 async def test_pass_records_an_orphan_once_and_plan_every_time(site: Installation) -> None:
     await site.sync()
     first, second = await sync(site, "first"), await sync(site, "second")

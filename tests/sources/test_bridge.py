@@ -152,6 +152,7 @@ async def test_adapter_gets_no_credential_of_the_destination(tmp_path: Path) -> 
         ("", {"python": None}, "names no interpreter"),
     ],
 )
+@pytest.mark.slow
 async def test_failure_is_one_error(tmp_path: Path, code: str, settings: dict[str, Any], message: str) -> None:
     with pytest.raises(ApplyLedgerError) as caught:
         await plan(tmp_path, FakeDestination(), code=code, **settings)
@@ -159,6 +160,7 @@ async def test_failure_is_one_error(tmp_path: Path, code: str, settings: dict[st
 
 
 @pytest.mark.parametrize("adapter", ["./vendor", "vendor.client"])
+@pytest.mark.slow
 async def test_package_that_cannot_be_imported_is_reported_with_the_cause(tmp_path: Path, adapter: str) -> None:
     (tmp_path / "vendor").mkdir()
     (tmp_path / "vendor/__init__.py").write_text("from . import client")
@@ -189,6 +191,7 @@ async def test_cancelling_a_plan_ends_an_adapter_that_hangs(tmp_path: Path) -> N
         os.kill(pid, 0)
 
 
+@pytest.mark.slow
 def test_adapter_that_hangs_ends_when_nobody_waits_for_it(tmp_path: Path) -> None:
     (tmp_path / "diffsync.py").write_text(HANGING)  # The first module that the runner imports.
     command = [sys.executable, str(Path(bridge.__file__).with_name("runner.py"))]

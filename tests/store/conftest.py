@@ -16,7 +16,11 @@ from tests.support.ledgers.store import claim, connection_to, open_writer
 from tests.support.servers.postgres import PostgresServer, run_in_thread
 
 
-@pytest.fixture(scope="session", params=[pytest.param("15", marks=pytest.mark.postgres15), "18"], ids="pg{}".format)
+@pytest.fixture(
+    scope="session",
+    params=[pytest.param("15", marks=pytest.mark.postgres15), pytest.param("18", marks=pytest.mark.slow)],
+    ids="pg{}".format,
+)
 def server(request: pytest.FixtureRequest) -> Iterator[PostgresServer]:
     """Yield a cluster of the oldest and then the newest supported version."""
     if request.param == "18":

@@ -51,7 +51,7 @@ def folder() -> Iterator[Path]:
 
 
 @pytest.fixture(scope="module")
-def created_folder() -> Iterator[Path]:
+def created_database() -> Iterator[Path]:
     """Yield the folder of a database that two processes created at once, under awkward conditions."""
 
     async def start_twice(folder: Path) -> None:
@@ -67,8 +67,8 @@ def created_folder() -> Iterator[Path]:
 
 
 @pytest.mark.rules("G12")
-async def test_server_is_private_and_needs_passwords(created_folder: Path) -> None:
-    server = EmbeddedPostgres(created_folder)
+async def test_server_is_private_and_needs_passwords(created_database: Path) -> None:
+    server = EmbeddedPostgres(created_database)
     dsns = await server.ensure_running()
     status = server.status()
     passwords = json.loads(status.credentials.read_text())
@@ -80,14 +80,14 @@ async def test_server_is_private_and_needs_passwords(created_folder: Path) -> No
     async with connection_to(dsns.admin) as admin:
         assert await admin.fetchval("show listen_addresses") == ""
     assert stat.S_IMODE(status.credentials.stat().st_mode) == 0o600
-    assert stat.S_IMODE(Cluster(created_folder).sockets.stat().st_mode) == 0o700
-    visible = repr(dsns) + repr(status) + Cluster(created_folder).log.read_text()
+    assert stat.S_IMODE(Cluster(created_database).sockets.stat().st_mode) == 0o700
+    visible = repr(dsns) + repr(status) + Cluster(created_database).log.read_text()
     assert not any(password in visible for password in passwords.values())
 
 
 @pytest.mark.slow
-async def test_stopped_server_starts_again_with_its_data(created_folder: Path, binding: DestinationBinding) -> None:
-    server = EmbeddedPostgres(created_folder)
+async def test_stopped_server_starts_again_with_its_data(created_database: Path, binding: DestinationBinding) -> None:
+    server = EmbeddedPostgres(created_database)
     async with await Ledger.open((await server.ensure_running()).writer) as ledger:
         await ledger.bindings.register(binding)
 
@@ -101,9 +101,9 @@ async def test_stopped_server_starts_again_with_its_data(created_folder: Path, b
 
 @pytest.mark.slow
 async def test_killed_server_recovers_although_its_process_id_was_reused(
-    created_folder: Path, binding: DestinationBinding
+    created_database: Path, binding: DestinationBinding
 ) -> None:
-    server, cluster = EmbeddedPostgres(created_folder), Cluster(created_folder)
+    server, cluster = EmbeddedPostgres(created_database), Cluster(created_database)
     async with await Ledger.open((await server.ensure_running()).writer) as ledger:
         await ledger.bindings.register(binding)
     for pid in cluster.find_processes():
@@ -119,9 +119,9 @@ async def test_killed_server_recovers_although_its_process_id_was_reused(
 
 
 @pytest.mark.slow
-async def test_killed_server_recovers_although_its_backends_hang(created_folder: Path) -> None:
-    await EmbeddedPostgres(created_folder).ensure_running()
-    cluster = Cluster(created_folder)
+async def test_killed_server_recovers_although_its_backends_hang(created_database: Path) -> None:
+    await EmbeddedPostgres(created_database).ensure_running()
+    cluster = Cluster(created_database)
     postmaster = cluster.pid()
     assert postmaster is not None
     hanging = cluster.find_processes()
@@ -137,8 +137,8 @@ async def test_killed_server_recovers_although_its_backends_hang(created_folder:
     assert set(hanging).isdisjoint(cluster.find_processes())
 
 
-def test_shell_in_the_data_folder_is_not_a_server_process(created_folder: Path) -> None:
-    cluster = Cluster(created_folder)
+def test_shell_in_the_data_folder_is_not_a_server_process(created_database: Path) -> None:
+    cluster = Cluster(created_database)
     with subprocess.Popen(["/bin/sh"], stdin=subprocess.PIPE, cwd=cluster.data) as shell:
         processes = cluster.find_processes()
     assert (cluster.pid() in processes, shell.pid in processes) == (True, False)
@@ -149,8 +149,8 @@ def test_dsn_names_the_socket_folder_as_libpq_reads_it() -> None:
     assert "%2C" not in Cluster(Path("/one,two")).dsn("db", user="ada", password=None)
 
 
-async def test_missing_credentials_are_not_regenerated(created_folder: Path) -> None:
-    server = EmbeddedPostgres(created_folder)
+async def test_missing_credentials_are_not_regenerated(created_database: Path) -> None:
+    server = EmbeddedPostgres(created_database)
     credentials = server.status().credentials
     backup = credentials.rename(credentials.with_suffix(".backup"))
     try:
@@ -161,9 +161,9 @@ async def test_missing_credentials_are_not_regenerated(created_folder: Path) -> 
         backup.rename(credentials)
 
 
-async def test_wait_for_the_folder_lock_times_out(created_folder: Path) -> None:
-    with filelock.FileLock(created_folder / "owner.lock"), pytest.raises(StoreError, match="Another process"):
-        await EmbeddedPostgres(created_folder, timeout=0).ensure_running()
+async def test_wait_for_the_folder_lock_times_out(created_database: Path) -> None:
+    with filelock.FileLock(created_database / "owner.lock"), pytest.raises(StoreError, match="Another process"):
+        await EmbeddedPostgres(created_database, timeout=0).ensure_running()
 
 
 async def test_status_and_stop_create_nothing(folder: Path) -> None:
@@ -192,6 +192,7 @@ async def test_folder_of_another_user_is_refused(folder: Path, monkeypatch: pyte
         await EmbeddedPostgres(folder).ensure_running()
 
 
+@pytest.mark.slow
 def test_failed_creation_leaves_no_cluster(folder: Path) -> None:
     binaries = folder / "bin"
     binaries.mkdir(parents=True)

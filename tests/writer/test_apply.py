@@ -26,6 +26,7 @@ CONVERGE = Policy(on_unknown="converge")
 
 
 @pytest.mark.rules("P1", "P109", "P110", "P113", "P116", "P120", "P122", "G3")
+@pytest.mark.main_scenario
 async def test_operations_are_applied_in_stored_order_with_one_outcome_each(harness: Harness) -> None:
     planned = await harness.plan(tag("zeta"), tag("alpha"), changed_tag("mid", "id-7", description="x"))
     files = {path: path.read_bytes() for path in harness.root.rglob("*") if path.is_file()}

@@ -321,6 +321,7 @@ async def test_merge_brings_along_a_write_that_was_still_unchecked(lab: Lab, tmp
     assert (await lab.get_state("c")).created_by == "cmdb"
 
 
+@pytest.mark.slow
 async def test_new_branch_of_the_same_name_says_nothing_about_a_write(server: RunningSandbox, tmp_path: Path) -> None:
     branch = Lab(open_branch(server, tmp_path))
     await interrupt(branch, BEFORE, LOST_RESPONSE)

@@ -69,7 +69,6 @@ async def test_proposed_run_lists_the_operations_of_its_branch(lab: DeliveryLab)
 
 
 @pytest.mark.slow
-@pytest.mark.main_scenario
 async def test_destination_enforces_delivery_except_for_claims(lab: DeliveryLab) -> None:
     lab.pipeline.deliver = "proposed_change"
     lab.pipeline.add("LabHost", name="a", note="1")

@@ -334,6 +334,7 @@ async def test_lease_works_behind_a_transaction_pooler_that_keeps_prepared_state
 
 
 @pytest.mark.rules("G3", "G4", "P124", "P128", "P130")
+@pytest.mark.main_scenario
 async def test_successor_records_the_operation_in_flight_and_repeats_it_after_settling(harness: Harness) -> None:
     planned = await harness.plan(tag("a"), tag("b"), tag("c"))
     await harness.die_after_writing(planned[1])

@@ -230,6 +230,7 @@ async def test_approval_does_not_widen_a_scope(pipeline: Pipeline) -> None:
     assert list_refused(await pipeline.drain(waiting.run_id)) == ["LabTeam"]
 
 
+@pytest.mark.slow
 async def test_policy_of_a_worker_binds_local_writers_on_every_branch(tmp_path: Path) -> None:
     with RunningSandbox(SCHEMA, token="scope-token") as sandbox:
         branch = open_branch(sandbox, tmp_path / "branch")

@@ -209,13 +209,18 @@ def get_shared_server() -> PostgresServer:
     return PostgresServer.start()
 
 
-@cache
 def get_shared_dsns() -> dict[str, str]:
     """Return the DSNs of the ledger that the tests of this process share."""
+    # Not cached, so that tests/support/stages.py notices every test that asks, and not only the first.
+    return get_shared_server().get_dsns(_create_shared_ledger())
+
+
+@cache
+def _create_shared_ledger() -> str:
     server = get_shared_server()
-    dsns = server.get_dsns(server.create_ledger())
-    keep_sessions(dsns.values())
-    return dsns
+    database = server.create_ledger()
+    keep_sessions(server.get_dsns(database).values())
+    return database
 
 
 @asynccontextmanager
