@@ -135,6 +135,20 @@ def test_advice_to_add_a_choice_stays_in_the_branch(trial: Trial, cli_database: 
     assert "--config-file config.yml --branch trial --add Status`" in " ".join(output.split())
 
 
+def test_added_column_gets_no_choice_for_a_value_that_was_translated_by_hand(trial: Trial) -> None:
+    trial.serve_kinds(kind("Device", dropdown("status", "active", "decommissioning")))
+    init(trial, "Name,Status\nsw1,Active\n")
+    edit(trial, "values: {", "values: {decom: decommissioning, ")
+    write_sheet(trial, "Name,Status\nsw1,Active\nsw2,Decom\nsw3,Lent\n")
+    trial.run("init", "--update", "--add", "Status")
+
+    assert "decom" not in trial.read("schema-extension.yml")
+    assert "Nothing is new." in trial.run("init", "--update")
+    trial.load_extension()
+    statuses = {name: fields["status"] for name, fields in trial.list_creates("AcmeDevice").items()}
+    assert statuses == {"sw1": "active", "sw2": "decommissioning", "sw3": "lent"}
+
+
 def test_mapping_of_0_8_0_stays_and_its_new_column_still_omits_markers(trial: Trial) -> None:
     sandbox = trial.serve_schema(load_example_schema())
     shutil.copytree(ROOT / "tests/data/init-0.8.0", trial.folder, dirs_exist_ok=True)
