@@ -210,3 +210,19 @@ async def test_serial_number_tells_a_replacement_from_a_rename_with_other_edits(
     sheets.replace("sw9", "core9")
     sheets.replace("first floor,SN9,ams", "moved,SN9,fra")
     assert (await sheets.sync()).held_run is not None
+
+
+@pytest.mark.parametrize(("old", "new"), [("sw1", "SW1"), ("fra", "Fra")], ids=["switch", "site"])
+async def test_name_in_another_case_waits_without_a_serial_number(sheets: Sheets, old: str, new: str) -> None:
+    sheets.replace("SN1", "")
+    await sheets.sync()
+    before = sheets.read()
+    sheets.replace(old, new)
+
+    waiting = await sheets.sync()
+    assert sheets.read() == before
+    assert f"'{new}', which has nearly the same key" in waiting.plan.holds[0].reason
+
+    await sheets.approve(waiting)
+    await assert_settled(sheets)
+    assert sheets.names & {old, new} == {new}

@@ -5,14 +5,15 @@ Suppose that a sheet has had the first row, and now has the second::
     sw1,   FOC1001
     core1, FOC1001
 
-Without row ids, that is a create and a dropped object. It is a *suspected rename* if the new row and the dropped object
-share a text that no other row or object of the source has in that field, and if either
+Without row ids, that is a create and a dropped object. It is a *suspected rename* if the new row still has something
+that identifies the dropped object:
 
-* that text is a serial number or an asset tag, or
-* they differ in nothing but their name.
+* its key in another case or with another mask, such as ``SW1``;
+* its serial number or asset tag; or
+* any other text, if they differ in nothing but their name.
 
-A switch that replaces sw1 may well inherit its description, but it has another serial number, so it is not suspected.
-An IP address that only has another mask than a dropped one is always suspected.
+A text identifies an object only if no other row or object of the source has it in that field. A switch that replaces
+sw1 may well inherit its description, but it has another serial number, so it is not suspected.
 
 Nothing is matched on this evidence. The create is held, and so is the delete or release of sw1. The new ports need that
 create anyway, and the dropped ones are made to need it, so that one decision covers all of them. Every pass finds the
@@ -43,11 +44,11 @@ _Text = tuple[str, str]
 
 
 class _Suspect(NamedTuple):
-    """A new row, the dropped node that it resembles, and the field in which only they have some text."""
+    """A new row, the dropped node that it resembles, and what they share, such as "the same serial"."""
 
     row: Row
     node: NodeRecord
-    field: str
+    evidence: str
 
 
 def hold_suspected_renames(context: PlanningContext, matches: Matches) -> Matches:
@@ -98,7 +99,7 @@ def _find_suspects(
             refs_by_text[text].add(row.ref)
     nodes_by_text = _index_nodes(context, kind, fields)
 
-    suspects = _find_changed_masks(context, kind, new_rows, unmatched)
+    suspects = _find_respelt_keys(context, matches, kind, new_rows)
     suspected_records = {suspect.row.record for suspect in suspects}
     for row in new_rows:
         if row.record in suspected_records:
@@ -111,32 +112,36 @@ def _find_suspects(
                 continue
             field, _ = text
             if _SERIAL_FIELD.fullmatch(field) or _differs_only_in_name(matches, kind, row, node):
-                suspects.append(_Suspect(row, node, field))
+                suspects.append(_Suspect(row, node, f"the same {field}"))
                 break
     return suspects
 
 
-def _find_changed_masks(
-    context: PlanningContext, kind: Kind, new_rows: Sequence[Row], unmatched: Set[NodeRecord]
+def _find_respelt_keys(
+    context: PlanningContext, matches: Matches, kind: Kind, new_rows: Sequence[Row]
 ) -> list[_Suspect]:
+    dropped_by_key = defaultdict(list)
+    for dropped in matches.unmatched:
+        if dropped.kind == kind.kind and dropped.ref is not None:
+            dropped_by_key[_remove_case_and_masks(kind, dropped.ref)].append(dropped)
+
     suspects = []
-    for field in context.mapping.kinds[kind.kind].identifiers:
-        if field not in kind.attributes or kind.attributes[field].kind != "IPHost":
-            continue
-        nodes_by_host = defaultdict(list)
-        for existing in context.destination.get_nodes(kind.kind):
-            if existing.ref is not None:
-                nodes_by_host[_remove_mask(existing.ref, field)].append(existing)
-        for row in new_rows:
-            node = _find_only_own_node(context, nodes_by_host.get(_remove_mask(row.ref, field), ()))
-            if node is not None and node in unmatched:
-                suspects.append(_Suspect(row, node, field))
+    for row in new_rows:
+        node = _find_only_own_node(context, dropped_by_key.get(_remove_case_and_masks(kind, row.ref), ()))
+        # A row with exactly the key of a dropped node takes that key over.
+        if node is not None and node.ref != row.ref:
+            suspects.append(_Suspect(row, node, "nearly the same key"))
     return suspects
 
 
-def _remove_mask(ref: ObjectRef, field: str) -> ObjectRef:
-    host, _, _ = str(ref.identity.get(field)).partition("/")
-    return ObjectRef.build(ref.kind, {**ref.identity, field: host})
+def _remove_case_and_masks(kind: Kind, ref: ObjectRef) -> ObjectRef:
+    """Return a key in its plainest spelling. The peers in it stay as they are, because they have their own check."""
+    identity = dict(ref.identity)
+    for name, part in ref.identity.items():
+        if name in kind.attributes and isinstance(part, str):
+            is_address = kind.attributes[name].kind == "IPHost"
+            identity[name] = part.partition("/")[0] if is_address else part.casefold()
+    return ObjectRef.build(ref.kind, identity)
 
 
 def _is_new_and_untracked(context: PlanningContext, matches: Matches, row: Row) -> bool:
@@ -207,9 +212,9 @@ def _find_predecessors(matches: Matches, suspects: Sequence[_Suspect]) -> dict[S
 
 def _describe_suspects(suspects: Sequence[_Suspect]) -> str:
     examples = []
-    for row, node, field in suspects[:MAX_EXAMPLES]:
+    for row, node, evidence in suspects[:MAX_EXAMPLES]:
         old, new = format_object(node.kind, node.identity or {}), format_object(row.kind, row.ref.identity)
-        examples.append(f"{old} to {new}, which has the same {field}")
+        examples.append(f"{old} to {new}, which has {evidence}")
     if omitted := len(suspects) - len(examples):
         examples.append(f"and {omitted:,} more")
     # The advice comes first, because a request shortens a long reason.

@@ -44,6 +44,7 @@ class Sheets:
         self.files = dict(_FILES)
         self.syncs: dict[str, list[dict[str, Any]]] = {"sheets": [SITES, DEVICES, PORTS, ADDRESSES]}
         self.config: dict[str, Any] = {}
+        self.settings: dict[str, Any] = {"directory": "."}
 
     def replace(self, old: str, new: str, *files: str) -> None:
         """Replace a text in some files, by default in all."""
@@ -58,7 +59,7 @@ class Sheets:
     def write(self, name: str = "sheets") -> Path:
         for endpoint, content in self.files.items():
             (self.cli.folder / f"{endpoint}.csv").write_text(content)
-        ends = {"source": {"name": "csv", "settings": {"directory": "."}}, "destination": {"name": "infrahub"}}
+        ends = {"source": {"name": "csv", "settings": self.settings}, "destination": {"name": "infrahub"}}
         return write_config(self.cli.folder, {}, self.syncs[name], name=name, **ends, **self.config).path
 
     async def sync(self, options: PlanOptions = PRUNE, name: str = "sheets") -> SyncResult:
