@@ -18,7 +18,7 @@ from rich.text import Text
 
 from ledger.app.admin.doctor import CheckResult, check_installation
 from ledger.app.context import Context
-from ledger.app.init.advice import AdvisedError
+from ledger.app.init.advice import AdvisedError, propose_addition
 from ledger.app.init.naming import list_syncs
 from ledger.app.init.scaffold import InitOptions, InitResult, detect_format, write_scaffold
 from ledger.app.init.update import UpdateResult, update_scaffold
@@ -235,7 +235,7 @@ def _update(context: typer.Context, options: InitOptions) -> None:
     _print_offer(result.offered, command)
     if columns := result.unmapped_columns:
         print_line(escape_text(f"Columns with data that are not mapped: {', '.join(columns)}. To add one:"))
-        print_line(escape_text(f"  {shlex.join([*command, '--add', columns[-1]])}"), no_wrap=True)
+        print_line(escape_text(f"  {shlex.join([*command, '--add', [*columns.values()][-1]])}"), no_wrap=True)
     print_line("Updated. Review the changes above." if result.diff else "Nothing is new.", "bold")
     if result.diff or result.extension_file is not None:
         _print_load_and_sync(result, config_file, options, has_invalid_rows=result.has_invalid_rows)
@@ -401,22 +401,27 @@ def _describe_use(entry: DraftEntry, column: Column) -> str:
 
 
 def _print_adding(result: InitResult, options: InitOptions) -> None:
-    """Print the command that maps another column. Its example is one that can get a field of its own."""
+    """Print the command that maps another column. Its example replaces a placeholder, or gets a field of its own."""
     unmapped = []
     for entry in result.scaffold.files:
         unmapped += [(entry, column) for column in entry.table.columns if column.name in entry.unmapped]
     if not unmapped:
         return
-    spare = [
-        column.name for entry, column in unmapped if column.name not in entry.doubts and not entry.is_empty(column)
-    ]
-    example = next((name for name in spare if "=" not in name and options.can_extend), None)
+    examples = []
+    for entry, column in unmapped:
+        if column.name in entry.doubts or entry.is_empty(column) or "=" in column.name:
+            continue
+        argument = propose_addition(result.scaffold, entry, column)
+        if argument != column.name:
+            examples.insert(0, argument)
+        elif options.can_extend:
+            examples.append(argument)
     command = _build_update_command(result.config_file, result.binding, options)
-    if example is None:
+    if not examples:
         print_line(f"To map another column, run `{shlex.join(command)}` with --add COLUMN=FIELD.")
     else:
         print_line("To map another column, add it. For a field that exists, give COLUMN=FIELD:")
-        print_line(f"  {shlex.join([*command, '--add', example])}", no_wrap=True)
+        print_line(f"  {shlex.join([*command, '--add', examples[0]])}", no_wrap=True)
 
 
 def _print_empty_fields(fields: Mapping[str, Sequence[str]]) -> None:

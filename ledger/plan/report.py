@@ -5,11 +5,13 @@ A *problem* is a difference that cannot be applied until something changes. It i
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable
 from typing import Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from ledger.core.binding import DEFAULT_BRANCH
 from ledger.core.errors import Finding, SafeText
 from ledger.core.text import format_count
 from ledger.plan.dispositions import Disposition
@@ -88,6 +90,14 @@ class UnmappedColumn(BaseModel):
         description="`filled`: the column has no field. `outgrown`: a value does not fit its field."
         " `first_row`: the table has no entry."
     )
+
+
+def format_update_command(config_file: str, branch: str) -> str:
+    """Return the ``init --update`` for a sync. Without its branch, that would advise to change the default one."""
+    command = ["apply-ledger", "init", "--update", "--config-file", config_file]
+    if branch != DEFAULT_BRANCH:
+        command += ["--branch", branch]
+    return shlex.join(command)
 
 
 class UnmappedValues(BaseModel):

@@ -180,7 +180,7 @@ async def _plan(
     unmapped = await run.reporter.run_in_thread(watch.summarise, schema)
     decided = replace(decided, omissions=decided.omissions.model_copy(update={"unmapped": unmapped}))
     # The status of a sync keeps only the first warnings.
-    run.warnings += await run.reporter.run_in_thread(watch.list_warnings, schema)
+    run.warnings += await run.reporter.run_in_thread(watch.list_warnings, schema, run.request.reader.binding.branch)
     run.warnings += extracted.collect_warnings(mapping)
     return await run.save(
         context,

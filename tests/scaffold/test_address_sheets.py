@@ -164,6 +164,19 @@ def test_few_ports_that_exist_under_longer_names_are_not_created_again(trial: Tr
     assert [operation.action for operation in trial.plan()] == ["update"]
 
 
+def test_ports_that_come_before_their_devices_say_to_sync_those_first(trial: Trial) -> None:
+    trial.serve_schema(load_library())
+    output = " ".join(init(trial, "ports.csv", "Switch,Port\nsw1,e1\n", code=1).split())
+    assert "Sync the objects that it refers to first" in output
+    assert "--pair" not in output
+
+
+@pytest.mark.usefixtures("sandbox")
+def test_link_to_an_unknown_port_does_not_count_as_arriving(trial: Trial) -> None:
+    output = init(trial, "ip_addresses.csv", ADDRESSES.replace("Loopback0", "Loopback9"))
+    assert "with 13 of 15 values (86%)" in output
+
+
 def test_addresses_that_come_before_their_ports_say_how_to_link_them_later(trial: Trial) -> None:
     trial.serve_schema(load_library())
     output = init(trial, "ip_addresses.csv", ADDRESSES)

@@ -125,14 +125,16 @@ def test_update_names_a_column_that_needs_a_new_field(trial: Trial) -> None:
     assert "are not mapped" not in trial.run("init", "--update", "--add", "Support Contract")
 
 
-def test_advice_to_add_a_choice_stays_in_the_branch(trial: Trial, cli_database: Path) -> None:
+def test_advice_to_update_stays_in_the_branch(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
-    trial.serve_kinds(kind("Device", dropdown("status", "active"))).store.create_branch("trial")
+    device = kind("Device", dropdown("status", "active"), attribute("owner", optional=True))
+    trial.serve_kinds(device).store.create_branch("trial")
     init(trial, "Name,Status\nsw1,Active\n")
-    write_sheet(trial, "Name,Status\nsw1,Active\nsw2,Decom\n")
+    write_sheet(trial, "Name,Status,Owner\nsw1,Active,ops\nsw2,Decom,\n")
 
-    output = trial.run("sync", "--dry-run", "--branch", "trial", code=3)
-    assert "--config-file config.yml --branch trial --add Status`" in " ".join(output.split())
+    output = " ".join(trial.run("sync", "--dry-run", "--branch", "trial", "--continue-on-error").split())
+    assert "--config-file config.yml --branch trial --add Status`" in output
+    assert "Add them with `apply-ledger init --update --config-file config.yml --branch trial`" in output
 
 
 def test_added_column_gets_no_choice_for_a_value_that_was_translated_by_hand(trial: Trial) -> None:
@@ -173,3 +175,15 @@ def test_mapping_of_0_8_0_stays_and_its_new_column_still_omits_markers(trial: Tr
     assert (devices["lon1-core-01"]["asset_tag"], devices["lon1-core-01"]["tenant"]) == ("A1", "Retail")
     assert devices["lon1-core-02"].keys().isdisjoint(["asset_tag", "tenant"])
     assert devices["lon1-leaf-03"]["serial"] == "TBD"
+
+
+def test_printed_command_replaces_the_placeholder_for_the_site_of_racks(trial: Trial) -> None:
+    trial.serve_schema(load_library())
+    output = init(trial, "Name,Notes,Location,Cabinet\nsw1,a,Leeds,A01\nsw2,,York,\n")
+    command = "init --update --config-file config.yml --add Location=site"
+    assert command in output
+    assert command in trial.run("init", "--update")
+
+    trial.run(*command.split())
+    assert trial.list_creates("LocationRack")["A01"]["site"] == "Leeds"
+    assert trial.list_creates("DcimDevice")["sw2"]["location"] == "York"

@@ -260,7 +260,7 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
                 watch = ColumnWatch(resolved.content)
                 narrowed = replace(resolved.content, config=config)
                 report = await report_on_mapping(narrowed, mapping, opened, reader, watch)
-                results = _judge_report(report, watch.list_warnings(schema), waiting)
+                results = _judge_report(report, watch.list_warnings(schema, reader.binding.branch), waiting)
                 for result in (*results, *_judge_requests(resolved.content)):
                     yield result
 

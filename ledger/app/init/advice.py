@@ -17,6 +17,7 @@ from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.core.schema import Kind
 from ledger.core.text import find_close_match, with_close_match
 from producers.config.paths import KEY_COLUMN
+from producers.errors import UnresolvedReferenceError
 from producers.scaffold.catalog import Column, Table, find_synonyms, load_vocabulary, stem
 from producers.scaffold.draft import DraftEntry, Expression, has_data
 from producers.scaffold.existing import is_most
@@ -111,6 +112,9 @@ async def advise(error: NoFitError, header: Mapping[str, Any], ends: Ends, choic
     if working is not None:
         advice = "check the kind and the columns in this command, and run it"
         return AdvisedError(error.message, advice, comparison, working)
+    if error.problem_code == UnresolvedReferenceError.code:
+        advice = "sync the objects that it refers to first, or give init a folder that has their file too"
+        return AdvisedError(error.message, advice, comparison)
     unpaired = [table for table in tables if not _get_pair(choices, table)]
     if not unpaired:
         advice = "name the field of a column with `--add COLUMN=FIELD`, above all for the columns that identify a row"
@@ -315,6 +319,22 @@ def _collect_texts(entry: DraftEntry, column: Column) -> set[str]:
 
 
 # Options
+
+
+def propose_addition(scaffold: Scaffold, entry: DraftEntry, column: Column) -> str:
+    """Return the argument of ``--add`` for a column that is not mapped.
+
+    Beside ``Cabinet``, a column ``Location`` is named after a link that is taken. If the racks have only a placeholder
+    for their site, it is proposed as ``Location=site``. Its name alone would give it a new attribute.
+    """
+    for link in entry.fields.values():
+        if stem(link.name) != stem(column.name):
+            continue
+        for place in scaffold.made_up:
+            kind, _, field = place.partition(".")
+            if kind == link.reference:
+                return f"{column.name}={field}"
+    return column.name
 
 
 def _format_column(table: Table, column: str, ends: Ends) -> str:

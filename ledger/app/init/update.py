@@ -14,7 +14,7 @@ from pathlib import Path
 
 from ledger.app.context import Context, ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, resolve_sync_destination
-from ledger.app.init.advice import check_added
+from ledger.app.init.advice import check_added, propose_addition
 from ledger.app.init.scaffold import InitOptions, OtherOwners, open_both_ends
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
@@ -66,7 +66,7 @@ class UpdateResult:
         is_checked: False if Infrahub could not check the changes to the extension.
         omissions: A sentence for each table that the update had to leave out.
         offered: The number of rows of each endpoint that is only mapped on request, and has not been requested.
-        unmapped_columns: The columns of files that have data, and that no entry reads.
+        unmapped_columns: The columns of files that have data, and that no entry reads, each as ``--add`` takes it.
         had_lock: Whether the user's edits could be told from what ``init`` wrote.
         has_invalid_rows: Whether a sync would need ``--continue-on-error``, as far as the generated mapping shows.
         is_sandbox: Whether the destination is the sandbox, which loads an extension in its own way.
@@ -80,7 +80,7 @@ class UpdateResult:
     is_checked: bool
     omissions: Sequence[str]
     offered: Mapping[str, int]
-    unmapped_columns: Sequence[str]
+    unmapped_columns: Mapping[str, str]
     had_lock: bool
     has_invalid_rows: bool
     is_sandbox: bool
@@ -152,16 +152,16 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
     )
 
 
-def _list_unmapped_columns(scaffold: Scaffold, config: SyncConfiguration) -> list[str]:
+def _list_unmapped_columns(scaffold: Scaffold, config: SyncConfiguration) -> dict[str, str]:
     """Return the columns with data for which ``init`` has no field, unless the user has mapped them by hand."""
     read = {(entry.mapping, ".".join(path)) for entry in config.schema_mapping for path in find_entry_paths(entry)}
-    names = []
+    arguments = {}
     for entry in scaffold.files:
         for column in entry.table.columns:
             is_unmapped = column.name in entry.unmapped and (entry.table.endpoint, column.name) not in read
             if is_unmapped and not entry.is_empty(column):
-                names.append(column.name)
-    return list(dict.fromkeys(names))
+                arguments[column.name] = propose_addition(scaffold, entry, column)
+    return arguments
 
 
 def _require_known_source(config: SyncConfiguration) -> None:

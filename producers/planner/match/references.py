@@ -61,10 +61,11 @@ class SourceRows:
     finder: NodeFinder
 
 
-def resolve_references(context: PlanningContext, extracted: Sequence[SourceRecord], problems: Problems) -> SourceRows:
+def resolve_references(context: PlanningContext, records: Sequence[SourceRecord], problems: Problems) -> SourceRows:
     """Return a row for each record that has a complete identity, and add the errors of all records to ``problems``."""
-    context.progress("resolving references", 0, len(extracted))
-    records = [_fill_default_namespace(context, record) for record in extracted]
+    context.progress("resolving references", 0, len(records))
+    for record in records:
+        _fill_default_namespace(context, record)
     index = PeerIndex(context, records)
     finder = NodeFinder(context, index, problems)
     enrichment = finder.find_all()
@@ -109,19 +110,17 @@ def resolve_references(context: PlanningContext, extracted: Sequence[SourceRecor
     )
 
 
-def _fill_default_namespace(context: PlanningContext, record: SourceRecord) -> SourceRecord:
+def _fill_default_namespace(context: PlanningContext, record: SourceRecord) -> None:
     """Put an address or prefix whose namespace is null into the default one, as Infrahub would."""
     if NAMESPACE_FIELD not in record.null_references or not has_namespace(context.schema.kinds[record.kind]):
-        return record
+        return
     namespace = context.destination.default_namespace
     if namespace is None or namespace.identity is None:
-        return record
+        return
     reference = UniqueId(format_unique_id(context.mapping, namespace.kind, namespace.identity))
-    return replace(
-        record,
-        references={**record.references, NAMESPACE_FIELD: (reference,)},
-        null_references=record.null_references - {NAMESPACE_FIELD},
-    )
+    # Not in a copy, because the report of ``init`` looks up the problems of the records that it has passed.
+    record.references = {**record.references, NAMESPACE_FIELD: (reference,)}
+    record.null_references -= {NAMESPACE_FIELD}
 
 
 def _add_error(

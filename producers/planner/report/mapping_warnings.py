@@ -42,7 +42,7 @@ from ledger.core.schema import DestinationSchema, Kind
 from ledger.core.text import escape_text, shorten_text
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.errors import SchemaMismatchError
-from ledger.plan.report import LossCause, Problem, UnmappedColumn, UnmappedValues
+from ledger.plan.report import LossCause, Problem, UnmappedColumn, UnmappedValues, format_update_command
 from ledger.plan.values import is_blank
 from producers.config.extension import SchemaExtension
 from producers.config.filters import CompiledFilter, compile_filter
@@ -126,9 +126,7 @@ def advise_updating(config: SyncConfiguration, config_file: Path, schema: Destin
     """Return the next step for a choice that the schema lacks, if ``init`` can read the source."""
     if config.source.name not in INIT_SOURCES or config.uses_adapter:
         return None
-    command = _format_update_command(config_file)
-    if branch != DEFAULT_BRANCH:  # Otherwise the update would advise to load the choice into the default branch.
-        command += f" --branch {shlex.quote(branch)}"
+    command = format_update_command(_shorten(config_file), branch)
     if config.source.name not in ("netbox", "nautobot"):
         for column in _list_choice_columns(config, schema):
             command += f" --add {shlex.quote(column)}"
@@ -377,13 +375,13 @@ class ColumnWatch:
         """Return the endpoints and columns that now have data, and that ``init --update`` would map."""
         return UnmappedValues(config_file=_shorten(self._loaded.path), columns=tuple(self._find_unmapped(schema)))
 
-    def list_warnings(self, schema: DestinationSchema) -> list[str]:
+    def list_warnings(self, schema: DestinationSchema, branch: str) -> list[str]:
         """Return the same as :meth:`summarise` in words, with the name of a row for each column."""
         by_cause: dict[LossCause, dict[UnmappedColumn, str]] = defaultdict(dict)
         for column, example in self._find_unmapped(schema).items():
             by_cause[column.cause][column] = example
 
-        command = _format_update_command(self._loaded.path)
+        command = format_update_command(_shorten(self._loaded.path), branch)
         warnings = []
         if first_rows := by_cause["first_row"]:
             tables = ", ".join(column.table for column in first_rows)
@@ -507,10 +505,6 @@ def _list_readers(entries: Iterable[EntryTable], own: EntryTable, path: str) -> 
                 kinds.add(entry.name)
                 break
     return kinds
-
-
-def _format_update_command(config_file: Path) -> str:
-    return shlex.join(["apply-ledger", "init", "--update", "--config-file", _shorten(config_file)])
 
 
 def _shorten(path: Path) -> str:

@@ -6,7 +6,6 @@ A message may name objects, columns and error codes. It quotes no value and no e
 from __future__ import annotations
 
 import re
-import shlex
 from collections import Counter
 from collections.abc import Sequence
 
@@ -18,7 +17,7 @@ from ledger.events.run_state import RUN_STATES, RunState
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.run import Run
-from ledger.plan.report import Problem, UnmappedColumn
+from ledger.plan.report import Problem, UnmappedColumn, format_update_command
 from ledger.store.ownership import ObjectConflict
 from ledger.store.syncs import SyncStatus
 
@@ -114,7 +113,7 @@ def describe_unmapped(sync: SyncStatus, new: Sequence[UnmappedColumn], config_fi
         lines.append(f"and {len(new) - _MAX_LISTED_COLUMNS:,} more")
     # Invisible spaces would break the command for whoever copies it.
     path = config_file if _PLAIN_PATH.fullmatch(config_file) else _defuse_markup(config_file)
-    lines.append(f"To map them, run: apply-ledger init --update --config-file {shlex.quote(path)}")
+    lines.append(f"To map them, run: {format_update_command(path, sync.branch)}")
     return _describe_sync("values_not_mapped", sync, "\n".join(lines))
 
 
