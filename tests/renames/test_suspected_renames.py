@@ -226,3 +226,16 @@ async def test_name_in_another_case_waits_without_a_serial_number(sheets: Sheets
     await sheets.approve(waiting)
     await assert_settled(sheets)
     assert sheets.names & {old, new} == {new}
+
+
+@pytest.mark.parametrize("new", ["Sw1", "core1"], ids=["case", "serial"])
+async def test_second_rename_waits_although_the_first_delete_is_still_due(sheets: Sheets, new: str) -> None:
+    await sheets.sync()
+    sheets.replace("sw1", "SW1")
+    sheets.replace("2,sw2,,", "2,sw2,a,b,")  # This delays all deletes.
+    await sheets.approve(await sheets.sync())
+    sheets.replace("SW1", new)
+    sheets.replace("SN1", "SN1" if new == "core1" else "")
+
+    assert (await sheets.sync()).held_run is not None
+    assert sheets.names & {"sw1", "SW1", new} == {"sw1", "SW1"}

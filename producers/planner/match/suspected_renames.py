@@ -10,9 +10,9 @@ that identifies the dropped object:
 
 * its key in another case or with another mask, such as ``SW1``;
 * its serial number or asset tag; or
-* any other text, if they differ in nothing but their name.
+* any other text that only this object has, if they differ in nothing but their name.
 
-A text identifies an object only if no other row or object of the source has it in that field. A switch that replaces
+A text does not count if another row has it in that field, or an object that the source keeps. A switch that replaces
 sw1 may well inherit its description, but it has another serial number, so it is not suspected.
 
 Nothing is matched on this evidence. The create is held, and so is the delete or release of sw1. The new ports need that
@@ -107,12 +107,13 @@ def _find_suspects(
         for text in _list_texts(row.record.values, fields):
             if len(refs_by_text[text]) > 1:
                 continue
-            node = _find_only_own_node(context, nodes_by_text.get(text, ()))
-            if node is None or node not in unmatched:
+            nodes = _select_own_nodes(context, nodes_by_text.get(text, ()))
+            if not nodes or not all(node in unmatched for node in nodes):
                 continue
             field, _ = text
-            if _SERIAL_FIELD.fullmatch(field) or _differs_only_in_name(matches, kind, row, node):
-                suspects.append(_Suspect(row, node, f"the same {field}"))
+            is_serial = _SERIAL_FIELD.fullmatch(field) is not None
+            if is_serial or (len(nodes) == 1 and _differs_only_in_name(matches, kind, row, nodes[0])):
+                suspects += [_Suspect(row, node, f"the same {field}") for node in nodes]
                 break
     return suspects
 
@@ -127,10 +128,9 @@ def _find_respelt_keys(
 
     suspects = []
     for row in new_rows:
-        node = _find_only_own_node(context, dropped_by_key.get(_remove_case_and_masks(kind, row.ref), ()))
-        # A row with exactly the key of a dropped node takes that key over.
-        if node is not None and node.ref != row.ref:
-            suspects.append(_Suspect(row, node, "nearly the same key"))
+        for node in _select_own_nodes(context, dropped_by_key.get(_remove_case_and_masks(kind, row.ref), ())):
+            if node.ref != row.ref:  # A row with exactly the key of a dropped node takes that key over.
+                suspects.append(_Suspect(row, node, "nearly the same key"))
     return suspects
 
 
@@ -171,12 +171,12 @@ def _index_nodes(context: PlanningContext, kind: Kind, fields: Sequence[str]) ->
     return nodes_by_text
 
 
-def _find_only_own_node(context: PlanningContext, nodes: Sequence[NodeRecord]) -> NodeRecord | None:
-    """Return the one node that the source has mapped so far or, if there is none, the one that it has released."""
+def _select_own_nodes(context: PlanningContext, nodes: Sequence[NodeRecord]) -> list[NodeRecord]:
+    """Return the nodes that the source has mapped so far or, if there are none, those that it has released."""
     own = [node for node in nodes if context.claims.is_mapped(node.id)]
     if not own:
         own = [node for node in nodes if context.claims.get_last_claimant(node.id) == context.source]
-    return own[0] if len(own) == 1 else None
+    return own
 
 
 def _differs_only_in_name(matches: Matches, kind: Kind, row: Row, node: NodeRecord) -> bool:
@@ -194,9 +194,11 @@ def _differs_only_in_name(matches: Matches, kind: Kind, row: Row, node: NodeReco
 
 
 def _find_predecessors(matches: Matches, suspects: Sequence[_Suspect]) -> dict[SourceRecord, list[str]]:
-    """Return for each suspected row its old node, and the nodes without a row that link to that, directly or not."""
+    """Return for each suspected row its old nodes, and those without a row that link to them, directly or not."""
     referrers = matches.index_unmatched_referrers()
-    predecessors = {suspect.row.record: [suspect.node.id] for suspect in suspects}
+    predecessors: dict[SourceRecord, list[str]] = {}
+    for suspect in suspects:
+        predecessors.setdefault(suspect.row.record, []).append(suspect.node.id)
     # Each further node goes with the nearest suspect alone. Cables can lead from one switch to all others.
     pending = deque((suspect.node.id, suspect.row.record) for suspect in suspects)
     seen = {suspect.node.id for suspect in suspects}
