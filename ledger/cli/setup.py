@@ -407,7 +407,7 @@ def _print_adding(result: InitResult, options: InitOptions) -> None:
         unmapped += [(entry, column) for column in entry.table.columns if column.name in entry.unmapped]
     if not unmapped:
         return
-    examples = []
+    examples: list[str] = []
     for entry, column in unmapped:
         if column.name in entry.doubts or entry.is_empty(column) or "=" in column.name:
             continue
