@@ -210,3 +210,32 @@ async def test_serial_number_tells_a_replacement_from_a_rename_with_other_edits(
     sheets.replace("sw9", "core9")
     sheets.replace("first floor,SN9,ams", "moved,SN9,fra")
     assert (await sheets.sync()).held_run is not None
+
+
+@pytest.mark.parametrize(("old", "new"), [("sw1", "SW1"), ("fra", "Fra")], ids=["switch", "site"])
+async def test_name_in_another_case_waits_without_a_serial_number(sheets: Sheets, old: str, new: str) -> None:
+    sheets.replace("SN1", "")
+    await sheets.sync()
+    before = sheets.read()
+    sheets.replace(old, new)
+
+    waiting = await sheets.sync()
+    assert sheets.read() == before
+    assert f"'{new}', which has nearly the same key" in waiting.plan.holds[0].reason
+
+    await sheets.approve(waiting)
+    await assert_settled(sheets)
+    assert sheets.names & {old, new} == {new}
+
+
+@pytest.mark.parametrize("new", ["Sw1", "core1"], ids=["case", "serial"])
+async def test_second_rename_waits_although_the_first_delete_is_still_due(sheets: Sheets, new: str) -> None:
+    await sheets.sync()
+    sheets.replace("sw1", "SW1")
+    sheets.replace("2,sw2,,", "2,sw2,a,b,")  # This delays all deletes.
+    await sheets.approve(await sheets.sync())
+    sheets.replace("SW1", new)
+    sheets.replace("SN1", "SN1" if new == "core1" else "")
+
+    assert (await sheets.sync()).held_run is not None
+    assert sheets.names & {"sw1", "SW1", new} == {"sw1", "SW1"}

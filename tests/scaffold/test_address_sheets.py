@@ -129,7 +129,7 @@ def test_address_with_another_mask_waits_like_a_rename(trial: Trial, cli_databas
     (trial.folder / "second/ips.csv").write_text("IP Address,Mask\n10.8.0.1,25\n10.8.0.2,24\n10.8.0.2,32\n")
 
     output = trial.run("sync", "--yes", *options, code=7)
-    assert "'10.8.0.1/24' to IpamIPAddress '10.8.0.1/25', which has the same address" in " ".join(output.split())
+    assert "'10.8.0.1/24' to IpamIPAddress '10.8.0.1/25', which has nearly the same key" in " ".join(output.split())
     assert len(sandbox.journal.entries()) == writes + 1  # 10.8.0.2/32 replaces nothing, so it does not wait.
 
 
@@ -162,6 +162,19 @@ def test_port_of_an_unknown_switch_is_a_problem_and_makes_no_device(trial: Trial
 def test_few_ports_that_exist_under_longer_names_are_not_created_again(trial: Trial) -> None:
     init(trial, "ports.csv", "Switch,Port,Description\nsw1,Gi0/1,a\nsw1,Gi0/7,b\nsw1,Gi0/8,c\n")
     assert [operation.action for operation in trial.plan()] == ["update"]
+
+
+def test_ports_that_come_before_their_devices_say_to_sync_those_first(trial: Trial) -> None:
+    trial.serve_schema(load_library())
+    output = " ".join(init(trial, "ports.csv", "Switch,Port\nsw1,e1\n", code=1).split())
+    assert "Sync the objects that it refers to first" in output
+    assert "--pair" not in output
+
+
+@pytest.mark.usefixtures("sandbox")
+def test_link_to_an_unknown_port_does_not_count_as_arriving(trial: Trial) -> None:
+    output = init(trial, "ip_addresses.csv", ADDRESSES.replace("Loopback0", "Loopback9"))
+    assert "with 13 of 15 values (86%)" in output
 
 
 def test_addresses_that_come_before_their_ports_say_how_to_link_them_later(trial: Trial) -> None:
