@@ -1101,8 +1101,9 @@ $$;
 -- plan costs one commit per operation.
 --
 -- The outcomes come from ApplyLoop.run in consumers/writer/apply.py, through WriterStore.append. insert_events() gives
--- each event its position, and a hash that covers the previous one. The projector later reads the events, and
--- apply_event in ledger/lifecycle/run_fold.py folds them into the run's summary.
+-- each event its position, and a hash that covers the previous one. After the run, Projector in
+-- ledger/projections/projector.py reads the events, and apply_event in ledger/lifecycle/run_fold.py folds them into the
+-- run's summary.
 --
 --   p_events  a JSON array of new_event objects, which may be empty. The outcome of the operation in flight clears the
 --             marker.

@@ -93,8 +93,9 @@ class ApplyLoop:
     async def run(self) -> None:
         """Send operations until the plan is complete, an operation fails or the run is stopped.
 
-        The plan comes from ``Admission.admit`` in ``consumers/writer/admission/checks.py``. Each outcome becomes an
-        event, which :class:`RunLog` queues and then passes to the function ``ledger.append`` in ``sql/schema.sql``.
+        Only the holder of the destination's lease runs this. The plan comes from ``Admission.admit`` in
+        ``consumers/writer/admission/checks.py``. Each outcome becomes an event, which ``RunLog`` in ``log.py`` queues
+        and passes through ``WriterStore.append`` to the function ``ledger.append`` in ``sql/schema.sql``.
 
         Raises:
             RefusedMidway: The destination has changed during the run.

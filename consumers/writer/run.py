@@ -221,7 +221,7 @@ class _Run:
         self._freshness = FreshnessMonitor(log.history, batch_size=session.keeper.settings.freshness_batch_size)
 
     async def execute(self, *, may_hand_over: bool) -> RunOutcome:
-        """Prepare, admit, decide and apply. See :func:`execute_command` for the errors."""
+        """Prepare, admit, decide and apply. See :func:`execute_command` for ``may_hand_over`` and the errors."""
         died_while_delivering = self._history.run.running and self._history.run.proposal is not None
         if died_while_delivering:  # A refusal now could leave an unrecorded Proposed Change behind.
             return await self._deliver(is_takeover=True)

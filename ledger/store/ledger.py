@@ -54,6 +54,7 @@ class Ledger:
     """
 
     def __init__(self, session: PooledSession, *, is_projector: bool) -> None:
+        """Create the parts. ``is_projector`` says whether the login may update the projections."""
         self._session = session
         self.bindings = BindingQueries(session)
         self.events = EventQueries(session, self.bindings)

@@ -102,8 +102,10 @@ class Choices:
 class NoFitError(ConfigurationError):
     """Nothing in the source gives a mapping that writes a value."""
 
-    def __init__(self, message: str, entries: Sequence[DraftEntry] = (), *, problem_code: str = "") -> None:
-        super().__init__(message, next_action="correct the file" if problem_code else "name a kind with --pair")
+    def __init__(
+        self, message: str, entries: Sequence[DraftEntry] = (), *, next_action: str = "", problem_code: str = ""
+    ) -> None:
+        super().__init__(message, next_action=next_action or "name a kind with --pair")
         self.entries = entries
         self.problem_code = problem_code
 
@@ -222,7 +224,7 @@ async def build_scaffold(
         ]
         if is_new and all(index in report.failed for index in alike):
             message = f"For {entry.row_set}, every row would fail: {report.problems[0].message.removesuffix('.')}."
-            raise NoFitError(message, [entry], problem_code=report.problems[0].code)
+            raise NoFitError(message, [entry], next_action="correct the file", problem_code=report.problems[0].code)
         _require_added_values(entry, report, added_fields)
     excluded = {table.endpoint for table in overrides.excluded} - mapped
     columns = await asyncio.to_thread(
