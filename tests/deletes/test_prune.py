@@ -244,14 +244,17 @@ async def test_row_without_a_usable_key_protects_its_kind(lab: Lab) -> None:
 
 @pytest.mark.slow
 async def test_unique_value_is_freed_between_two_writes(lab: Lab) -> None:
-    spare = {"spare": {"serial": "0"}}
-    await load(lab, {"Asset": spare | {"old": {"serial": "1"}}, "Lease": {"l": {"asset": "old"}}})
-    assets = spare | {"new": {"serial": "1"}}
+    tracked = {"track_renames": True}  # Without row ids, the same serial number would look like a rename.
+    spare = {"spare": {"id": 1, "serial": "0"}}
+    first: Inventory = {"Asset": spare | {"old": {"id": 2, "serial": "1"}}, "Lease": {"l": {"id": 1, "asset": "old"}}}
+    await lab.sync("a", first, config=tracked)
+    assets = spare | {"new": {"id": 3, "serial": "1"}}
+    moved: Inventory = {"Asset": assets, "Lease": {"l": {"id": 1, "asset": "new"}}}
     with pytest.raises(PlanRefusedError, match=r"LabAsset 'old' .* is still in use"):
-        await prune(lab, {"Asset": assets, "Lease": {"l": {"asset": "new"}}})
-    run = await prune(lab, {"Asset": assets, "Lease": {"l": {"asset": "new"}}}, continue_on_error=True)
+        await prune(lab, moved, config=tracked)
+    run = await prune(lab, moved, config=tracked, continue_on_error=True)
     assert (list_writes(run), list(get_blocked(run))) == ([], ["old"])
-    run = await prune(lab, {"Asset": assets, "Lease": {"l": {"asset": "spare"}}})
+    run = await prune(lab, {"Asset": assets, "Lease": {"l": {"id": 1, "asset": "spare"}}}, config=tracked)
     assert list_writes(run) == ["update l", "delete old", "create new"]
 
 
