@@ -24,11 +24,6 @@ class Markers:
     def __contains__(self, value: object) -> bool:
         return isinstance(value, str | int | float) and not isinstance(value, bool) and fold_cell(value) in self._folded
 
-    def blank(self, row: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Return a trimmed row, with blanks in place of the markers in its own columns."""
-        trimmed: Mapping[str, Any] = trim_cells(row)
-        return blank_cells(trimmed, [(name,) for name, value in trimmed.items() if value in self])
-
 
 def fold_cell(value: Any) -> str:
     """Return the text by which a cell is compared with a marker, or with a key of ``values``."""
