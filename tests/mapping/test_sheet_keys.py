@@ -67,9 +67,11 @@ class Sheet:
     lab: Lab
     mapping: Entries
     is_cleaned: bool = True
+    tracks_renames: bool = False
 
     async def plan(self, rows: Rows) -> Plan:
         keys: dict[str, Any] = {"source": CLEANED} if self.is_cleaned else {}
+        keys["track_renames"] = self.tracks_renames
         loaded = write_config(self.lab.pipeline.folder, {"sheet": rows}, self.mapping, **keys)
         ownership = await self.lab.read_ownership()
         return await self.lab.pipeline.plan_loaded(loaded, ownership=ownership, continue_on_error=True, prune=True)
@@ -164,6 +166,17 @@ async def test_unknown_or_invalid_identifier_is_a_problem_that_deletes_nothing(
     assert is_settled(run)
     assert not operations(run)
     assert run.held is None
+
+
+@pytest.mark.slow
+async def test_marker_is_no_row_id(lab: Lab) -> None:
+    sheet = Sheet(lab, [map_hosts(id_column="Serial")], tracks_renames=True)
+    await sheet.sync({"Name": "sw1", "Serial": "TBD"})
+    first_id = lab.find("sw1").id
+    run = await sheet.sync({"Name": "sw1", "Serial": "A1"}, {"Name": "sw2", "Serial": "TBD"})
+    assert [(operation.action, operation.identity) for operation in operations(run)] == [("create", {"name": "sw2"})]
+    await sheet.sync({"Name": "core1", "Serial": "A1"}, {"Name": "sw2", "Serial": "TBD"})
+    assert lab.find("core1").id == first_id
 
 
 async def test_marker_finds_no_object_to_enrich(lab: Lab) -> None:

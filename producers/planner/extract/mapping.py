@@ -172,9 +172,9 @@ class EntryMapping:
 
     @cached_property
     def input_paths(self) -> frozenset[ColumnPath]:
-        """The paths that its filters and fields read, in the row as it was read."""
+        """The paths that its id, filters and fields read, in the row as it was read."""
         filtered = frozenset(condition.path for condition in self.filters)
-        return filtered.union(*(field.input_paths for field in self.fields))
+        return filtered.union(self.id_paths, *(field.input_paths for field in self.fields))
 
     @property
     def label(self) -> str:

@@ -97,8 +97,9 @@ class RecordBuilder:
         """Return the record of a row, or raise ``PlanningError`` if ``row`` is ambiguous in a transform."""
         entry, columns = self._entry, row.columns
         record = SourceRecord(entry, row.number, row.item_numbers, url_type=parse_url_type(columns))
-        _set_row_id(row, record)
         unknown = find_unknown_cells(entry, columns, self._mapping.markers)
+        if unknown.isdisjoint(entry.id_paths):  # Otherwise the next row with the serial TBD would pass for a rename.
+            _set_row_id(row, record)
         try:
             condition = self.filters.find_excluding(columns, is_partial=row.is_partial, unknown=unknown)
             if condition is not None and row.has_only_key and condition.path != (KEY_COLUMN,):
