@@ -11,6 +11,7 @@ import yaml
 from pydantic import TypeAdapter, ValidationError
 
 from ledger.core.errors import ConfigurationError, Finding, UsageError
+from ledger.core.secret_names import is_secret_name
 from ledger.events.commit import SourceName
 from ledger.plan.canonical import config_version
 from producers.config.checks import (
@@ -47,14 +48,24 @@ def read_yaml_document(path: Path) -> dict[str, Any]:
     except UnicodeDecodeError as exc:
         raise _build_unreadable_error(path, "it is not UTF-8 text") from exc
     except yaml.MarkedYAMLError as exc:
-        # The exception quotes the file, which may contain a credential, so report only the line and the problem.
-        where = f" in line {exc.problem_mark.line + 1}" if exc.problem_mark is not None else ""
-        raise _build_unreadable_error(path, f"{exc.problem}{where}") from None
+        raise _build_unreadable_error(path, _describe_yaml_error(exc)) from None
     except (yaml.YAMLError, ValueError):
         raise _build_unreadable_error(path, "it is not valid YAML") from None
     if not isinstance(document, dict) or not all(isinstance(key, str) for key in document):
         raise _build_unreadable_error(path, "its top level is not a mapping with text keys")
     return document
+
+
+def _describe_yaml_error(error: yaml.MarkedYAMLError) -> str:
+    """Return only the problem and its line. The exception quotes the file, which may contain a credential (G12)."""
+    mark = error.problem_mark
+    if mark is None:
+        return str(error.problem)
+    # The problem quotes a tag or an alias, which is what YAML takes a password for that starts with ! or *.
+    line_start = (mark.buffer or "")[mark.pointer - mark.column : mark.pointer]
+    if is_secret_name(line_start):
+        return f"it has invalid YAML at line {mark.line + 1}, column {mark.column + 1}, where a value may need quotes"
+    return f"{error.problem} in line {mark.line + 1}"
 
 
 def _build_unreadable_error(path: Path, reason: str) -> ConfigurationError:

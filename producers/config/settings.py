@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
+from urllib.parse import quote_plus
 
 from pydantic import SecretStr
 
@@ -75,9 +76,12 @@ def list_secrets(settings: Mapping[str, Any]) -> set[str]:
 
 
 def redact_secrets(text: str, secrets: Iterable[str]) -> str:
-    """Return a text with ``***`` in place of each secret."""
-    for secret in sorted(secrets, key=len, reverse=True):  # A short one must not leave the rest of a longer one.
-        text = text.replace(secret, "***")
+    """Return a text with ``***`` in place of each secret, also where it quotes the query of a request."""
+    spellings = set()
+    for secret in secrets:
+        spellings |= {secret, quote_plus(secret, errors="replace")}
+    for spelling in sorted(spellings, key=len, reverse=True):  # A short one must not leave the rest of a longer one.
+        text = text.replace(spelling, "***")
     return text
 
 

@@ -17,9 +17,12 @@ from typing import Any
 import yaml
 from yaml.constructor import ConstructorError, SafeConstructor
 
+from ledger.core.secret_names import is_secret_name
+
 _MAX_LIBYAML_DEPTH = 100
 _CACHED_TEXTS = 16
 _GUESSED_TYPES = ("bool", "int", "float", "null", "timestamp")
+_KEY_WITH_VALUE = re.compile(r"([\w-]+)[:=].")
 
 _READ_DIFFERENTLY = re.compile(r"[\t\ufeff]|\B!(?![=\w])")
 """What the two parsers disagree about: tabs, byte order marks, and the tag ``!``, as in ``value: !``."""
@@ -54,9 +57,19 @@ class _StrictConstructor(SafeConstructor):
 
     def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Hashable, Any]:
         if isinstance(node, yaml.MappingNode):  # A tag such as !!map can put any node here. PyYAML reports that.
+            _require_no_secret_in_keys(node)
             _require_distinct_keys(node)
             _read_keys_as_text(node)
         return super().construct_mapping(node, deep=deep)
+
+
+def _require_no_secret_in_keys(node: yaml.MappingNode) -> None:
+    """Refuse ``{token:abc}``. YAML reads that as one key without a value, and messages quote unknown keys (G12)."""
+    for key, value in node.value:
+        has_no_value = value.value == "" and value.tag == "tag:yaml.org,2002:null"
+        joined = _KEY_WITH_VALUE.match(str(key.value)) if has_no_value else None
+        if joined and is_secret_name(joined[1]):
+            raise ConstructorError(None, None, f"the key {joined[1]!r} needs a colon and a space", key.start_mark)
 
 
 def _require_distinct_keys(node: yaml.MappingNode) -> None:

@@ -188,10 +188,21 @@ def test_credential_override_is_rejected(tmp_path: Path) -> None:
     assert SECRET not in str(caught.value)
 
 
-def test_yaml_syntax_error_does_not_quote_file(tmp_path: Path) -> None:
+@pytest.mark.rules("G12")
+@pytest.mark.parametrize(
+    "line",
+    [
+        f"token: '{SECRET}\n  broken: [",
+        f"password: !{SECRET}",
+        f"password: *{SECRET}",
+        f"settings: {{token:{SECRET}}}",
+        f"params: {{api_key={SECRET}}}",
+    ],
+)
+def test_yaml_syntax_error_does_not_quote_file(tmp_path: Path, line: str) -> None:
     path = tmp_path / "config.yml"
-    path.write_text(f"name: x\ntoken: '{SECRET}\n  broken: [")
-    with pytest.raises(ConfigurationError) as caught:
+    path.write_text(f"name: x\n{line}")
+    with pytest.raises(ConfigurationError, match=r"line \d") as caught:
         load_configuration(path)
     assert SECRET not in str(caught.value)
 

@@ -28,6 +28,7 @@ NAME = attribute("name", optional=False, parameters={"max_length": 20})
 BY_NAME = ["name__value"]
 NODES = [
     kind("Place", [NAME], hfid=BY_NAME),
+    kind("Agent", [NAME, attribute("snmp_community", "Dropdown", choices=[{"name": "public"}])], hfid=BY_NAME),
     kind(
         "Host",
         [NAME, attribute("note"), attribute("status", "Dropdown", choices=[{"name": "up"}, {"name": "unknown"}])],
@@ -249,6 +250,14 @@ async def test_missing_choice_offers_a_translation_and_a_new_choice(lab: Lab) ->
     [problem] = run.findings
     assert '`values: {"Decom": CHOICE}` in the field status' in problem.next_action
     assert "--add Status" in problem.next_action
+
+
+async def test_advice_on_a_missing_choice_quotes_no_secret(lab: Lab) -> None:
+    agents = entry("LabAgent", "sheet", ["name"], mapped("name", "Name"), mapped("snmp_community", "SNMP"))
+    run = await Sheet(lab, [agents]).plan([{"Name": "sw1", "SNMP": "canary"}])
+    [problem] = run.findings
+    assert '`values: {"(sensitive)": CHOICE}`' in problem.next_action
+    assert "canary" not in problem.model_dump_json()
 
 
 # A reference with several columns

@@ -102,6 +102,15 @@ def test_bad_response_is_explained_without_credentials(
 
 
 @pytest.mark.rules("G12")
+def test_error_hides_a_credential_in_an_echoed_query(server: RestServer) -> None:
+    server.responses = [httpx.Response(403, json={"detail": "Denied: /api/?api_key=canary%2Bkey%3D"})]
+    with pytest.raises(SourceUnreadableError) as caught:
+        list(read(server, "netbox", params={"api_key": "canary+key="}))
+    assert b"api_key=canary%2Bkey%3D" in server.requests[0].url.query
+    assert "(Denied: /api/?api_key=***)" in caught.value.message
+
+
+@pytest.mark.rules("G12")
 def test_error_hides_every_header_that_could_be_a_credential(server: RestServer) -> None:
     public = {"X-API-Version": 2, "Api-Version": "2026-01-31", "Accept": "application/json", "X-Tenant": 7}
     secret = {"X-Pin": 4815, "X-Key-Version": "canary-a", "Content-Type": "canary-b", "Accept-Key": "text/canary"}

@@ -15,6 +15,7 @@ from ledger.core.schema import Attribute
 from ledger.core.text import escape_text
 from ledger.plan.canonical import identity_bytes
 from ledger.plan.collisions import CollisionIndex, Origin
+from ledger.plan.describe import mask_value
 from ledger.plan.keys import get_candidate_keys
 from ledger.plan.model import NODE_ID
 from ledger.plan.validate import check_operation_values, validate_operation
@@ -88,7 +89,7 @@ def _with_advice(context: PlanningContext, draft: Draft, error: RefusalError) ->
 def _advise_on_choice(context: PlanningContext, draft: Draft, attribute: Attribute) -> str | None:
     if context.sync.schema_advice is None:
         return None
-    value = json.dumps(draft.desired.values[attribute.name], ensure_ascii=False)
+    value = json.dumps(mask_value(attribute.name, draft.desired.values[attribute.name]), ensure_ascii=False)
     translation = escape_text(f"`values: {{{value}: CHOICE}}` in the field {attribute.name}")
     return f"correct the source, translate it with {translation} of the mapping, or {context.sync.schema_advice}"
 
