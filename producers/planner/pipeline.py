@@ -17,6 +17,7 @@ from ledger.plan.coverage import UnchangedLine
 from ledger.plan.ids import TargetId
 from ledger.plan.manifest import Lineage
 from ledger.plan.report import Omissions, Problem, SelectedObject
+from producers.planner.deletes.composition import Composition
 from producers.planner.deletes.excluded import iter_parent_needs, protect_waiting_nodes, settle_exclusions
 from producers.planner.deletes.unlinks import find_unlinks, keep_unlinked_peers, list_unlink_needs, skip_unlinks
 from producers.planner.extract.records import SourceRecord
@@ -344,4 +345,4 @@ def _match(context: PlanningContext, extracted: Extracted, problems: Problems) -
     matches = protect_waiting_nodes(context, source.index, matches, problems)
     matches = protect_missing_lists(context, source, matches, problems)
     matches = settle_exclusions(context, source.index, matches, problems)
-    return hold_suspected_renames(context, matches)
+    return hold_suspected_renames(context, matches, Composition(context.schema).is_cable_end, problems)

@@ -250,6 +250,50 @@ def test_repatch_needs_nobody(site: Site, way: str, is_moved_by_hand: bool) -> N
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("renamed", "is_approved"), [([1], False), ([1, 2], True)], ids=["one end, kept", "both ends, replaced"]
+)
+def test_cable_that_is_named_after_a_renamed_switch_is_not_replaced_unasked(
+    site: Site, renamed: list[int], is_approved: bool
+) -> None:
+    site.cli.declare(EXEMPT)
+    site.sync_document(*site.list_operations(None))
+    ends = mapped("connected_endpoints", "ends", "InterfacePhysical")
+    mapping = entry("DcimCable", "cables", ["label"], mapped("label"), ends)
+    names = {n: f"sw{n}" for n in site.switches}
+
+    def sync(code: int = 0) -> str:
+        rows = []
+        for a, b in CABLES.values():
+            rows.append({"label": f"{names[a]}-{names[b]}", "ends": [f"{names[a]}__p{a}", f"{names[b]}__p{b}"]})
+        return site.sync_rows({"cables": rows}, mapping, code=code)
+
+    sync()
+    before, cable_id = site.read_cables(), site.find("sw1-sw2")
+
+    # The rename of the switch still waits, so the new row has ends that do not exist.
+    names |= {n: f"core{n}" for n in renamed}
+    assert "'core1__p1', which does not exist" in sync()
+    assert site.read_cables() == before
+
+    for n in renamed:
+        site.cli.sandbox.store.update(site.find(f"sw{n}"), {"name": names[n]}, branch=site.cli.branch)
+    assert "which has the same ports" in sync(code=7)
+    assert site.read_cables() == before
+
+    label = f"core1-{names[2]}"
+    if is_approved:
+        site.cli.expect(0, "approve", site.find_run("waiting"), "--reason", "Checked.")
+    else:
+        site.edit("sw1-sw2", label=label)
+    writes = site.cli.mutations()
+    sync()
+    assert site.cli.mutations() == writes
+    assert site.read_cables() == {label: [1, 2], "sw3-sw4": [3, 4], "sw5-sw6": [5, 6]}
+    assert (site.find(label) != cable_id) == is_approved
+
+
+@pytest.mark.slow
 def test_grace_period_keeps_missing_cables_and_does_not_delay_a_repatch(site: Site) -> None:
     site.cli.declare(EXEMPT)
     site.sync("rows", CABLES, prune_after="1h")

@@ -11,6 +11,7 @@ from ledger.app.sync.passes import SyncResult
 from ledger.core.exit_codes import ExitCode
 from tests.support.harness.network import get_request
 from tests.support.harness.sheets import ADDRESSES, DEVICES, KEEP, PORTS, PRUNE, SITES, Sheets, cli, sheets
+from tests.support.plans.planning import entry, mapped
 
 __all__ = ["cli", "sheets"]
 
@@ -210,6 +211,24 @@ async def test_serial_number_tells_a_replacement_from_a_rename_with_other_edits(
     sheets.replace("sw9", "core9")
     sheets.replace("first floor,SN9,ams", "moved,SN9,fra")
     assert (await sheets.sync()).held_run is not None
+
+
+async def test_placeholder_of_a_second_source_does_not_hide_a_rename(sheets: Sheets) -> None:
+    site = {"name": "site", "static": "fra", "reference": "LabSite", "create_only": True}
+    sheets.syncs["assets"] = [entry("LabDevice", "assets", ["name"], mapped("name"), mapped("note"), site)]
+    sheets.syncs["sheets"][1] = DEVICES | {"fields": [field for field in DEVICES["fields"] if field["name"] != "note"]}
+    sheets.files["assets"] = "name,note\nsw1,team a\nsw3,team b\nsw4,team c\n"
+    await sheets.sync()
+    await sheets.sync(name="assets")
+    await rename(sheets)
+
+    await sheets.sync(name="assets")
+    assert "core1" not in sheets.names
+
+    rename_in_infrahub(sheets)
+    await sheets.sync(name="assets")
+    await assert_settled(sheets)
+    await assert_settled(sheets, name="assets")
 
 
 @pytest.mark.parametrize(("old", "new"), [("sw1", "SW1"), ("fra", "Fra")], ids=["switch", "site"])

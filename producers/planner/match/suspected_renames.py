@@ -10,7 +10,7 @@ that identifies the dropped object:
 
 * its key in another case or with another mask, such as ``SW1``;
 * its serial number or asset tag; or
-* any other text that only this object has, if they differ in nothing but their name.
+* any other text that only this object has, or the ports of a cable, if they differ in nothing but their name.
 
 A text does not count if another row has it in that field, or an object that the source keeps. A switch that replaces
 sw1 may well inherit its description, but it has another serial number, so it is not suspected.
@@ -18,17 +18,22 @@ sw1 may well inherit its description, but it has another serial number, so it is
 Nothing is matched on this evidence. The create is held, and so is the delete or release of sw1. The new ports need that
 create anyway, and the dropped ones are made to need it, so that one decision covers all of them. Every pass finds the
 same evidence again, until a person approves, or renames sw1 in Infrahub.
+
+Meanwhile, a cable that is named after its ends has a new row too, and the port of core1 may not exist yet. That row is
+skipped, and the dropped cables that it may describe stay. Otherwise half a cable would replace a whole one.
 """
 
 from __future__ import annotations
 
 import re
 from collections import defaultdict, deque
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from typing import Any, NamedTuple
 
 from ledger.core.schema import Kind
+from ledger.infrahub.cascades import Link
+from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.describe import format_object
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
@@ -36,6 +41,7 @@ from ledger.plan.report import MAX_EXAMPLES
 from ledger.plan.values import is_blank, same_value
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
 from producers.planner.model import Draft, Matches, Need, PlanningContext, Row, StageHolds
+from producers.planner.problems import Problems
 
 _SERIAL_FIELD = re.compile(r"(\w+_)?(serial(_?(number|num|no))?|asset_?tag)")
 
@@ -51,8 +57,10 @@ class _Suspect(NamedTuple):
     evidence: str
 
 
-def hold_suspected_renames(context: PlanningContext, matches: Matches) -> Matches:
-    """Return the matches with the holds of the suspected renames, and with their ``predecessors``."""
+def hold_suspected_renames(
+    context: PlanningContext, matches: Matches, is_cable_end: Callable[[Link], bool], problems: Problems
+) -> Matches:
+    """Return the matches with the holds of the suspected renames, their ``predecessors`` and the protected cables."""
     dropped_kinds = {node.kind for node in matches.unmatched}
     rows_by_kind: dict[str, list[Row]] = defaultdict(list)
     for row in matches.rows:
@@ -63,7 +71,14 @@ def hold_suspected_renames(context: PlanningContext, matches: Matches) -> Matche
     all_suspects = []
     writes, drops = {}, {}
     for kind, rows in rows_by_kind.items():
-        suspects = _find_suspects(context, matches, context.schema.kinds[kind], rows, unmatched)
+        new_rows = [row for row in rows if _is_new_and_untracked(context, matches, row)]
+        if not new_rows:
+            continue
+        cables = _DroppedCables(context, matches, kind, is_cable_end)
+        matches = replace(matches, protected=matches.protected | cables.skip_incomplete_rows(new_rows, problems))
+        suspects = _find_suspects(context, matches, context.schema.kinds[kind], rows, new_rows, unmatched)
+        suspected_records = {suspect.row.record for suspect in suspects}
+        suspects += cables.find_suspects([row for row in new_rows if row.record not in suspected_records])
         if not suspects:
             continue
         hold = Hold(cause="similar_key", reason=_describe_suspects(suspects))
@@ -85,11 +100,13 @@ def iter_successor_needs(matches: Matches, drafts: Sequence[Draft]) -> Iterator[
 
 
 def _find_suspects(
-    context: PlanningContext, matches: Matches, kind: Kind, rows: Sequence[Row], unmatched: Set[NodeRecord]
+    context: PlanningContext,
+    matches: Matches,
+    kind: Kind,
+    rows: Sequence[Row],
+    new_rows: Sequence[Row],
+    unmatched: Set[NodeRecord],
 ) -> list[_Suspect]:
-    new_rows = [row for row in rows if _is_new_and_untracked(context, matches, row)]
-    if not new_rows:
-        return []
     identifiers = context.mapping.kinds[kind.kind].identifiers
     fields = [name for name in kind.attributes if _is_free_text(kind, name) and name not in identifiers]
 
@@ -116,6 +133,66 @@ def _find_suspects(
                 suspects += [_Suspect(row, node, f"the same {field}") for node in nodes]
                 break
     return suspects
+
+
+class _DroppedCables:
+    """The cables of one kind that the source has dropped. A kind that is no cable has none."""
+
+    def __init__(
+        self, context: PlanningContext, matches: Matches, kind: str, is_cable_end: Callable[[Link], bool]
+    ) -> None:
+        self._matches = matches
+        self._kind = context.schema.kinds[kind]
+        self._end_fields: set[str] = set()
+        self._cables_by_port: dict[str, NodeRecord] = {}
+        for node in matches.unmatched:
+            if node.kind != kind or not _select_own_nodes(context, [node]):
+                continue
+            for name, port in node.iter_links():
+                if is_cable_end(Link(PeerPointer(kind, node.id), name, port)):
+                    self._end_fields.add(name)
+                    self._cables_by_port[port.id] = node
+
+    def skip_incomplete_rows(self, new_rows: Sequence[Row], problems: Problems) -> set[str]:
+        """Skip the rows that have a bad end and may describe one of the cables. Return the ids of those cables."""
+        kept: set[str] = set()
+        may_be_any = False
+        for row in new_rows:
+            if self._end_fields.isdisjoint(problems.get_incomplete_fields(row.record)):
+                continue
+            ports = self._list_ports(row)
+            if not ports:
+                may_be_any = True
+            elif cable := self._find_cable(ports):
+                kept.add(cable.id)
+            else:
+                continue
+            reason = "it lacks an end, and may be a dropped cable under another name"
+            problems.skip(row.record, reason, disposition=problems.list_link_dispositions(row.record)[0])
+        if may_be_any:
+            kept.update(cable.id for cable in self._cables_by_port.values())
+        return kept
+
+    def find_suspects(self, new_rows: Sequence[Row]) -> list[_Suspect]:
+        """Return the rows that connect the same ports as one of the cables, and differ from it only in their name."""
+        suspects = []
+        for row in new_rows:
+            ports = self._list_ports(row)
+            cable = self._find_cable(ports) if len(ports) > 1 else None
+            if cable is not None and _differs_only_in_name(self._matches, self._kind, row, cable):
+                suspects.append(_Suspect(row, cable, "the same ports"))
+        return suspects
+
+    def _list_ports(self, row: Row) -> list[str]:
+        ports: list[str] = []
+        for name in self._end_fields:
+            ports += self._matches.get_ids(row.peers.get(name, ()))
+        return ports
+
+    def _find_cable(self, ports: Sequence[str]) -> NodeRecord | None:
+        """Return the cable that has all of these ports, if there is one."""
+        cables = {self._cables_by_port.get(port) for port in ports}
+        return cables.pop() if len(cables) == 1 else None
 
 
 def _find_respelt_keys(
@@ -180,15 +257,21 @@ def _select_own_nodes(context: PlanningContext, nodes: Sequence[NodeRecord]) -> 
 
 
 def _differs_only_in_name(matches: Matches, kind: Kind, row: Row, node: NodeRecord) -> bool:
-    """Return whether a row equals a node apart from the texts in its key. An address or a number is no name."""
+    """Return whether a row equals a node apart from the texts in its key. An address or a number is no name.
+
+    A placeholder that only a create would write is no difference.
+    """
+    placeholders = (row.record.entry.create_only_fields | row.record.first_values) - row.ref.identity.keys()
     for name, value in row.record.values.items():
+        if name in placeholders:
+            continue
         is_name = name in row.ref.identity and _is_free_text(kind, name)
         current = node.values.get(name)
         are_blank = is_blank(value) and is_blank(current)
         if not is_name and not are_blank and not same_value(kind.attributes[name], value, current):
             return False
     for name, peers in row.peers.items():
-        if set(matches.get_ids(peers)) != {peer.id for peer in node.get_pointers(name)}:
+        if name not in placeholders and set(matches.get_ids(peers)) != {peer.id for peer in node.get_pointers(name)}:
             return False
     return True
 
