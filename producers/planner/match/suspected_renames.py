@@ -145,6 +145,7 @@ class _DroppedCables:
         self._kind = context.schema.kinds[kind]
         self._end_fields: set[str] = set()
         self._cables_by_port: dict[str, NodeRecord] = {}
+        self._moved_by_hand: set[NodeRecord] = set()
         for node in matches.unmatched:
             if node.kind != kind or not _select_own_nodes(context, [node]):
                 continue
@@ -152,6 +153,8 @@ class _DroppedCables:
                 if is_cable_end(Link(PeerPointer(kind, node.id), name, port)):
                     self._end_fields.add(name)
                     self._cables_by_port[port.id] = node
+                    if not context.claims.has_supplied_link(node, name, port):
+                        self._moved_by_hand.add(node)
 
     def skip_incomplete_rows(self, new_rows: Sequence[Row], problems: Problems) -> set[str]:
         """Skip the rows that have a bad end and may describe one of the cables. Return the ids of those cables."""
@@ -179,7 +182,9 @@ class _DroppedCables:
         for row in new_rows:
             ports = self._list_ports(row)
             cable = self._find_cable(ports) if len(ports) > 1 else None
-            if cable is not None and _differs_only_in_name(self._matches, self._kind, row, cable):
+            if cable is None or cable in self._moved_by_hand:  # Then the source has re-patched it, and not renamed it.
+                continue
+            if _differs_only_in_name(self._matches, self._kind, row, cable):
                 suspects.append(_Suspect(row, cable, "the same ports"))
         return suspects
 
