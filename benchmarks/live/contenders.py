@@ -100,7 +100,7 @@ class InfrahubSync:
         )
         arguments = (str(self.program), command, "--config-file", str(configuration), "--branch", branch.name)
         _, usage = await run_measured(
-            arguments, folder=folder, environment=_build_environment(), report=folder / "usage.json"
+            arguments, folder=folder, environment=_build_environment(), report=folder / "usage.json", may_abort=True
         )
         return usage
 

@@ -172,7 +172,10 @@ class _Comparison:
             if action == "sync":
                 flags.append("--yes")
         command = [str(self._config.ours if name == _OURS else self._config.sync), action, *flags]
-        return await run_measured(command, folder=folder, environment=environment, report=folder / "usage.json")
+        report = folder / "usage.json"
+        return await run_measured(
+            command, folder=folder, environment=environment, report=report, may_abort=name == _THEIRS
+        )
 
     def _read_server_load(self) -> dict[str, float]:
         """Return the servers' counters. Processor time includes the databases, and is known for local servers only."""
