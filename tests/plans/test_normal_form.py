@@ -97,7 +97,7 @@ def test_ipv6_has_one_normal_form(value: Any) -> None:
 
 @pytest.mark.rules("H32")
 def test_ipv4_mapped_form_ignores_python_version(monkeypatch: pytest.MonkeyPatch) -> None:
-    # Python 3.13 prints ::ffff:10.0.0.1 where 3.11 prints ::ffff:a00:1; the destination stores the second.
+    # Python 3.13 prints ::ffff:10.0.0.1 where 3.11 prints ::ffff:a00:1. A plan must not depend on that.
     monkeypatch.setattr(ipaddress.IPv6Address, "__str__", lambda _: "the interpreter's")
     assert normalise("IPHost", "::ffff:10.0.0.1") == "::ffff:a00:1/128"
     assert normalise("IPHost", "2001:db8::1") == "the interpreter's/128"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 import json
 import re
 from typing import Any
@@ -21,6 +22,9 @@ _VIOLATION = " constraint violation on schema "
 
 _LIST_OF_PERMISSIONS = "one of the following permissions: "
 """The permissions after this text are in arbitrary order."""
+
+_MAPPED_IPV4 = re.compile(r"(?<=^::ffff:)\d+\.\d+\.\d+\.\d+")
+"""The server stores ``::ffff:10.0.0.1`` or ``::ffff:a00:1``, depending on the patch release of its Python."""
 
 
 class Placeholders:
@@ -72,6 +76,8 @@ def _sort(value: Any, names: Placeholders) -> Any:
 def _normalize_field(name: str, value: Any, names: Placeholders) -> Any:
     if name in _TIMES and isinstance(value, str):
         return "<time>"
+    if name == "value" and isinstance(value, str):
+        return _MAPPED_IPV4.sub(_spell_in_hex, value)
     result = _sort(value, names)
     if name == "message" and isinstance(result, str):
         if _VIOLATION in result:
@@ -81,6 +87,11 @@ def _normalize_field(name: str, value: Any, names: Placeholders) -> Any:
     if name in _UNORDERED and isinstance(result, list):
         result.sort(key=lambda item: names.get_sort_key(json.dumps(item, sort_keys=True)))
     return result
+
+
+def _spell_in_hex(match: re.Match[str]) -> str:
+    high, low = divmod(int(ipaddress.IPv4Address(match[0])), 0x10000)
+    return f"{high:x}:{low:x}"
 
 
 def _substitute(value: Any, names: Placeholders) -> Any:
