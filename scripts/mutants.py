@@ -486,7 +486,7 @@ MUTANTS = (
     Mutant(
         "a list with a bad link keeps the peer that it may have meant",
         "producers/planner/ownership/kept_links.py",
-        "return has_bad_link and",
+        "return self._problems.has_unresolved_link(item.record, name) and",
         "return False and",
         "tests/problems/test_problems.py::test_existing_links_stay_with_their_claims",
     ),

@@ -21,6 +21,7 @@ from netutils.ip import is_ip_within
 
 from ledger.core.errors import ConfigurationError
 from ledger.plan.values import is_blank
+from producers.config.markers import fold_cell
 from producers.config.model import FilterTable
 from producers.config.paths import PathValues, follow_path, split_path
 from producers.config.transforms import is_unknown
@@ -82,6 +83,11 @@ class CompiledFilter:
         operation = _ITEM_OPERATIONS.get(self.operation, self.operation)
         has_match = any(self._apply(operation, item, convert) for item in items)
         return not has_match if self.operation in _NEGATIONS else has_match
+
+    def rejects_by_name(self, value: Any) -> bool:
+        """Return whether the filter lists a value as one that it excludes, as ``!= TBD`` does."""
+        is_negation = self.operation in ("!=", "not in", "not contains")
+        return is_negation and fold_cell(value) in map(fold_cell, self.operands)
 
     def _apply(self, operation: str, value: Any, convert: _Converter | None) -> bool:
         if convert is not None and isinstance(value, str):

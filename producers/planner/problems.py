@@ -161,6 +161,11 @@ class Problems:
         """Return the relationships of a row in which a link is skipped."""
         return self._incomplete_fields.get(record, ())
 
+    def has_unresolved_link(self, record: SourceRecord, name: str) -> bool:
+        """Return whether a link in a field is skipped, other than on purpose, as when a filter excludes the peer."""
+        skip = self._incomplete_fields.get(record, {}).get(name)
+        return skip is not None and self._trace_disposition(skip) != "left_alone"
+
     def get_skipped_values(self, record: SourceRecord) -> Collection[str]:
         """Return the attributes of a row whose values are skipped."""
         return self._value_errors.get(record, ())

@@ -733,3 +733,16 @@ async def test_switch_that_returns_without_a_spared_peer_syncs_again_beside_a_se
 
     assert (net.read()["sw1"]["tags"], net.read()["sw1"]["rack"]) == (["new"], ["r1"])
     assert ("sw1", "rack") not in await net.list_drift()
+
+
+async def test_cable_keeps_its_ends_while_one_is_misspelt(net: Network) -> None:
+    net.rows["c1"]["label"] = "c1"
+    await net.sync()
+    for ends in (["sw1:1", "typo"], ["sw3:1", "typo"]):
+        net.rows["c1"]["ends"] = ends
+        await net.sync()
+        assert net.read()["c1"]["ends"] == ["sw1:1", "sw2:1"]
+
+    net.rows["c1"]["ends"] = ["sw3:1", "sw2:1"]
+    await net.sync()
+    assert net.read()["c1"]["ends"] == ["sw2:1", "sw3:1"]

@@ -142,10 +142,47 @@ async def test_only_a_new_object_reads_a_marker_as_a_blank(lab: Lab) -> None:
     assert (await lab.get_state("sw1")).claims["small"].unstated == ["place"]
 
 
+async def test_repeated_row_without_an_id_is_not_qualified_as_a_twin(lab: Lab) -> None:
+    racks = entry("LabPlace", "sheet", ["name"], {"name": "name", "mapping": "Rack", "qualify": "Path"})
+    run = await Sheet(lab, [racks]).plan([{"Rack": "R1", "Path": "AMS/R1"}] * 2)
+    assert [operation.identity for operation in operations(run)] == [{"name": "R1"}]
+
+
 async def test_filter_can_compare_a_marker(lab: Lab) -> None:
     sheet = Sheet(lab, [map_hosts(filters=[{"field": "Note", "operation": "!=", "value": "TBD"}])])
     run = await sheet.plan([{"Name": "sw1", "Note": "TBD "}, {"Name": "sw2", "Note": "-"}])
     assert [operation.identity for operation in operations(run)] == [{"name": "sw2"}]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("conditions", "outcome"),
+    [
+        ([("Speed", "==", 10)], "problem"),
+        ([("Speed", "in", [10, "-"])], "problem"),
+        ([("Rack", "regex", "R")], "problem"),
+        ([("Rack", "not contains", "B")], "problem"),
+        ([("Rack", "is_not_empty", None)], "kept"),
+        ([("Speed", "has_value", None), ("Speed", ">", 1)], "kept"),
+        ([("Rack", "not in", ["TBD"])], "deleted"),
+        ([("Rack", "not contains", "TBD")], "deleted"),
+        ([("Speed", "==", 10), ("Status", "!=", "Decom")], "deleted"),
+        ([("Speed", "has_value", None), ("Status", "!=", "Decom")], "deleted"),
+    ],
+)
+async def test_marker_in_a_filtered_column_deletes_only_if_the_filter_names_it(
+    lab: Lab, conditions: list[tuple[str, str, Any]], outcome: str
+) -> None:
+    filters = [{"field": field, "operation": operation, "value": value} for field, operation, value in conditions]
+    ports = entry("LabPort", "sheet", ["host", "name"], mapped("name", "Port"), mapped("host", "Name", "LabHost"))
+    sheet = Sheet(lab, [map_hosts(filters=filters), ports])
+    rows = [{"Name": name, "Port": "eth0", "Speed": 10, "Rack": "R1", "Status": "Active"} for name in "abc"]
+    await sheet.sync(*rows)
+    rows[0] |= {"Speed": "TBD", "Rack": "TBD", "Status": "Decom"}
+    run = await sheet.plan(rows)
+    assert {operation.action for operation in operations(run)} == ({"delete"} if outcome == "deleted" else set())
+    assert run.held is None
+    assert bool(run.findings) == (outcome == "problem")
 
 
 @pytest.mark.slow

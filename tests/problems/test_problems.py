@@ -43,6 +43,10 @@ async def test_link_to_a_filtered_peer_is_left_out_and_names_the_filter(lab: Lab
     assert "excluded by the filter `name != 'hidden'`" in render(run, detail=True)
     assert (lab.get_peers("h", "tags"), lab.get_peers("p", "host")) == ({"red"}, {"h"})
 
+    rows["hosts"][0]["tags"] = [hidden]
+    await lab.apply(await lab.pipeline.plan(rows, mapping, ownership=await lab.read_ownership()))
+    assert not lab.get_peers("h", "tags")
+
 
 async def test_existing_links_stay_with_their_claims(lab: Lab) -> None:
     lab.pipeline.add("LabTag", name="foreign")
@@ -50,10 +54,24 @@ async def test_existing_links_stay_with_their_claims(lab: Lab) -> None:
     await lab.sync("a", {**peers, "Host": {"h": {"place": "ams", "tags": ["red", "foreign"]}}})
     host = {"place": {"no": "id"}, "tags": ["blue", "misspelt"], "mtu": 9}
     await lab.sync("a", {**peers, "Host": {"h": host}}, continue_on_error=True)
-    assert (lab.get_peers("h", "place"), lab.get_peers("h", "tags")) == ({"ams"}, {"blue", "foreign"})
+    assert (lab.get_peers("h", "place"), lab.get_peers("h", "tags")) == ({"ams"}, {"blue", "foreign", "red"})
     claim = (await lab.get_state("h")).claims["a"]
-    assert set(claim.list_peers()) == {lab.find(name).id for name in ("ams", "blue", "foreign")}
+    assert set(claim.list_peers()) == {lab.find(name).id for name in ("ams", "blue", "foreign", "red")}
     assert claim.values["mtu"] == 9
+
+    await lab.sync("a", {**peers, "Host": {"h": {"place": "ams", "tags": ["blue"], "mtu": 9}}})
+    assert lab.get_peers("h", "tags") == {"blue"}
+
+
+@pytest.mark.parametrize("has_own_link", [False, True], ids=["by another list", "by its own row"])
+async def test_only_its_own_row_moves_a_member_out_of_a_list_with_a_typo(lab: Lab, has_own_link: bool) -> None:
+    hosts: dict[str, dict[str, Any]] = {"g": {}, "h": {}, "i": {}}
+    await lab.sync("a", {"Campus": {"ams": {"hosts": ["g", "h", "i"]}, "fra": {"hosts": []}}, "Host": hosts})
+    hosts["i"] = {"place": "fra"} if has_own_link else {}
+    campuses = {"ams": {"hosts": ["g", "hh"]}, "fra": {"hosts": ["i"]}}
+    run = await lab.sync("a", {"Campus": campuses, "Host": hosts}, continue_on_error=True)
+    assert len(run.findings) == (1 if has_own_link else 2)
+    assert lab.get_peers("ams", "hosts") == ({"g", "h"} if has_own_link else {"g", "h", "i"})
 
 
 @pytest.mark.parametrize(("by_place", "counts"), [(False, (1, 0)), (True, (0, 1))])

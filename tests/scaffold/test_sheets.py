@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tests.scaffold.conftest import Trial, dropdown, kind, load_library, read_values
 from tests.support.plans.lab_schema import attribute, relationship
@@ -133,6 +134,19 @@ def test_device_moves_to_another_site_without_its_rack(trial: Trial, cli_databas
 
     assert list(trial.list_creates("AcmeRack")) == ["FRA/F1/R1" if column == "floor" else "FRA/R1"]
     assert [operation.kind for operation in trial.plan() if operation.action == "update"] == ["AcmeDevice"]
+
+
+@pytest.mark.parametrize("excluded", [["sw1"], ["sw1", "sw2", "sw3"]], ids=["one device", "all devices"])
+@pytest.mark.parametrize("first_column", ["id", "line"], ids=["with ids", "without ids"])
+def test_filter_on_devices_duplicates_no_rack(trial: Trial, excluded: list[str], first_column: str) -> None:
+    trial.serve_kinds(kind("Site"), kind("Rack", SITE), kind("Device", relationship("rack", "AcmeRack")))
+    init(trial, f"{first_column},name,site,rack\n1,sw1,AMS,R1\n2,sw2,AMS,R1\n3,sw3,AMS,R1\n", "--no-extension")
+    config = yaml.safe_load(trial.read())
+    (devices,) = (entry for entry in config["schema_mapping"] if entry["name"] == "AcmeDevice")
+    devices["filters"] = [{"field": "name", "operation": "not in", "value": excluded}]
+    (trial.folder / "config.yml").write_text(yaml.safe_dump(config))
+
+    assert list(trial.list_creates("AcmeRack")) == ["R1"]
 
 
 def test_new_type_waits_for_its_manufacturer_and_then_keeps_it(trial: Trial, cli_database: Path) -> None:

@@ -32,6 +32,9 @@ def settle_exclusions(context: PlanningContext, index: PeerIndex, matches: Match
     exclusions = context.sync.exclusions
     if not exclusions:
         return matches
+    # A marker such as TBD is no evidence that an object is gone.
+    kept_nodes = _find_nodes(context, index, matches, (row for row in exclusions if row.filter.keeps_object))
+    matches = replace(matches, protected=matches.protected | kept_nodes)
     excluded_rows = exclusions.list_families()
     linking_rows = [row for row in matches.rows if row.excluded_peers]
     if not excluded_rows and not linking_rows:

@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 from ledger.core.text import escape_text
 from ledger.plan.keys import is_usable
+from producers.planner.extract.filtering import FailedFilter
 from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping, EntryMapping
 from producers.planner.extract.records import UNKNOWN_PART, MissingList, SourceRecord
 from producers.planner.extract.references import ParentRow, Reference, RowId, UniqueId
@@ -35,7 +36,7 @@ class ExcludedRow(NamedTuple):
     Attributes:
         position, row_id, url_type: As in a record.
         key: The values of the fields that :func:`list_key_fields` returns.
-        filter: The text of the filter.
+        filter: The filter that this row or its ancestor has failed.
         ancestor: The row that the filter has excluded, if that is not this one.
     """
 
@@ -44,13 +45,13 @@ class ExcludedRow(NamedTuple):
     row_id: str | None
     url_type: str | None
     key: tuple[_KeyPart, ...]
-    filter: str
+    filter: FailedFilter
     ancestor: ExcludedRow | None = None
 
     def describe_filter(self) -> str:
         """Return the filter with its place in the configuration."""
         entry = self.entry if self.ancestor is None else self.ancestor.entry
-        return f"the filter `{self.filter}` of schema_mapping.{entry.index} ({entry.kind})"
+        return f"the filter `{self.filter.condition.text}` of schema_mapping.{entry.index} ({entry.kind})"
 
 
 class ExcludedPeer(NamedTuple):
@@ -95,9 +96,9 @@ class Exclusions:
 
     # Excluding rows
 
-    def add(self, record: SourceRecord, filter_text: str) -> None:
+    def add(self, record: SourceRecord, failed: FailedFilter) -> None:
         """Note that a filter has excluded a row. Its record needs only the key fields."""
-        self._filtered[record.kind].append(self._exclude(record, filter_text, ancestor=None))
+        self._filtered[record.kind].append(self._exclude(record, failed, ancestor=None))
 
     def exclude_dependants(self, records: Sequence[SourceRecord]) -> set[SourceRecord]:
         """Exclude and return those of all other records that cannot do without an excluded row, directly or not."""
@@ -134,10 +135,10 @@ class Exclusions:
         self._dependants[record] = excluded
         self._dependants_by_position[excluded.position].append(excluded)
 
-    def _exclude(self, record: SourceRecord, filter_text: str, ancestor: ExcludedRow | None) -> ExcludedRow:
+    def _exclude(self, record: SourceRecord, failed: FailedFilter, ancestor: ExcludedRow | None) -> ExcludedRow:
         self._excluded_kinds.add(record.kind)
         key = self._read_key(record)
-        return ExcludedRow(record.entry, record.position, record.row_id, record.url_type, key, filter_text, ancestor)
+        return ExcludedRow(record.entry, record.position, record.row_id, record.url_type, key, failed, ancestor)
 
     def _note_parents(self, parents: Iterable[ExcludedRow]) -> None:
         for parent in parents:

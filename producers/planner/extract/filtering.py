@@ -12,12 +12,12 @@ That is a fault of the configuration and not of a row, so there is no plan, even
 from __future__ import annotations
 
 from collections.abc import Container, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from ledger.core.text import escape_text, find_close_match
 from producers.config.filters import CompiledFilter
 from producers.config.markers import blank_cells
-from producers.config.paths import PARENT_COLUMN, VALUE_COLUMN, ColumnPath, PathValues, follow_path
+from producers.config.paths import PARENT_COLUMN, VALUE_COLUMN, ColumnPath, PathValues, find_value, follow_path
 from producers.errors import InvalidRowError, PlanningError
 from producers.planner.extract.cells import convert_for_filter
 from producers.planner.extract.filter_values import ValueCheck
@@ -27,6 +27,13 @@ _NAMING_KEYS = ("value", "slug", "name", "id")
 """The keys by which people usually mean an object, best first."""
 
 _MAX_LISTED_KEYS = 10
+
+
+class FailedFilter(NamedTuple):
+    """The filter that excludes a row. If only a marker fails it, it ``keeps_object``, so that no prune deletes that."""
+
+    condition: CompiledFilter
+    keeps_object: bool = False
 
 
 class EntryFilters:
@@ -53,25 +60,48 @@ class EntryFilters:
 
     def find_excluding(
         self, columns: Mapping[str, Any], *, is_partial: bool = False, unknown: Container[ColumnPath] = ()
-    ) -> CompiledFilter | None:
+    ) -> FailedFilter | None:
         """Return the first filter that a row fails. If it ``is_partial``, the columns that it lacks are unknown.
 
-        The ``unknown`` cells have markers. They count as empty, but a filter can still compare their text.
+        The ``unknown`` cells have markers. Suppose that a row's status is ``TBD``::
+
+            Status != Decom     The row passes.
+            Status != TBD       The row fails, because the filter names the marker.
+            Status has_value    The row fails, but its object stays.
+            Status == Active    Nobody can tell, so the row is invalid.
+
+        In the last two cases, another filter can still exclude the row for certain.
 
         Raises:
             InvalidRowError: An operation does not apply to the row's value, or an unknown value would decide.
         """
-        undecided = None
+        undecided, lacking_value = None, None
         for check in self._checks:
-            path = check.condition.path
-            is_blanked = check.condition.asks_if_empty and path in unknown
-            is_match = check.matches(blank_cells(columns, [path]) if is_blanked else columns)
+            condition, path = check.condition, check.condition.path
+            is_blanked = condition.asks_if_empty and path in unknown
+            try:
+                is_match = check.matches(blank_cells(columns, [path]) if is_blanked else columns)
+            except InvalidRowError:
+                if lacking_value is None:
+                    raise
+                continue  # ``Speed has_value`` is there to keep such rows away from ``Speed > 100``.
             if is_partial and follow_path(columns, path).dead_ends:
-                undecided = check.condition
-            elif not is_match:
-                return check.condition
-        if undecided is None or self._is_update_only:  # Without its row, such an entry leaves an object alone.
-            return undecided
+                undecided = condition
+            elif is_match:
+                continue
+            elif path not in unknown or condition.rejects_by_name(find_value(columns, path)):
+                return FailedFilter(condition)
+            elif is_blanked:
+                lacking_value = lacking_value or condition
+            else:
+                undecided = condition
+        if lacking_value is not None:
+            return FailedFilter(lacking_value, keeps_object=not self._is_update_only)
+        return None if undecided is None else self._handle_undecided(undecided)
+
+    def _handle_undecided(self, undecided: CompiledFilter) -> FailedFilter:
+        if self._is_update_only:  # Without its row, such an entry leaves an object alone.
+            return FailedFilter(undecided)
         raise InvalidRowError(  # A guess would delete the row's object, or create an unwanted one.
             f"The filter `{undecided.text}` needs a value that is unknown in this row.",
             next_action="complete the row in the source, or filter it out by another column",

@@ -46,7 +46,7 @@ from producers.config.transforms import ROW_VARIABLE, CompiledTransform, apply_t
 from producers.errors import InvalidRowError, PlanningError
 from producers.planner.extract.cells import convert_for_filter, convert_value, find_unknown_cells
 from producers.planner.extract.exclusions import list_key_fields
-from producers.planner.extract.filtering import EntryFilters
+from producers.planner.extract.filtering import EntryFilters, FailedFilter
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
 from producers.planner.extract.parent_links import choose_parent_links, count_field_steps
 from producers.planner.extract.records import MissingList, SourceRecord, describe_typed_value, share_text
@@ -67,13 +67,13 @@ class MappedRow(NamedTuple):
     """What an entry makes of a row.
 
     Attributes:
-        excluded_by: The text of the filter that excludes the row. The record then has only its key.
+        excluded_by: The filter that excludes the row. The record then has only its key.
         transformed: The columns after the transforms, or None if the row did not get that far.
         present_fields: The fields for which the row has a column.
     """
 
     record: SourceRecord
-    excluded_by: str | None = None
+    excluded_by: FailedFilter | None = None
     transformed: Mapping[str, Any] | None = None
     present_fields: Sequence[str] = ()
 
@@ -101,13 +101,13 @@ class RecordBuilder:
         if unknown.isdisjoint(entry.id_paths):  # Otherwise the next row with the serial TBD would pass for a rename.
             _set_row_id(row, record)
         try:
-            condition = self.filters.find_excluding(columns, is_partial=row.is_partial, unknown=unknown)
-            if condition is not None and row.has_only_key and condition.path != (KEY_COLUMN,):
+            failed = self.filters.find_excluding(columns, is_partial=row.is_partial, unknown=unknown)
+            if failed is not None and row.has_only_key and failed.condition.path != (KEY_COLUMN,):
                 # To exclude a host that did not answer would drop its ports. Without values, it finds no object.
                 return MappedRow(record)
-            if condition is not None:
+            if failed is not None:
                 self._extract_key(row, record)
-                return MappedRow(record, excluded_by=condition.text)
+                return MappedRow(record, excluded_by=failed)
             # Transforms work on a copy, so other entries of this endpoint see the original row.
             transforms = _select_key_transforms(entry) if row.has_only_key else entry.transforms
             transformed = apply_transforms(transforms, columns, unknown) if transforms else columns

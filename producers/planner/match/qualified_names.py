@@ -11,9 +11,10 @@ row takes a name that no other object has, by the first of these rules that appl
 
 A row that finds no name keeps the plain one, and ``twins`` reports it.
 
-In a flat sheet, the row of a device also gives the rack that the device refers to by name. Such a record is *derived*.
-All rows that give the same rack take one name together, and their devices' references follow it. It never takes the
-name of a node with another parent, because that would move the R1 of another site, with all that is in it.
+In a flat sheet, the row of a device also gives the rack that the device refers to by name. Such a record is *derived*,
+even if a filter excludes the device of its row. All rows that give the same rack take one name together, and their
+devices' references follow it. A derived record never takes the name of a node with another parent, because that would
+move the R1 of another site, with all that is in it.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from typing import Any, NamedTuple
 
 from ledger.plan.canonical import canonical_json_text
 from producers.config.generated import PLACEHOLDER_PREFIX
-from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.extract.mapping import CompiledMapping, EntryMapping
 from producers.planner.extract.records import NodeRecord, SourceRecord
 from producers.planner.extract.references import Reference, RowId, UniqueId
 from producers.planner.match.peers import PeerIndex
@@ -69,38 +70,68 @@ def qualify_names(context: PlanningContext, records: Sequence[SourceRecord]) -> 
     if not fields:
         return
     derived = _DerivedRecords(context.mapping, records)
-    distinct = [record for record in records if record in derived.copies or record not in derived.referrers]
+    copies = _group_copies(context.mapping, records, derived)
+    repeats = {record for group in copies.values() for record in group[1:]}
+    distinct = [record for record in records if record not in repeats]
     for field in sorted(fields):
         for record, name in _NameChooser(context, distinct, field, derived).choose().items():
             if name == record.values[field]:
                 continue
-            for copy in derived.copies.get(record, [record]):
+            for copy in copies.get(record, [record]):
                 copy.values[field] = name
                 derived.update_references(copy)
 
 
+def _group_copies(
+    mapping: CompiledMapping, records: Sequence[SourceRecord], derived: _DerivedRecords
+) -> dict[SourceRecord, list[SourceRecord]]:
+    """Return the records that give the same object, by the first of them. Only own ids make equal records twins."""
+    qualifying = {entry.index for entry in mapping.entries if any(field.qualify for field in entry.fields)}
+    groups: dict[Hashable, list[SourceRecord]] = defaultdict(list)
+    for record in records:
+        if record in derived or (record.row_id is None and record.entry.index in qualifying):
+            content = (repr(record.values), frozenset(record.references.items()), record.qualified_names)
+            groups[record.kind, content].append(record)
+    return {group[0]: group for group in groups.values()}
+
+
+def _is_derived_entry(mapping: CompiledMapping, entry: EntryMapping) -> bool:
+    """Return whether another entry of the same rows refers to this entry's objects by the columns that name them."""
+    name_fields = [field for field in entry.fields if field.qualify]
+    if not name_fields:
+        return False
+    name_columns = {path for field in name_fields for path in field.input_paths}
+    for other in mapping.entries:
+        if other is entry or other.row_set != entry.row_set:
+            continue
+        for field in other.fields:
+            if field.relationship is None or field.reference_by == "id":
+                continue
+            if entry.kind in mapping.kinds[other.kind].peer_kinds[field.name] and name_columns <= field.input_paths:
+                return True
+    return False
+
+
 class _DerivedRecords:
-    """The records that another record of the same row refers to by name.
+    """The records that another record of the same row refers to by name, or would without a filter or a bad cell.
 
     Attributes:
         referrers: The records and fields that refer to each.
         peers: The reverse, by the record and field that refer.
-        copies: Those that give the same object, by the first of them.
     """
 
     def __init__(self, mapping: CompiledMapping, records: Sequence[SourceRecord]) -> None:
         self._mapping = mapping
+        self._entries = {entry.index for entry in mapping.entries if _is_derived_entry(mapping, entry)}
         self.referrers: dict[SourceRecord, list[tuple[SourceRecord, str]]] = {}
         self.peers: dict[tuple[SourceRecord, str], SourceRecord] = {}
         for _, group in groupby(records, key=lambda record: record.position):
             siblings = list(group)
             if len(siblings) > 1:
                 self._add_row(siblings)
-        groups: dict[Hashable, list[SourceRecord]] = defaultdict(list)
-        for record in self.referrers:
-            content = (repr(record.values), frozenset(record.references.items()), record.qualified_names)
-            groups[record.kind, content].append(record)
-        self.copies = {copies[0]: copies for copies in groups.values()}
+
+    def __contains__(self, record: SourceRecord) -> bool:
+        return record.entry.index in self._entries or record in self.referrers
 
     def _add_row(self, siblings: Sequence[SourceRecord]) -> None:
         peers = {(record.kind, self._build_reference(record)): record for record in siblings}
@@ -229,7 +260,7 @@ class _NameChooser:
         """Return the plain name of a record, and then its qualified ones."""
         plain = record.values[self._field]
         names = [plain, *(name for field, name in record.qualified_names if field == self._field and name != plain)]
-        has_own_id = record.row_id is not None and record not in self._derived.copies
+        has_own_id = record.row_id is not None and record not in self._derived
         return [*names, f"{plain} #{record.row_id}"] if has_own_id else names
 
     def _list_slots(self, record: SourceRecord, name: str) -> list[_Slot]:
@@ -270,7 +301,7 @@ class _NameChooser:
     def _is_elsewhere(self, record: SourceRecord, name: str) -> bool:
         """Return whether the nodes of a name have other parents than a derived record, so that none is its node."""
         nodes = self._nodes.get((record.kind, name))
-        if not nodes or record not in self._derived.copies:
+        if not nodes or record not in self._derived:
             return False
         return all(self._has_other_parent(record, node) for node in nodes)
 

@@ -7,10 +7,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
+from ledger.infrahub.cascades import Link
+from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.keys import is_usable
 from ledger.plan.values import check_value
@@ -163,8 +165,10 @@ def drop_unreachable_peers(context: PlanningContext, matches: Matches, problems:
             peers = _drop_links(context, matches, row, unreachable, problems)
             if peers != row.peers:
                 changed[row] = replace(row, peers=peers)
-    if not changed:
-        return None
+    return _replace_rows(matches, changed) if changed else None
+
+
+def _replace_rows(matches: Matches, changed: Mapping[Row, Row]) -> Matches:
     rows_by_node = {node_id: changed.get(row, row) for node_id, row in matches.rows_by_node.items()}
     return replace(matches, rows=[changed.get(row, row) for row in matches.rows], rows_by_node=rows_by_node)
 
@@ -183,3 +187,29 @@ def _drop_links(
         if not peers[name]:
             del peers[name]  # An empty tuple would remove the existing links.
     return peers
+
+
+def omit_overfull_lists(
+    context: PlanningContext, matches: Matches, is_cable_end: Callable[[Link], bool], problems: Problems
+) -> Matches:
+    """Return the matches without the incomplete lists that have no room for both their old and their new members.
+
+    A list loses no member while one cannot be resolved. If a cable's row has a misspelt end and a re-patched one,
+    adding the new port would give the cable three ends. Such a list stays as it is until the row is corrected.
+    """
+    changed: dict[Row, Row] = {}
+    for node_id, row in matches.rows_by_node.items():
+        for name in problems.get_incomplete_fields(row.record):
+            node = context.destination.nodes[node_id]
+            if name not in node.many or name not in row.peers or not problems.has_unresolved_link(row.record, name):
+                continue
+            listed = set(matches.get_ids(row.peers[name]))
+            kept = [peer for peer in node.many[name] if peer.id not in listed]
+            is_cable = any(is_cable_end(Link(PeerPointer(node.kind, node.id), name, peer)) for peer in kept)
+            max_count = context.schema.kinds[node.kind].relationships[name].max_count
+            capacity = len(node.many[name]) if is_cable else max_count
+            if capacity and len(listed) + len(kept) > capacity:
+                peers = dict(changed.get(row, row).peers)
+                del peers[name]
+                changed[row] = replace(row, peers=peers)
+    return _replace_rows(matches, changed) if changed else matches

@@ -4,7 +4,7 @@ A write replaces a whole list of peers, so it must also name each peer that is n
 
 1. Another source states the link, or only others have supplied it, as with another tag on a device.
 2. The mapping fills the field only with peers of other kinds, and the peer's own row does not remove the link.
-3. The row has a bad link in the field, which may have meant this peer.
+3. The row's list has a member that cannot be resolved, which may be a misspelling of this peer.
 4. The entry is ``update_only``, and the link is not one that this source has supplied.
 
 The write also restores a link that another source lists and the destination has lost, unless the peer's end is single.
@@ -151,9 +151,12 @@ class LinkAdjuster:
         is_mapped_kind = peer.kind in self._context.mapping.kinds[node.kind].peer_kinds[name]
         if not is_mapped_kind and not self._is_removed_by_peer(node, name, peer):
             return True
-        # A bad link cannot have meant a peer with a planned row, because it would have found that.
-        has_bad_link = name in self._problems.get_incomplete_fields(item.record)
-        return has_bad_link and self._get_planned_row(peer) is None
+        if name not in self._problems.get_incomplete_fields(item.record):
+            return False
+        if self._get_planned_row(peer) is None:
+            return True
+        # A filter can exclude a member for years, and the list must keep following its other members meanwhile.
+        return self._problems.has_unresolved_link(item.record, name) and not self._is_removed_by_peer(node, name, peer)
 
     def _is_removed_by_peer(self, node: NodeRecord, name: str, peer: PeerPointer) -> bool:
         """Return whether the peer's own row has a null, or only other objects, on its end of a link."""

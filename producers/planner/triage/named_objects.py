@@ -169,5 +169,5 @@ def _choose_objects(term: str, objects: Sequence[NamedObject]) -> list[NamedObje
         )
     if any(item.record for item in not_excluded.values()):
         return list(not_excluded.values())
-    excluded = {(item.kind, item.name, item.excluded.filter): item for item in objects if item.excluded}
+    excluded = {(item.kind, item.name, item.excluded.filter.condition.text): item for item in objects if item.excluded}
     return [*excluded.values(), *not_excluded.values()]
