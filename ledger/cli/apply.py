@@ -458,7 +458,12 @@ def _print_rejection(approval: Approval) -> None:
     stderr.print(f"Rejected {changes} of run {approval.run_id}.")
     holds = approval.request.holds
     has_doubted_renames = any(hold.doubts_renames for hold in holds)
-    has_other_changes = not holds or not all(hold.doubts_renames for hold in holds)
+    has_other_changes = not holds or not all(hold.doubts_renames or hold.is_guess for hold in holds)
+    if any(hold.is_guess for hold in holds):
+        stderr.print(
+            f"A rejected rename deletes nothing. If {approval.request.source} still has the new name, "
+            "its next pass asks whether to replace the object."
+        )
     if has_doubted_renames:  # Rejecting them refuses no change: it says that the rows are not the same objects.
         stderr.print(f"The next pass of {approval.request.source} matches the rows of rejected renames by key.")
     if "manual_edit" in approval.causes:

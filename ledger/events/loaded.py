@@ -67,13 +67,25 @@ class PlannedChanges(View):
     cleared: dict[str, int] = Field(default={}, description="The values of a mass loss that it empties, by field.")
     collapsed: dict[str, int] = Field(default={}, description="Those that it replaces with one value, by field.")
     other_creates: int = Field(default=0, description="The creates that `edits` does not account for.")
-    other_updates: int = Field(default=0, description="The updates that do more than undo edits and lose values.")
+    other_updates: int = Field(
+        default=0, description="The updates that do more than rename, undo edits and lose values."
+    )
     unstated: dict[str, int] = Field(default={}, description="The values that it releases without a write, by field.")
     released: int = Field(default=0, description="The objects that it releases without a write.")
     forced: int = Field(default=0, description="The fields that it takes from their owners.")
+    # These two are omitted at 0, so that the stored runs of earlier versions still equal a new fold.
+    renamed: int = Field(
+        default=0, exclude_if=lambda count: not count, description="The suspected renames that it writes."
+    )
+    matched: int = Field(
+        default=0,
+        exclude_if=lambda count: not count,
+        description="The suspected renames in which the object keeps its name, because the source may not write it.",
+    )
     names: dict[str, list[str]] = Field(
         default={},
         description="The objects that its title names, for `delete`, `edits`, `update`, `create` and `released`."
+        " For `renamed` and `matched`, each entry has both names, as in `sw1 to core1`."
         " The names are escaped and shortened, and secrets are masked.",
     )
 
@@ -81,7 +93,9 @@ class PlannedChanges(View):
     def only_undoes_edits(self) -> bool:
         """Whether the source asks for nothing but the repair of manual edits."""
         writes = (self.delete, self.cleared, self.collapsed, self.other_creates, self.other_updates)
-        return self.edits > 0 and not any((*writes, self.unstated, self.released, self.forced))
+        return self.edits > 0 and not any(
+            (*writes, self.unstated, self.released, self.forced, self.renamed, self.matched)
+        )
 
 
 @dataclass(frozen=True, slots=True)

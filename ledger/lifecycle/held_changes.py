@@ -99,7 +99,7 @@ class HeldChange:
 
     @property
     def is_doubted_rename(self) -> bool:
-        """Whether the change was held because its row id seems to have been reassigned."""
+        """Whether the change was held because its row id seems to have been reassigned, or its match is a guess."""
         if self.row_keys:  # The move of an ``update_only`` row is rejected like any update.
             return False
         return self.change.action == "update" and self.hold is not None and self.hold.cause == "reassigned_ids"
@@ -336,7 +336,7 @@ class HeldClaim:
 
     @property
     def is_doubted_rename(self) -> bool:
-        """Whether the claim was held because its row id seems to have been reassigned."""
+        """Whether the claim was held because its row id seems to have been reassigned, or its match is a guess."""
         return self.change.loss is not None and self.change.loss.is_rename
 
     @property

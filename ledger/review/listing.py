@@ -151,14 +151,19 @@ class ChangeList:
             summaries.append(HoldSummary(label=label, reason=reason, count=len(changes), examples=examples))
         return summaries
 
-    def filter(self, text: str, kind: str | None, category: Category | Literal["write"] | None) -> list[Resource]:
-        """Return the resources that have the kind and the category, and contain every word of ``text``."""
+    def filter(
+        self, text: str, kind: str | None, category: Category | Literal["write"] | None, holds: Sequence[Hold] = ()
+    ) -> list[Resource]:
+        """Return the resources that have the kind and the category, and contain every word of ``text``.
+
+        ``holds`` are those of the plan. The text also finds a change by the label of its hold.
+        """
         resources = self._by_category.get(category, []) if category else self._resources
         if kind:
             resources = [resource for resource in resources if kind in resource.affected_kinds]
         words = [_list_spellings(word) for word in text.casefold().split()]
         if words:
-            resources = [resource for resource in resources if _contains_words(resource, words)]
+            resources = [resource for resource in resources if _contains_words(resource, words, holds)]
         return resources
 
     def build_change(self, resource: Resource) -> ObjectChange:
@@ -222,7 +227,7 @@ def _list_spellings(word: str) -> set[str]:
     return {word, with_escaped_backslashes, with_escaped_backslashes.replace('"', '\\"')}
 
 
-def _contains_words(resource: Resource, words: Sequence[set[str]]) -> bool:
+def _contains_words(resource: Resource, words: Sequence[set[str]], holds: Sequence[Hold]) -> bool:
     """Search the names, fields and values. Secrets are masked first, so that a search cannot guess them (G12)."""
     parts: list[Any] = [resource.kind, mask_identity(resource.identity), resource.reason or ""]
     for change in get_field_changes(resource):
@@ -230,7 +235,7 @@ def _contains_words(resource: Resource, words: Sequence[set[str]]) -> bool:
     parts += [[item.kind, mask_fields(item.values | item.identity)] for item in resource.cascade]
     if resource.line is not None:
         parts += [[edit.user, edit.message] for edit in resource.line.source_edits]
-    parts += [label_cause(cause, keeps_object=keeps_object) for cause, keeps_object in list_causes(resource)]
+    parts += [label_cause(cause, holds, keeps_object=keeps_object) for cause, keeps_object in list_causes(resource)]
     # The values in these descriptions are JSON already.
     conflicts = [describe_conflict(resource, conflict) for conflict in resource.conflicts]
     text = " ".join([canonical_json_text(parts), *conflicts]).casefold()

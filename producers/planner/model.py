@@ -281,11 +281,11 @@ class Matches:
         needs_second_pass: Whether a row refers to an object that Infrahub has yet to copy from a template.
         protected: The ids of the nodes that skipped rows of ``update_only`` entries may describe, of those whose
             rows wait for the schema extension or may be unreadable, of the cables that a row with a bad end may
-            describe, and of those that a missing nested list may hold.
+            describe, of the dropped nodes around a guessed rename, and of those that a missing nested list may hold.
         unlisted: The last of these alone. The source is silent about them.
         unmatched_rows: The names of the ``update_only`` rows that have no object, by their position.
         former_nodes: For each node to which such a row has followed its name, the one that it described so far.
-        predecessors: For each new row that looks like a rename, the ids of the old node and of its dropped parts.
+        predecessors: For each unmatched row that looks like a rename, the old node and the dropped nodes around it.
     """
 
     destination: DestinationSide

@@ -251,7 +251,7 @@ def test_repatch_needs_nobody(site: Site, way: str, is_moved_by_hand: bool) -> N
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("renamed", "is_approved"), [([1], False), ([1, 2], True)], ids=["one end, kept", "both ends, replaced"]
+    ("renamed", "is_approved"), [([1], False), ([1, 2], True)], ids=["one end, by hand", "both ends, approved"]
 )
 def test_cable_that_is_named_after_a_renamed_switch_is_not_replaced_unasked(
     site: Site, renamed: list[int], is_approved: bool
@@ -290,7 +290,83 @@ def test_cable_that_is_named_after_a_renamed_switch_is_not_replaced_unasked(
     sync()
     assert site.cli.mutations() == writes
     assert site.read_cables() == {label: [1, 2], "sw3-sw4": [3, 4], "sw5-sw6": [5, 6]}
-    assert (site.find(label) != cable_id) == is_approved
+    assert site.find(label) == cable_id
+
+
+def sync_sheets(site: Site, names: dict[int, str], cables: Cables, code: int = 0) -> str:
+    """Sync switches with serial numbers, some under other ``names``, and their cables. Any error refuses the plan."""
+    names = {n: f"sw{n}" for n in site.switches} | names
+    rows: dict[str, Any] = {
+        "sites": [{"name": "north"}],
+        "devices": [{"name": name, "serial": f"SN{n}", "location": "north"} for n, name in names.items()],
+        "ports": [{"name": f"p{n}", "device": name} for n, name in names.items()],
+        "cables": [{"label": label, "ends": [f"{names[n]}__p{n}" for n in ends]} for label, ends in cables.items()],
+    }
+    name, location = mapped("name"), mapped("location", reference="LocationSite")
+    mapping = [
+        entry("LocationSite", "sites", ["name"], name),
+        entry("DcimDevice", "devices", ["name"], name, mapped("serial"), location),
+        entry("InterfacePhysical", "ports", ["device", "name"], name, mapped("device", reference="DcimDevice")),
+        entry(
+            "DcimCable",
+            "cables",
+            ["label"],
+            mapped("label"),
+            mapped("connected_endpoints", "ends", "InterfacePhysical"),
+        ),
+    ]
+    path = write_config(site.cli.folder, rows, mapping, name="rows", destination={"name": "infrahub"}).path
+    return " ".join(site.cli.expect(code, "sync", "--config-file", str(path), "--yes", "--prune").split())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_renamed", [True, False], ids=["renamed", "replaced"])
+def test_relabelled_cable_follows_the_decision_on_its_switch(site: Site, is_renamed: bool) -> None:
+    sync_sheets(site, {}, CABLES)
+    cable_id = site.find("a")
+    relabelled = WITHOUT_A | {"core1-sw2": [1, 2]}
+
+    sync_sheets(site, {1: "core1"}, relabelled, code=7)
+    run_id = site.find_run("waiting")
+    planned = site.cli.read(0, "runs", "show", run_id)["planned_changes"]
+    assert (planned["renamed"], planned["names"]) == (2, {"renamed": ["sw1 to core1"]})
+    if not is_renamed:
+        site.cli.expect(0, "reject", run_id, "--only", "core1", "--reason", "Another switch.")
+        sync_sheets(site, {1: "core1"}, relabelled, code=7)
+    assert site.read_cables() == CABLES
+
+    site.cli.expect(0, "approve", site.find_run("waiting"), "--reason", "Checked.")
+    sync_sheets(site, {1: "core1"}, relabelled)
+    assert site.read_cables() == relabelled
+    assert (site.find("core1-sw2") == cable_id) == is_renamed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("label", ["new", "b"], ids=["new cable", "existing cable"])
+def test_repatch_of_a_renamed_switch_follows_the_rename(site: Site, label: str) -> None:
+    sync_sheets(site, {}, CABLES)
+    repatched = WITHOUT_A | {label: [1, 7]}
+
+    sync_sheets(site, {1: "core1"}, repatched, code=7)
+    assert site.read_cables() == CABLES
+
+    site.cli.expect(0, "approve", site.find_run("waiting"), "--reason", "Checked.")
+    sync_sheets(site, {1: "core1"}, repatched)
+    assert site.read_cables() == repatched
+
+
+@pytest.mark.slow
+def test_cable_between_a_renamed_and_a_rejected_switch_stays_whole(site: Site) -> None:
+    sync_sheets(site, {}, CABLES)
+    names, relabelled = {1: "core1", 2: "core2"}, WITHOUT_A | {"core1-core2": [1, 2]}
+    sync_sheets(site, names, relabelled, code=7)
+    site.cli.expect(0, "reject", site.find_run("waiting"), "--only", "core1", "--reason", "Another switch.")
+    remainder = site.find_run("waiting")
+    sync_sheets(site, names, relabelled, code=7)
+
+    site.cli.expect(0, "approve", remainder, "--reason", "Checked.")
+    sync_sheets(site, names, relabelled, code=7)
+    assert site.read_cables() == CABLES
 
 
 @pytest.mark.slow

@@ -38,6 +38,15 @@ def test_decisions_are_named_by_effect(cause: HoldCause, changes: PlannedChanges
 
 
 @pytest.mark.parametrize(
+    ("names", "title"), [(["sw1 to core1"], "Rename sw1 to core1, and 4 related objects"), ([], "Rename 5 objects")]
+)
+def test_title_counts_the_renames_that_it_does_not_name(names: list[str], title: str) -> None:
+    hold = Hold(cause="reassigned_ids", reason="it looks like a rename", is_guess=True)
+    changes = PlannedChanges(renamed=5, names={"renamed": names})
+    assert label_request(changes, [hold]) == (title, "rename", "do not rename")
+
+
+@pytest.mark.parametrize(
     ("direct_deletes", "title"),
     [
         ({"Device": 17}, "Delete 17 objects"),

@@ -13,6 +13,7 @@ from ledger.plan.claims import Claim
 from ledger.plan.coverage import Providers
 from ledger.projections.ownership_table import StoredOwnership
 from producers.planner.claim_index import ClaimIndex
+from producers.planner.deletes.composition import Composition
 from producers.planner.extract.mapping import compile_mapping
 from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.references import UniqueId
@@ -68,7 +69,8 @@ def build_records(context: PlanningContext, numbers: dict[str, Any]) -> list[Sou
 
 
 def match(context: PlanningContext, records: list[SourceRecord], problems: Problems) -> Matches:
-    return match_rows(context, resolve_references(context, records, problems), problems)
+    source = resolve_references(context, records, problems)
+    return match_rows(context, source, Composition(context.schema).is_cable_end, problems)
 
 
 def order(context: PlanningContext, records: list[SourceRecord], problems: Problems) -> list[str]:

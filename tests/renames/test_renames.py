@@ -600,7 +600,7 @@ async def test_untracked_rename_is_suspected_only_on_evidence(lab: Lab) -> None:
         return {"Host": {name: row for name, row in rows.items() if row is not None}}
 
     await lab.sync("a", hosts())
-    assert list_causes(await lab.plan("a", hosts(old=None, new=core))) == ["similar_key"]
+    assert list_causes(await lab.plan("a", hosts(old=None, new=core))) == ["reassigned_ids"]
     for ordinary in (
         hosts(old=None, new={"note": "core", "mtu": 2}),  # A replacement that inherits the note.
         hosts(old=None, new=core, twin=core),

@@ -265,7 +265,7 @@ def _count_lines(manifest: PlanManifest) -> int:
 
 def _select_page(changes: ChangeList, filters: ReviewFilter, holds: Sequence[Hold]) -> dict[str, Any]:
     """Return the fields of a :class:`PlanReview` that describe the changes."""
-    matches = changes.filter(filters.text, filters.kind, filters.category)
+    matches = changes.filter(filters.text, filters.kind, filters.category, holds)
     page = matches[filters.start : filters.start + filters.limit]
     return {
         "holds": holds,

@@ -274,7 +274,7 @@ def _hold_deletes_of_children(matches: Matches, holds: StageHolds) -> StageHolds
 
 
 def has_doubted_id(matches: Matches, record: SourceRecord) -> bool:
-    """Return whether the rename of a row is held, because its id seems to have been reassigned."""
+    """Return whether the rename of a row is held, because its id seems reassigned or its match is a guess."""
     hold = matches.holds.writes.get(record)
     return hold is not None and hold.cause == "reassigned_ids"
 

@@ -278,7 +278,7 @@ def _diagnose_cycle(cycle: Sequence[Draft], matches: Matches, dependencies: Depe
         elif doubts_row_ids:
             error = InvalidRowError(
                 f"{draft.row.label} swaps its key with another object: {path}.",
-                next_action="if the source has reassigned its ids, reject the held renames; "
+                next_action="if the rows describe other objects, reject the held renames; "
                 "otherwise give one of the objects a temporary key in Infrahub",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.
