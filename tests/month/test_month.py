@@ -26,22 +26,14 @@ from tests.month.simulation import Clock, Month
 from tests.month.stories import STORIES
 from tests.support.harness.cli import CommandLine, accept_test_cluster
 from tests.support.ledgers.clock import LedgerClock
+from tests.support.seeds import list_seeds
 from tests.support.servers.sessions import close_sessions, keep_sessions
 
 SEEDS_VARIABLE = "MONTH_SEEDS"
 
 
-def list_seeds() -> list[int]:
-    """Return the seeds that the variable selects, as in ``7`` or ``1-50,72``. The default is the first."""
-    seeds: list[int] = []
-    for part in os.environ.get(SEEDS_VARIABLE, "1").split(","):
-        first, _, last = part.partition("-")
-        seeds += range(int(first), int(last or first) + 1)
-    return seeds
-
-
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("seed", list_seeds())
+@pytest.mark.parametrize("seed", list_seeds(SEEDS_VARIABLE, "1"))
 @pytest.mark.parametrize("deliver", ["direct", "proposed_change"])
 @pytest.mark.slow
 async def test_month_harms_no_object_and_ends_equal_to_the_model(

@@ -1,23 +1,24 @@
 """Random edits of a sheet without row ids. The histories in ``tests/fuzz`` have ids, so they suspect no rename.
 
-Set ``SHEET_HISTORIES`` to run more of them.
+``SHEET_SEEDS=1-100`` runs more of them. ``test_folder_histories`` has those with a mapping from ``init``.
 """
 
 from __future__ import annotations
 
-import os
 from dataclasses import dataclass
 from random import Random
 
 import pytest
 
+from tests.renames.folder_history import read_number
 from tests.support.harness.sheets import DEVICES, KEEP, PORTS, PRUNE, SITES, Sheets, cli, sheets
+from tests.support.seeds import list_seeds
 
 __all__ = ["cli", "sheets"]
 
 pytestmark = pytest.mark.slow
 
-_SEEDS = range(int(os.environ.get("SHEET_HISTORIES", "4")))
+_SEEDS = list_seeds("SHEET_SEEDS", "0-3")
 _EDITS = ("rename", "rename", "rename", "add", "remove", "edit", "extra cell", "marker", "repair", "repair")
 
 
@@ -35,10 +36,6 @@ class Switch:
         name = "TBD" if self.fault == "marker" else self.name
         note = "a,b" if self.fault == "extra cell" else self.note
         return f"{name},{note},{self.serial},ams\n"
-
-
-def read_number(name: str) -> int:
-    return int(name.rpartition("-")[2])
 
 
 class History:

@@ -95,14 +95,20 @@ async def _read_state_through_json(*arguments: Any, **options: Any) -> LedgerSta
 
 
 @pytest.fixture
+def settings_toml() -> str:
+    """Return the settings file of ``context``. A module can override this fixture."""
+    return SETTINGS
+
+
+@pytest.fixture
 async def context(
-    cli: CommandLine, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+    cli: CommandLine, settings_toml: str, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[Context]:
     """Open an installation with one schedule, in the folder and the environment of ``cli``."""
     accept_test_cluster(monkeypatch)
     monkeypatch.setattr("ledger.app.backend.local.read_state", _read_state_through_json)
     cli.variables |= {"APPLY_LEDGER_DSN": private_dsns["admin"], "APPLY_LEDGER_WRITER__SETTLE_SECONDS": "0"}
-    (cli.folder / "apply-ledger.toml").write_text(SETTINGS)
+    (cli.folder / "apply-ledger.toml").write_text(settings_toml)
     monkeypatch.chdir(cli.folder)
     await reuse_query_plans(private_dsns["admin"])
     with mock.patch.dict(os.environ, cli.environment, clear=True), bypass_http(cli.sandbox):

@@ -1,0 +1,391 @@
+"""Random edits of a folder of devices, ports and addresses, whose mapping ``init`` has written.
+
+The history knows what each row is meant to say, and lays faults such as a typo or ``TBD`` over single cells. The checks
+have no model of the planner. They compare Infrahub before and after each step with the rows as they are meant:
+
+* No object exists twice.
+* A field either stays as it is, or takes the value of its own row. So an edit changes only the objects it concerns.
+* An object that still has a row keeps its id, unless a person approves its replacement.
+* The rows of a switch arrive, unless they have a fault or depend on a decision.
+* A second sync writes nothing, even if the rows are in another order.
+"""
+
+from __future__ import annotations
+
+import csv
+from collections import Counter
+from collections.abc import Container, Iterable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from random import Random
+from typing import Any, NamedTuple
+
+import yaml
+from pydantic import SecretStr
+
+from ledger import Application
+from ledger.lifecycle.run import Run
+from scripts.servers.sandbox.model.records import Node
+from tests.support.harness.cli import CommandLine
+from tests.support.harness.sheets import KEEP, PRUNE
+
+_IN_SERVICE = ["Active", "Maintenance"]
+_NOT_RETIRED = {"field": "Status", "operation": "!=", "value": "Decom"}
+_IS_IN_SERVICE = {"field": "Status", "operation": "in", "value": _IN_SERVICE}
+_HAS_STATUS = {"field": "Status", "operation": "has_value"}
+_FILTERS: list[list[Mapping[str, Any]]] = [[_NOT_RETIRED], [_IS_IN_SERVICE], [_HAS_STATUS, _IS_IN_SERVICE]]
+
+_EDIT_WEIGHTS = {
+    "rename": 5,
+    "marker": 5,
+    "typo": 3,
+    "repair": 3,
+    "status": 4,
+    "move": 2,
+    "model": 1,
+    "description": 1,
+    "spare port": 1,
+    "address": 1,
+    "add": 1,
+    "remove": 2,
+}
+_LINK_COLUMNS = ["Switch", "Device", "Interface"]
+_MARKER_COLUMNS = ["Hostname", "Site", "Rack", "Vendor", "Model", "Status", "Status", "Port", "Description"]
+_VENDORS = {"X1": "Acme", "X2": "Acme", "Z1": "Bolt"}
+
+
+class Key(NamedTuple):
+    """What an object stands for, whatever its current name. Sites, racks, types and vendors belong to no ``switch``."""
+
+    kind: str
+    name: str = ""
+    switch: int | None = None
+
+
+class Stored(NamedTuple):
+    """An object in Infrahub. Its peers are given by their keys."""
+
+    node_id: str
+    fields: dict[str, Any]
+
+
+@dataclass
+class Switch:
+    """The rows of one switch in all three sheets. Its names and its address end in its number.
+
+    Attributes:
+        faults: The texts that the sheets have in place of the right ones, by column.
+    """
+
+    number: int
+    name: str
+    site: str = "York"
+    rack: str = "R1"
+    model: str = "X1"
+    status: str = "Active"
+    description: str = "uplink"
+    ports: set[str] = field(default_factory=lambda: {"eth0"})
+    has_address: bool = True
+    faults: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def key(self) -> Key:
+        return Key("device", switch=self.number)
+
+    def build_rows(self) -> dict[str, list[dict[str, str]]]:
+        """Return the rows without their faults, by sheet."""
+        device = {
+            "Hostname": self.name,
+            "Site": self.site,
+            "Rack": self.rack,
+            "Vendor": _VENDORS[self.model],
+            "Model": self.model,
+            "Serial Number": f"SN{self.number}",
+            "Status": self.status,
+        }
+        ports = [{"Switch": self.name, "Port": port, "Description": self.description} for port in sorted(self.ports)]
+        address = {"IP Address": f"10.0.0.{self.number}/24", "Device": self.name, "Interface": "eth0"}
+        return {"devices": [device], "ports": ports, "ip_addresses": [address] if self.has_address else []}
+
+    def build_objects(self) -> dict[Key, dict[str, Any]]:
+        """Return the fields of each object that the rows ask for."""
+        vendor = _VENDORS[self.model]
+        rack, device_type = Key("rack", f"{self.site}/{self.rack}"), Key("type", f"{vendor} {self.model}")
+        shared = [Key("site", self.site), rack, Key("vendor", vendor), device_type]
+        objects: dict[Key, dict[str, Any]] = {key: {} for key in shared}
+        is_retired = self.status == "Decom"
+        if self.has_address:
+            port = None if is_retired else Key("port", "eth0", self.number)
+            objects[Key("address", switch=self.number)] = {"interface": port}
+        if is_retired:
+            return objects
+        objects[self.key] = {
+            "name": self.name,
+            "serial_number": f"SN{self.number}",
+            "status": self.status.lower(),
+            "location": rack,
+            "device_type": device_type,
+        }
+        for name in self.ports:
+            objects[Key("port", name, self.number)] = {"description": self.description}
+        return objects
+
+
+def build_switches() -> list[Switch]:
+    """Return the switches with which every history starts. All but one share their rack and their type."""
+    switches = [Switch(number, f"sw-{number}") for number in range(1, 6)]
+    switches[2] = Switch(3, "sw-3", site="Leeds", rack="R2", model="X2", ports={"eth0", "eth1"})
+    return switches
+
+
+def write_sheets(folder: Path, switches: Iterable[Switch]) -> None:
+    """Write the three CSV files, with their faults."""
+    sheets: dict[str, list[dict[str, str]]] = {}
+    for switch in switches:
+        for sheet, rows in switch.build_rows().items():
+            for row in rows:
+                cells = {column: switch.faults.get(column, text) for column, text in row.items()}
+                sheets.setdefault(sheet, []).append(cells)
+    folder.mkdir(exist_ok=True)
+    for sheet, rows in sheets.items():
+        with (folder / f"{sheet}.csv").open("w", newline="") as file:
+            writer = csv.DictWriter(file, list(rows[0]))
+            writer.writeheader()
+            writer.writerows(rows)
+
+
+def _identify(nodes: Mapping[str, Node], node: Node) -> Key | None:
+    def find_peer_name(relationship: str) -> str:
+        (peer_id,) = node.peer_ids(node.kind.ends[relationship].slot)
+        return str(nodes[peer_id].values["name"])
+
+    name = str(node.values.get("name"))
+    match node.kind.name:
+        case "LocationSite":
+            return Key("site", name)
+        case "OrganizationManufacturer":
+            return Key("vendor", name)
+        case "LocationRack":  # Its name may be qualified, as in York/R1.
+            return Key("rack", f"{find_peer_name('site')}/{name.rpartition('/')[2]}")
+        case "DcimDeviceType":
+            return Key("type", f"{find_peer_name('manufacturer')} {name.rpartition(' ')[2]}")
+        case "DcimDevice":
+            return Key("device", switch=read_number(name))
+        case "InterfacePhysical":
+            return Key("port", name, read_number(find_peer_name("device")))
+        case "IpamIPAddress":
+            return Key("address", switch=int(node.values["address"].removeprefix("10.0.0.").removesuffix("/24")))
+    return None
+
+
+def read_number(name: str) -> int:
+    """Return the number of a switch, in which each of its names ends."""
+    return int(name.rpartition("-")[2])
+
+
+class FolderHistory:
+    """The edits, passes and decisions of one seed, and their checks."""
+
+    def __init__(self, app: Application, cli: CommandLine, mapping: str, seed: int, approver: SecretStr) -> None:
+        self.app, self.cli, self.approver = app, cli, approver
+        self.random = Random(seed)
+        self.options = PRUNE if seed % 4 else KEEP
+        self.filters = _FILTERS[seed % len(_FILTERS)]
+        self.switches = build_switches()
+        self.situations: Counter[str] = Counter()
+        self.replaced_ids: set[str] = set()  # Without pruning, these stay in Infrahub beside their successors.
+        self.rejected_names: set[str] = set()
+
+        config = yaml.safe_load(mapping)
+        config["destination"] = {"name": "infrahub"}
+        (devices,) = (entry for entry in config["schema_mapping"] if entry["name"] == "DcimDevice")
+        devices["filters"] = self.filters
+        self.config_file = cli.folder / "config.yml"
+        self.config_file.write_text(yaml.safe_dump(config))
+
+    # Edits
+
+    def edit(self) -> None:
+        """Make one random edit. The switches 4 and 5 get none, so that the edits meet and no sheet becomes empty."""
+        editable = [switch for switch in self.switches if switch.number not in (4, 5)]
+        (edit,) = self.random.choices(list(_EDIT_WEIGHTS), list(_EDIT_WEIGHTS.values())) if editable else ["add"]
+        self.situations[edit] += 1
+        if edit == "add":
+            number = 5 + self.situations["add"]
+            switch = Switch(number, f"sw-{number}")
+            self.switches.append(switch)
+        else:
+            switch = self.random.choice(editable)
+            self._edit_switch(switch, edit)
+        print(edit, switch)
+
+    def _edit_switch(self, switch: Switch, edit: str) -> None:
+        choose = self.random.choice
+        match edit:
+            case "rename":
+                if self.random.random() < 0.25:  # Only the sheet of devices gets the new name.
+                    switch.faults |= {"Switch": switch.name, "Device": switch.name}
+                switch.name = f"core{self.situations['rename']}-{switch.number}"
+            case "marker":
+                column = choose(_MARKER_COLUMNS + _LINK_COLUMNS)
+                switch.faults[column] = choose(["TBD", "n/a", "-"])
+                if column == "Status" and switch.status == "Decom":  # Nothing says any longer that it is retired.
+                    switch.status = "Active"
+            case "typo":
+                switch.faults[choose([*_LINK_COLUMNS, "IP Address"])] = f"typo{switch.number}"
+            case "repair":
+                for other in self.switches:
+                    other.faults.clear()
+            case "status":
+                switch.faults.pop("Status", None)
+                switch.status = "Active" if switch.status == "Decom" else choose(["Decom", "Decom", "Maintenance"])
+            case "move":  # To a sync, a misspelt site is a new one.
+                switch.site, switch.rack = choose(["York", "Leeds", "Yrok"]), choose(["R1", "R2"])
+            case "model":
+                switch.model = choose(list(_VENDORS))
+            case "description":
+                switch.description = choose(["uplink", "spare", f"circuit {switch.number}"])
+            case "spare port":
+                switch.ports ^= {"eth1"}
+            case "address":
+                switch.has_address = not switch.has_address
+            case "remove":
+                self.switches.remove(switch)
+
+    # Passes and decisions
+
+    async def sync(self) -> None:
+        """Sync the sheets with their rows in a random order, and check the result."""
+        write_sheets(self.cli.folder / "data", self.random.sample(self.switches, len(self.switches)))
+        before = self._read()
+        result = await self.app.sync(self.config_file, self.options)
+        print("sync", result.plan.counts, "waiting:", result.held_run and result.held_run.run_id)
+        for finding in result.plan.findings:
+            print("  problem:", finding.message)
+        assert result.run is None or result.run.state in ("applied", "waiting"), result.run.ending
+        after = self._read()
+        self._check_changes(before, after)
+        assert self._list_renamed(before) == self._list_renamed(after), "A switch was renamed without approval."
+        self._check_arrival(after)
+
+    async def sync_again(self) -> None:
+        """Check that another sync neither writes nor asks anything."""
+        writes, waiting = self.cli.mutations(), [run.run_id for run in await self._list_waiting()]
+        await self.sync()
+        assert self.cli.mutations() == writes, "A second sync has written."
+        assert [run.run_id for run in await self._list_waiting()] == waiting, "A second sync has changed a request."
+
+    async def decide(self) -> bool:
+        """Approve or reject one waiting request, and return whether there was one."""
+        waiting = await self._list_waiting()
+        if not waiting:
+            return False
+        run = self.random.choice(waiting)
+        review = await self.app.review(run.run_id)
+        actions = {}
+        for operation in review.plan.operations:
+            if operation.kind == "DcimDevice":
+                actions[operation.identity["name"]] = operation.action
+        candidates = self._list_renamed(self._read())
+        renamed = [switch for switch in candidates if actions.get(switch.name) == "update"]
+        replaced = [switch for switch in candidates if actions.get(switch.name) == "create"]
+        is_approved = self.random.random() < 0.5
+        subject = "rename" if renamed else "replacement" if replaced else "delete"
+        situation = f"{'approved' if is_approved else 'rejected'} {subject}"
+        self.situations[situation] += 1
+        print(situation, actions)
+        if is_approved:
+            await self._approve(run, renamed, replaced)
+        else:
+            await self._reject(run, renamed)
+        return True
+
+    async def _approve(self, run: Run, renamed: list[Switch], replaced: list[Switch]) -> None:
+        before = self._read()
+        for switch in replaced:
+            assert switch.name in self.rejected_names, "A replacement was offered before a rename."
+            for key, stored in before.items():
+                if key.switch == switch.number and key.kind != "address":
+                    self.replaced_ids.add(stored.node_id)
+        await self.app.approve(run.run_id, reason="Checked.", token=self.approver)
+        finished = await self.app.wait(run.run_id)
+        assert finished.state == "applied", finished.ending
+        after = self._read()
+        self._check_changes(before, after, replaced={switch.number for switch in replaced})
+        for switch in renamed:
+            assert after[switch.key].fields["name"] == switch.name, "An approved rename was not made."
+            for key, stored in before.items():
+                if key.switch == switch.number:
+                    assert after[key].node_id == stored.node_id, f"A rename has changed the id of {key}."
+        await self.sync()
+
+    async def _reject(self, run: Run, renamed: list[Switch]) -> None:
+        node_ids = set(self._nodes)
+        self.rejected_names.update(switch.name for switch in renamed)
+        await self.app.reject(run.run_id, reason="A mistake.", token=self.approver)
+        await self.sync()
+        assert node_ids <= set(self._nodes), "A rejection has led to a delete."
+        if any(not switch.faults for switch in renamed):
+            assert await self._list_waiting(), "No replacement was offered after a rejected rename."
+
+    async def _list_waiting(self) -> list[Run]:
+        return [run for run in await self.app.list_runs() if run.state == "waiting"]
+
+    # Checks
+
+    @property
+    def _nodes(self) -> Mapping[str, Node]:
+        return self.cli.sandbox.store.branches["main"].nodes
+
+    def _read(self) -> dict[Key, Stored]:
+        """Return the values and single links of Infrahub's objects, and check that none of them exists twice."""
+        keys = {node.id: _identify(self._nodes, node) for node in self._nodes.values()}
+        objects = {}
+        for node in self._nodes.values():
+            key = keys[node.id]
+            if key is None or node.id in self.replaced_ids:
+                continue
+            assert key not in objects, f"{key} exists twice."
+            fields = dict(node.values)
+            for name in node.kind.ends.keys() & {"location", "device_type", "interface"}:
+                fields[name] = next((keys[peer_id] for peer_id in node.peer_ids(node.kind.ends[name].slot)), None)
+            objects[key] = Stored(node.id, fields)
+        return objects
+
+    def _list_renamed(self, objects: Mapping[Key, Stored]) -> list[Switch]:
+        """Return the switches in service that have another name in Infrahub."""
+        existing = [switch for switch in self.switches if switch.key in objects and switch.status in _IN_SERVICE]
+        return [switch for switch in existing if objects[switch.key].fields["name"] != switch.name]
+
+    def _check_changes(
+        self, before: Mapping[Key, Stored], after: Mapping[Key, Stored], replaced: Container[int | None] = ()
+    ) -> None:
+        wanted: dict[Key, dict[str, Any]] = {}
+        for switch in self.switches:
+            wanted |= switch.build_objects()
+        for key in after.keys() - before.keys():
+            assert key in wanted, f"{key} was created without a row."
+        for key, old in before.items():
+            if key.switch in replaced:
+                continue
+            if key not in after:
+                assert self.options is PRUNE, f"{key} was deleted without pruning."
+                # A rack can go once no cell names it. If a device were still in it, that would lose its link.
+                assert key not in wanted or key.switch is None, f"{key} was deleted although it has a row."
+                continue
+            assert after[key].node_id == old.node_id, f"{key} was created again."
+            for name, value in after[key].fields.items():
+                old_value = old.fields.get(name)
+                has_lost_port = name == "interface" and value is None and old_value not in after
+                allowed = (old_value, wanted.get(key, {}).get(name, old_value))
+                assert value in allowed or has_lost_port, f"The {name} of {key} went from {old_value} to {value}."
+
+    def _check_arrival(self, objects: Mapping[Key, Stored]) -> None:
+        renamed = self._list_renamed(objects)
+        for switch in self.switches:
+            if switch.faults or switch.status == "Decom" or switch in renamed:
+                continue
+            for key, fields in switch.build_objects().items():
+                assert key in objects, f"{key} has not arrived."
+                for name, value in fields.items():
+                    assert objects[key].fields.get(name) == value, f"The {name} of {key} has not arrived."

@@ -1,0 +1,89 @@
+"""Random edits of spreadsheets with a mapping from ``init`` and a filter. ``SHEET_SEEDS=1-300`` runs more of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+from pydantic import SecretStr
+
+from ledger import Application
+from ledger.app.context import Context
+from ledger.app.tokens import Role, create_token
+from tests.renames.folder_history import FolderHistory, build_switches, write_sheets
+from tests.scaffold.conftest import Trial, load_library
+from tests.support.harness.cli import TOKEN, CommandLine
+from tests.support.seeds import list_seeds
+from tests.support.servers.sandbox import RunningSandbox
+
+pytestmark = pytest.mark.slow
+
+_KINDS = {
+    "DcimDevice",
+    "DcimDeviceType",
+    "InterfacePhysical",
+    "IpamIPAddress",
+    "IpamNamespace",
+    "IpamPrefix",
+    "LocationRack",
+    "LocationSite",
+    "OrganizationManufacturer",
+}
+
+
+@pytest.fixture(scope="module")
+def schema() -> dict[str, Any]:
+    """Return the part of the schema library that the sheets need, because every pass reads the schema."""
+    library = load_library()
+    nodes = [dict(node) for node in library["nodes"] if node["kind"] in _KINDS]
+    kinds = _KINDS.union(*(node["inherit_from"] for node in nodes))
+    generics = [dict(generic) for generic in library["generics"] if generic["kind"] in kinds]
+    for generic in generics:
+        generic["used_by"] = sorted(_KINDS.intersection(generic["used_by"]))
+    for definition in nodes + generics:
+        definition["relationships"] = [item for item in definition["relationships"] if item["peer"] in kinds]
+    return {"main": "folder", "nodes": nodes, "generics": generics}
+
+
+@pytest.fixture(scope="module")
+def mapping(schema: dict[str, Any], tmp_path_factory: pytest.TempPathFactory) -> str:
+    """Run ``init`` once for all histories, and return the mapping that it writes."""
+    with ExitStack() as stack:
+        trial = Trial(tmp_path_factory.mktemp("inventory"), stack)
+        trial.serve_schema(schema)
+        write_sheets(trial.folder / "data", build_switches())
+        trial.run("init", "data")
+        return trial.read()
+
+
+@pytest.fixture
+def cli(schema: dict[str, Any], tmp_path: Path) -> Iterator[CommandLine]:
+    with RunningSandbox(schema, token=TOKEN) as sandbox:
+        yield CommandLine(tmp_path, sandbox, "main", tmp_path / "ledger")
+
+
+@pytest.fixture
+def settings_toml(cli: CommandLine, seed: int) -> str:
+    """Return settings under which every delete needs approval if the seed is odd."""
+    rule = "require_approval = { deletes = true }" if seed % 2 else ""
+    return f'[[destination]]\nurl = "{cli.sandbox.url}"\n{rule}'
+
+
+@pytest.mark.parametrize("seed", list_seeds("SHEET_SEEDS", "1-4"))
+async def test_edits_change_only_the_objects_that_they_concern(
+    context: Context, cli: CommandLine, mapping: str, seed: int, record_property: Callable[[str, object], None]
+) -> None:
+    approver = await create_token(context, "grace", Role.APPROVER)
+    history = FolderHistory(Application(context), cli, mapping, seed, SecretStr(approver.text))
+    await history.sync()
+    for _ in range(4):
+        for _ in range(history.random.randint(1, 3)):
+            history.edit()
+        await history.sync()
+        await history.sync_again()
+        while history.random.random() < 0.7 and await history.decide():
+            pass
+    record_property("situations", dict(history.situations))
