@@ -1081,9 +1081,16 @@ MUTANTS = (
     Mutant(
         "sheet: a suspected rename is not held",
         "producers/planner/match/suspected_renames.py",
+        "writes={guess.row.record: hold for guess in guesses}",
+        "writes={}",
+        "tests/renames/test_suspected_renames.py::test_rename_in_infrahub_keeps_the_object_and_ends_the_request",
+    ),
+    Mutant(
+        "sheet: the replacement after a rejected rename is not held",
+        "producers/planner/match/suspected_renames.py",
         "writes[suspect.row.record] = hold",
         "pass",
-        "tests/renames/test_suspected_renames.py::test_rename_in_infrahub_keeps_the_object_and_ends_the_request",
+        "tests/renames/test_suspected_renames.py::test_rejecting_both_requests_keeps_everything_and_ends_the_questions",
     ),
     Mutant(
         "sheet: half a cable replaces a whole one",
