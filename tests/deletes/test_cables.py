@@ -293,7 +293,7 @@ def test_cable_that_is_named_after_a_renamed_switch_is_not_replaced_unasked(
     assert site.find(label) == cable_id
 
 
-def sync_sheets(site: Site, names: dict[int, str], cables: Cables, code: int = 0) -> str:
+def sync_sheets(site: Site, names: dict[int, str], cables: Cables, code: int = 0) -> None:
     """Sync switches with serial numbers, some under other ``names``, and their cables. Any error refuses the plan."""
     names = {n: f"sw{n}" for n in site.switches} | names
     rows: dict[str, Any] = {
@@ -305,7 +305,7 @@ def sync_sheets(site: Site, names: dict[int, str], cables: Cables, code: int = 0
     name, location = mapped("name"), mapped("location", reference="LocationSite")
     mapping = [
         entry("LocationSite", "sites", ["name"], name),
-        entry("DcimDevice", "devices", ["name"], name, mapped("serial"), location),
+        entry("DcimDevice", "devices", ["name"], name, mapped("serial_number", "serial"), location),
         entry("InterfacePhysical", "ports", ["device", "name"], name, mapped("device", reference="DcimDevice")),
         entry(
             "DcimCable",
@@ -316,7 +316,7 @@ def sync_sheets(site: Site, names: dict[int, str], cables: Cables, code: int = 0
         ),
     ]
     path = write_config(site.cli.folder, rows, mapping, name="rows", destination={"name": "infrahub"}).path
-    return " ".join(site.cli.expect(code, "sync", "--config-file", str(path), "--yes", "--prune").split())
+    site.cli.expect(code, "sync", "--config-file", str(path), "--yes", "--prune")
 
 
 @pytest.mark.slow

@@ -13,7 +13,7 @@ same, so :func:`claim_doubted_keys` puts a claim in the place of the write.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from ledger.plan.claims import Claim, ClaimChange
@@ -328,6 +328,8 @@ def list_doubted_ancestor_needs(matches: Matches, drafts: Sequence[Draft]) -> li
 
     If a device has been matched wrongly, so have its interfaces. Usually they wait for its new name anyway, but the
     plan has no rename if another source owns that name.
+
+    The guessed rename of a cable also needs the changes to its switches, because their ports are its evidence.
     """
     doubted = _find_doubted_records(matches)
     if not doubted:
@@ -338,9 +340,20 @@ def list_doubted_ancestor_needs(matches: Matches, drafts: Sequence[Draft]) -> li
     needs = []
     for row in rows.values():
         pending = list(row.parents)
+        if row.record in doubted and matches.holds.writes[row.record].is_guess:
+            pending += _list_parents_of_peers(row, rows)
         while pending:
             if ancestor := rows.get(pending.pop()):
                 pending += ancestor.parents
                 if ancestor.record in doubted:
                     needs.append(Need(targets[row.record], targets[ancestor.record]))
     return needs
+
+
+def _list_parents_of_peers(row: Row, rows: Mapping[ObjectRef, Row]) -> list[ObjectRef]:
+    parents: list[ObjectRef] = []
+    for peers in row.peers.values():
+        for peer in peers:
+            if peer in rows:
+                parents += rows[peer].parents
+    return parents
