@@ -166,8 +166,15 @@ class Context:
             return Dsns(admin=admin, writer=dsn, reader=dsn)
         _require_database_access(self.settings)
         server = get_embedded_server(self.settings)
-        if self._database.embedded_dsns is None or server.status().pid is None:
+        status = server.status()
+        if self._database.embedded_dsns is None or status.pid is None:
             self._database.embedded_dsns = await server.ensure_running()
+            if not status.exists:
+                # A command that runs in the wrong folder misses the team's settings, and so their approval rules.
+                self.reporter.info(
+                    f"Created a new ledger in {status.folder}. "
+                    "To use an existing ledger instead, name its settings file with `apply-ledger --config FILE`."
+                )
         return self._database.embedded_dsns
 
     async def get_ledger(self) -> Ledger:

@@ -10,6 +10,7 @@ import io
 import os
 import platform
 import shlex
+import signal
 import sys
 from collections.abc import Iterator, Sequence
 from importlib.metadata import version
@@ -345,9 +346,17 @@ def _prepare_streams() -> None:
     )
 
 
+def _treat_hangup_as_sigterm() -> None:
+    """Let a closed terminal or a dropped SSH session stop the command in the same way as SIGTERM."""
+    runs_under_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
+    if not runs_under_nohup:
+        signal.signal(signal.SIGHUP, lambda _number, _frame: signal.raise_signal(signal.SIGTERM))
+
+
 def run() -> None:
     """Run the console script."""
     _prepare_streams()
+    _treat_hangup_as_sigterm()
     gc.set_threshold(*GC_THRESHOLDS)
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # Arrow's own allocator keeps 10 MiB per thread.
     code = main()

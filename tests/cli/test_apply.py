@@ -7,6 +7,7 @@ import re
 import shlex
 import signal
 from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -417,15 +418,39 @@ def test_reason_is_not_an_oracle_for_passwords(cli: CommandLine, planned: dict[s
     cli.expect(0, "commit", *reviewed(planned), "--reason", "sync from netbox, correct-horse", **passwords)
 
 
+@contextmanager
+def inherited_sighup(handler: signal.Handlers) -> Iterator[None]:
+    """Set how the processes that start in the block handle SIGHUP. ``nohup`` sets ``SIG_IGN``."""
+    previous = signal.signal(signal.SIGHUP, handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGHUP, previous)
+
+
+def test_command_under_nohup_ignores_a_hangup(cli: CommandLine) -> None:
+    cli.source(*({"name": f"tag-{index}"} for index in range(10)))
+    planned = cli.plan()
+    held = cli.sandbox.faults.add(FaultRule(branch=cli.branch, nth=2, hold="before-answer"))
+    with inherited_sighup(signal.SIG_IGN):
+        process = cli.start("apply", *reviewed(planned))
+    assert held.wait_reached(60)
+    process.send_signal(signal.SIGHUP)
+    held.release()
+    process.communicate(timeout=60)
+    assert (process.returncode, cli.mutations()) == (0, 10)
+
+
 @pytest.mark.rules("G4", "P143")
 @pytest.mark.parametrize(
-    ("number", "state"), [(signal.SIGINT, "stopped"), pytest.param(signal.SIGTERM, "open", marks=pytest.mark.slow)]
+    ("number", "state"), [(signal.SIGINT, "stopped"), (signal.SIGTERM, "open"), (signal.SIGHUP, "open")]
 )
 def test_signal_ends_the_run_between_two_operations(cli: CommandLine, number: signal.Signals, state: str) -> None:
     cli.source(*({"name": f"tag-{index}"} for index in range(50)))
     planned = cli.plan()
     held = cli.sandbox.faults.add(FaultRule(branch=cli.branch, nth=2, hold="before-answer"))
-    process = cli.start("apply", *reviewed(planned), "--output", "json")
+    with inherited_sighup(signal.SIG_DFL):  # The tests themselves may run under nohup.
+        process = cli.start("apply", *reviewed(planned), "--output", "json")
     assert held.wait_reached(60)
     assert f"running  run {planned['run_id']}" in cli.expect(0, "runs", "show", planned["run"])
     process.send_signal(number)

@@ -66,6 +66,14 @@ def test_folder_with_other_files_is_not_a_ledger(cli: CommandLine, command: str)
     assert "that this user can read" in cli.expect(1, command, APPLY_LEDGER_DATA_DIR=str(cli.folder))
 
 
+def test_only_the_command_that_creates_a_ledger_announces_it(cli: CommandLine, private_cli_database: Path) -> None:
+    cli.data_dir = private_cli_database
+    cli.source(*make_tags("a"))
+    assert f"Created a new ledger in {private_cli_database}." in cli.run(*SYNC).stderr
+    cli.expect(0, "down", "--force")
+    assert "new ledger" not in cli.expect(0, *SYNC)
+
+
 @pytest.mark.slow
 async def test_down_needs_force_while_the_database_is_in_use(
     cli: CommandLine, private_cli_database: Path, monkeypatch: pytest.MonkeyPatch
