@@ -140,12 +140,26 @@ async def test_first_reconcile_is_measured_against_what_it_finds(
     assert [hold.cause for hold in (run.held or run).holds] == causes
 
 
-async def test_one_removal_needs_nobody_whatever_it_cascades_to(lab: DocumentLab) -> None:
+async def test_reconcile_waits_if_it_cascades_to_objects_that_the_document_never_listed(lab: DocumentLab) -> None:
     host = lab.pipeline.add("LabHost", name="a")
     for name in "pqrstu":
         lab.pipeline.add("LabPort", name=name, host=host)
     run = await lab.compile(reconcile("Host", b={"uplink": None}))
-    assert (run.deletes_count, list(run.holds)) == (7, [])
+    assert run.held is not None
+    assert (run.deletes_count, run.held.deletes_count) == (0, 7)
+    assert [hold.cause for hold in run.held.holds] == ["claimed_elsewhere"]  # One removal is not a mass delete.
+
+    assert (await lab.compile(reconcile("Host"), allow_rowcount_drop=True)).holds == run.held.holds
+    for document in ([destroy("Host")], [destroy("Port"), reconcile("Host")]):
+        destroying = await lab.compile(*document)
+        assert (destroying.deletes_count, list(destroying.holds)) == (7, [])
+
+
+async def test_reconcile_cascades_without_approval_to_objects_that_the_document_has_listed(lab: DocumentLab) -> None:
+    await lab.run(upsert("Host", "a"), upsert("Port", p={"host": "#a"}, q={"host": "#a"}))
+    await lab.run(upsert("Host", "a"), upsert("Port", p={"host": "#a"}))  # This releases the port q.
+    run = await lab.compile(reconcile("Host"))
+    assert (run.deletes_count, list(run.holds)) == (3, [])
 
 
 @pytest.mark.rules("S44")
