@@ -69,6 +69,7 @@ class SyncContext:
         on_drift: What to do about manual edits of the fields that have no policy of their own.
         prune_after: The grace period of dropped objects, in seconds.
         fingerprints: Hashes of the current settings that decide which rows are read.
+        added_kinds: The newly mapped kinds, if they are the only difference from the confirmed settings.
         issuer: A hash of the source's address, which is recorded with the row ids.
         incomplete_read: Why rows may be missing although the source was read without an error.
         exclusions: The rows that filters have excluded.
@@ -87,6 +88,7 @@ class SyncContext:
     on_drift: DriftPolicy = "overwrite"
     prune_after: int | None = None
     fingerprints: Mapping[str, str] | None = None
+    added_kinds: frozenset[str] = frozenset()
     issuer: str = ""
     incomplete_read: str | None = None
     exclusions: Exclusions | None = None

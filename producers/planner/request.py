@@ -136,6 +136,7 @@ class LedgerState:
         fingerprints: Those of the source's last applied plan, which are the confirmed ones. Empty if it has none.
             None if they are not compared, as in a revert.
         mapping_version: That of the same plan, if it has one.
+        mapped_kinds: The kinds that the same plan mapped, except those with ``update_only`` entries.
         remapped_plans: The checksums of its waiting and proposed plans that were made with a changed mapping.
         ownership: The claims of all sources.
         releases: Since when the objects that they have dropped are without a claim.
@@ -161,6 +162,7 @@ class LedgerState:
     revision: SourceRevision | None = None
     fingerprints: Mapping[str, str] | None = None
     mapping_version: str | None = None
+    mapped_kinds: frozenset[str] = frozenset()
     remapped_plans: Set[str] = frozenset()
     ownership: Ownership = field(default_factory=Ownership)
     releases: Releases = field(default_factory=Releases)

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import cache, partial
+from typing import Any
 
 from diffsync.enum import DiffSyncFlags
 from pydantic import SecretStr
@@ -48,7 +49,12 @@ from producers.planner.report.mapping_warnings import (
 from producers.planner.request import PlanRequest, make_blocking
 from producers.planner.result import Plan
 from producers.planner.run import PlanningRun, open_run
-from producers.planner.triage.fingerprints import LIST_FILTER_FINGERPRINT, compute_fingerprints, compute_issuer
+from producers.planner.triage.fingerprints import (
+    LIST_FILTER_FINGERPRINT,
+    compute_fingerprints,
+    compute_issuer,
+    find_added_kinds,
+)
 from producers.sources import Source, close_source, get_location, open_configured_source
 from producers.sources.cache import CachingSource
 from producers.sources.context import InfrahubConnector, SourceContext
@@ -158,7 +164,7 @@ async def _plan(
         if extracted.has_list_filter:
             fingerprints |= LIST_FILTER_FINGERPRINT
 
-        context = await _build_context(run, loaded, in_use, extracted, destination, fingerprints)
+        context = await _build_context(run, loaded, in_use, extracted, destination, settings, fingerprints)
         if context.sync.track_renames:
             run.warnings += check_missing_ids(context, extracted.records, extracted.without_id)
         decided = await decide_plan(context, extracted.records, request, run.reporter, lineage=lineage)
@@ -275,6 +281,7 @@ async def _build_context(
     in_use: _MappingInUse,
     extracted: SourceSide,
     destination: DestinationSide,
+    settings: Mapping[str, Any],
     fingerprints: Mapping[str, str],
 ) -> PlanningContext:
     config, mapping = in_use.config, in_use.compiled
@@ -289,6 +296,7 @@ async def _build_context(
         on_drift=config.on_drift,
         prune_after=config.prune_after or None,
         fingerprints=fingerprints,
+        added_kinds=find_added_kinds(config, settings, mapping, fingerprints, run.request.ledger),
         issuer=compute_issuer(run.details.source_location or fingerprints["address"], mapping),
         incomplete_read=extracted.incomplete_read,
         exclusions=extracted.exclusions,

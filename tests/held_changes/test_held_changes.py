@@ -105,6 +105,47 @@ async def test_pass_that_sees_every_known_row_confirms_new_settings(site: Instal
     assert sorted(site.read()) == ["a", "b"]
 
 
+def add_platforms(site: Installation, **options: object) -> None:
+    """Add an entry for a second kind to the mapping, with the rows eos, ios and junos."""
+    rows = [json.dumps({"name": name}) for name in ("eos", "ios", "junos")]
+    (site.cli.folder / "data/platforms.jsonl").write_text("\n".join(rows))
+    fields = [{"name": "name", "mapping": "name"}]
+    entry = {"name": "DcimPlatform", "mapping": "platforms", "identifiers": ["name"], "fields": fields, **options}
+    with (site.cli.folder / "config.yml").open("a") as file:
+        file.write(f"  - {json.dumps(entry)}\n")
+
+
+@pytest.mark.parametrize("update_only", [False, True])
+async def test_entry_for_a_new_kind_holds_no_other_delete(site: Installation, update_only: bool) -> None:
+    await site.sync(approve_deletes=False)
+    for names in ("ab", "a"):  # The second pass shows that the first has confirmed the new entry.
+        site.write(names)
+        add_platforms(site, update_only=update_only)
+        await site.sync(approve_deletes=False)
+        assert sorted(site.read()) == list(names)
+
+
+async def test_entry_for_a_new_kind_does_not_confirm_a_narrower_filter(site: Installation) -> None:
+    await site.sync(approve_deletes=False)
+    write_filtered(site, "abc", hidden="c")
+    add_platforms(site)
+    for _ in range(2):
+        await site.sync(approve_deletes=False)
+        assert await describe_waiting(site) == {"c": "source_changed"}
+
+
+async def test_kind_that_returns_with_a_narrower_filter_holds_only_its_own_deletes(site: Installation) -> None:
+    add_platforms(site)
+    await site.sync(approve_deletes=False)
+    site.write("abc")
+    site.cli.sync("--allow-rowcount-drop")
+
+    site.write("ab")
+    add_platforms(site, filters=[{"field": "name", "operation": "!=", "value": "ios"}])
+    await site.sync(approve_deletes=False)
+    assert await describe_waiting(site) == {"ios": "source_changed"}
+
+
 @pytest.mark.slow
 async def test_no_option_takes_a_delete_past_the_rule_of_a_schedule(site: Installation) -> None:
     await site.sync()

@@ -17,7 +17,7 @@ from producers.planner.request import LedgerState, PlanRequest
 INPUTS_BY_CHECK: dict[object, set[str]] = {
     # These change only with an event, or with the whole log.
     Shortcut._are_events_harmless: {
-        "ledger_id", "position", "revision", "fingerprints", "mapping_version", "remapped_plans",
+        "ledger_id", "position", "revision", "fingerprints", "mapping_version", "mapped_kinds", "remapped_plans",
         "list_former_values", "past_writes", "failed_writes",
         "waiting", "waiting_claims", "waiting_targets", "partial_requests", "requested_claims",
         "rejected", "rejected_claims", "rejected_matches", "transferred_rejections",

@@ -66,6 +66,7 @@ async def read_state(
         missed_nodes=await _read_missed_nodes(ledger.syncs, binding, branch.base, source),
         fingerprints=(baseline.source_fingerprints or {}) if baseline else {},
         mapping_version=baseline.mapping_version if baseline else None,
+        mapped_kinds=frozenset(baseline.mapped_fields or ()) if baseline else frozenset(),
         approval=policy.get_approval_policy(source),
         max_deletes=policy.max_deletes,
         scopes=policy.scopes,

@@ -5,6 +5,9 @@ filter selects only the devices of one site, all other devices look as if the so
 
 Every plan of a sync therefore records a short hash of each such setting. Those of the last applied plan are the
 *confirmed* ones. While the *current* ones differ from them, a guard holds the deletes.
+
+An entry for a new kind is the exception. Starting to sync wireless LANs cannot hide a device. If the mapping without
+its new kinds still has the confirmed fingerprints, the guard therefore holds only the deletes of those new kinds.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from producers.config.model import EntryTable, LoadedConfiguration, SyncConfigur
 from producers.config.settings import find_secret_settings, list_secrets
 from producers.planner.extract.mapping import CompiledMapping, format_row_set
 from producers.planner.model import Matches, PlanningContext
+from producers.planner.request import LedgerState
 from producers.sources.http import PAGING_SETTINGS
 
 LIST_FILTER_FINGERPRINT = {"reach of the filters": "lists"}
@@ -52,6 +56,13 @@ def describe_changed_settings(context: PlanningContext) -> str | None:
     return f"the {' and the '.join(changed)} of {context.source} changed" if changed else None
 
 
+def can_hide_kind(context: PlanningContext, kind: str) -> bool:
+    """Return whether the change that :func:`describe_changed_settings` reports can hide rows of a kind."""
+    added_kinds = context.sync.added_kinds
+    # An added kind can still have objects from an earlier entry, which was removed and had a wider filter.
+    return not added_kinds or kind in added_kinds
+
+
 def select_fingerprints(context: PlanningContext, matches: Matches, holds: Iterable[Hold]) -> Mapping[str, str] | None:
     """Return the fingerprints that count as confirmed once a plan with these holds has been applied.
 
@@ -65,8 +76,33 @@ def select_fingerprints(context: PlanningContext, matches: Matches, holds: Itera
     are_unchanged = describe_changed_settings(context) is None
     if is_confirmed_by_approval or are_unchanged:
         return current
-    may_hide_rows = any(context.claims.get_last_claimant(node.id) == context.source for node in matches.unmatched)
+    missing_nodes = [node for node in matches.unmatched if can_hide_kind(context, node.kind)]
+    may_hide_rows = any(context.claims.get_last_claimant(node.id) == context.source for node in missing_nodes)
     return confirmed if may_hide_rows else current
+
+
+def find_added_kinds(
+    config: SyncConfiguration,
+    settings: Mapping[str, Any],
+    mapping: CompiledMapping,
+    current: Mapping[str, str],
+    ledger: LedgerState,
+) -> frozenset[str]:
+    """Return the kinds that the mapping has gained since its settings were confirmed, if nothing else has changed.
+
+    The result is empty unless the remaining entries reproduce the confirmed fingerprints exactly.
+    """
+    confirmed = ledger.fingerprints or {}
+    kinds = dict.fromkeys([*mapping.kinds, *mapping.peer_identifiers])
+    unrecorded = [kind for kind in kinds if kind not in ledger.mapped_kinds]
+    # A plan does not record the kinds that a sync only updates or refers to, so those may be old or new.
+    uncertain = [kind for kind in unrecorded if kind not in mapping.kinds or mapping.kinds[kind].update_only]
+    for old_count in range(len(uncertain) + 1):  # New entries usually come after the old ones.
+        added = frozenset(unrecorded).difference(uncertain[:old_count])
+        without_added = {**current, **_fingerprint_entries(config, settings, mapping, ignored_kinds=added)}
+        if without_added.items() <= confirmed.items():
+            return added
+    return frozenset()
 
 
 # Computing the fingerprints
@@ -91,16 +127,28 @@ def compute_fingerprints(
         # still the same source, so only an edit of the file is a new address.
         written = loaded.document["source"].get("settings") or {}
         address["directory"] = str(written.get("directory"))
-    kinds = sorted(_describe_rows(entry) for entry in config.mapped_entries)
-    keys = sorted(_describe_key(entry, mapping) for entry in config.mapped_entries)
-    keys += sorted([kind, *names] for kind, names in mapping.peer_identifiers.items())
     return {
         "address": _hash_value([config.source.name, address]),
-        "filters": _hash_value(_list_filters(config, settings)),
-        "key mapping": _hash_value(keys),
-        "mapped kinds": _hash_value(kinds),
+        **_fingerprint_entries(config, settings, mapping),
         "token": _hash_token(settings, salt=config.name),
         "user": _hash_value(str(settings.get("username") or "")),
+    }
+
+
+def _fingerprint_entries(
+    config: SyncConfiguration,
+    settings: Mapping[str, Any],
+    mapping: CompiledMapping,
+    ignored_kinds: frozenset[str] = frozenset(),
+) -> dict[str, str]:
+    entries = [entry for entry in config.mapped_entries if entry.name not in ignored_kinds]
+    kinds = sorted(_describe_rows(entry) for entry in entries)
+    keys = sorted(_describe_key(entry, mapping) for entry in entries)
+    keys += sorted([kind, *names] for kind, names in mapping.peer_identifiers.items() if kind not in ignored_kinds)
+    return {
+        "filters": _hash_value(_list_filters(entries, settings)),
+        "key mapping": _hash_value(keys),
+        "mapped kinds": _hash_value(kinds),
     }
 
 
@@ -127,11 +175,11 @@ def _is_set(value: Any) -> bool:
     return value is not None
 
 
-def _list_filters(config: SyncConfiguration, settings: Mapping[str, Any]) -> list[str]:
+def _list_filters(entries: Iterable[EntryTable], settings: Mapping[str, Any]) -> list[str]:
     """Return the query parameters of the source and the filters of the mapping, as sorted text."""
     params = dict(settings.get("params") or {})
     filters = [f"{name}={value}" for name, value in params.items()]
-    for entry in config.mapped_entries:  # The text of a condition is part of the fingerprint, so it must not change.
+    for entry in entries:  # The text of a condition is part of the fingerprint, so it must not change.
         filters += [f"{_describe_rows(entry)} {condition}" for condition in entry.filters]
     return sorted(filters)
 

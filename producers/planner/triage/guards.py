@@ -14,7 +14,7 @@ from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from producers.planner.model import PlanningContext
-from producers.planner.triage.fingerprints import describe_changed_settings
+from producers.planner.triage.fingerprints import can_hide_kind, describe_changed_settings
 
 
 def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tuple[TargetId, Hold]]:
@@ -27,7 +27,10 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
     if changed_settings := describe_changed_settings(context):
         hold = Hold(cause="source_changed", reason=f"{changed_settings}, so missing rows may only be hidden")
         # The start of a grace period is held too. Before its end, another approval could confirm the new settings.
-        holds += [(change.target, hold) for change in content.changes if change.cascade or change.starts_grace_period]
+        for change in content.changes:
+            is_removal = change.cascade or change.starts_grace_period
+            if is_removal and can_hide_kind(context, change.kind):
+                holds.append((change.target, hold))
     for delete in deletes:
         for member in delete.cascade or ():
             if other := context.ledger.decisions.requested_claims.get(member.id):  # Its claim waits with its update.
