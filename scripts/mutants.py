@@ -477,6 +477,13 @@ MUTANTS = (
         "tests/ownership/test_conflicts.py::test_owner_keeps_its_field_and_tags_are_merged",
     ),
     Mutant(
+        "a blank does not erase a value that a person has entered",
+        "producers/planner/ownership/drift.py",
+        "if is_blank_cell and self._edits.is_filled_in_by_hand(node, name):",
+        "if False:",
+        "tests/ownership/test_blanks.py::test_entered_value_stays_until_the_source_supplies_one",
+    ),
+    Mutant(
         "a change of the source does not overwrite a kept edit",
         "producers/planner/ownership/drift.py",
         "if verdict in (Verdict.HOLD, Verdict.KEEP):",

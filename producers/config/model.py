@@ -173,7 +173,7 @@ class SyncConfiguration(ConfigTable):
     adapters_path: list[str] | None = None
     diffsync_flags: list[str] = Field(default_factory=list)
     ignore_unclaimed: bool = False
-    on_drift: DriftPolicy = "overwrite"
+    on_drift: DriftPolicy | None = None
     track_renames: bool | None = None
     incremental: IncrementalTable | None = None
     prune_after: int = 0

@@ -66,7 +66,7 @@ class SyncContext:
         flags: The setting ``diffsync_flags``.
         track_renames: Match rows by their ids, and record the ids in the claims.
         ignore_unclaimed: Record deletes only for the objects that this source has dropped.
-        on_drift: What to do about manual edits of the fields that have no policy of their own.
+        on_drift: What to do about manual edits of the fields that have no policy of their own, if the file says.
         prune_after: The grace period of dropped objects, in seconds.
         fingerprints: Hashes of the current settings that decide which rows are read.
         added_kinds: The newly mapped kinds, if they are the only difference from the confirmed settings.
@@ -85,7 +85,7 @@ class SyncContext:
     flags: DiffSyncFlags = DiffSyncFlags.NONE
     track_renames: bool = False
     ignore_unclaimed: bool = False
-    on_drift: DriftPolicy = "overwrite"
+    on_drift: DriftPolicy | None = None
     prune_after: int | None = None
     fingerprints: Mapping[str, str] | None = None
     added_kinds: frozenset[str] = frozenset()

@@ -120,7 +120,9 @@ def _find_former_baselines(context: RevertContext, write: DeclaredObject, create
 
     values = {}
     for name, value in write.values.items():
-        if name in known_fields and not same_bytes(value, baseline.values.get(name)):
+        # What a person entered after another source's sync must not become a baseline, or a blank would clear it.
+        is_known = name in known_fields or before.was_synced
+        if is_known and not same_bytes(value, baseline.values.get(name)):
             values[name] = baseline.values.get(name)
 
     links: dict[str, str | None] = {}

@@ -41,6 +41,10 @@ class Allowance(Enum):
         "The person leaves a request for the next pass. It plugs a cable into a port that somebody has just taken by"
         " hand, and only the write would notice that, which is a known limit."
     )
+    SUPPLIED_VALUE = (
+        "A blank clears a value that a person entered in an empty field. A row has had the same value since, although"
+        " no pass with that row ended in sync."
+    )
     VALUE_BY_HAND = "The replay lacks a value that the ledger has never had to write. A person entered it in Infrahub."
 
 
@@ -111,6 +115,8 @@ class Checks:
         self._reentered: set[int] = set()  # The ids of dropped rows whose switch has been entered again.
         self._rejected: dict[str, set[str]] = {}  # For each rejected delete, the nodes whose return would end that.
         self._set_by_hand: dict[tuple[str, str], Any] = {}  # The last manual edit, by node id and field.
+        self._filled_in: set[tuple[str, str]] = set()  # The attributes that were empty until a person set them.
+        self._maybe_supplied: set[tuple[str, str]] = set()  # Those of them whose value a row has had too.
 
     def fail(self, check: str, detail: object, row_id: int | None = None) -> None:
         site = None if row_id is None else row_id // IDS_PER_SITE
@@ -137,12 +143,34 @@ class Checks:
         for node_id in sorted(before.keys() - after.keys()):
             self._check_delete_by_pass(node_id, before, dropped)
         self._check_writes(before, after)
+        self._note_supplied_values(after)
 
     def check_in_sync(self, source: str, rows: Rows, nodes: Nodes) -> None:
-        """Check that the objects of a source equal its rows."""
+        """Check that the objects of a source equal its rows, apart from the blanks that people have filled in."""
         own_rows = {row_id: row for row_id, row in rows.items() if row.source == source}
         own_nodes = {node_id: node for node_id, node in nodes.items() if self._sources[node.row_id] == source}
-        self.require_equal("in_sync is true", list_node_facts(own_nodes), list_row_facts(own_rows))
+        self.require_equal("in_sync is true", list_node_facts(own_nodes), self.list_wanted_facts(own_rows, own_nodes))
+        kept = self.find_kept_values(own_rows, own_nodes)
+        supplied = {(node_id, name) for node_id, name in self._filled_in - kept if node_id in own_nodes}
+        self._filled_in -= supplied
+
+    def find_kept_values(self, rows: Rows, nodes: Nodes) -> set[tuple[str, str]]:
+        """Return the node id and the name of each attribute that a person has filled in, and whose row is blank."""
+        kept = set()
+        for node_id, name in self._filled_in:
+            row = rows.get(nodes[node_id].row_id) if node_id in nodes else None
+            if row is not None and row.fields[name] is None:
+                kept.add((node_id, name))
+        return kept
+
+    def list_wanted_facts(self, rows: Rows, nodes: Nodes) -> Counter[Fact]:
+        """Return the facts of some rows, with the kept values in place of their blanks."""
+        facts = list_row_facts(rows)
+        for node_id, name in self.find_kept_values(rows, nodes):
+            row_id = nodes[node_id].row_id
+            del facts[Fact(row_id, name, None)]
+            facts[Fact(row_id, name, self._set_by_hand[node_id, name])] += 1
+        return facts
 
     def _check_delete_by_pass(self, node_id: str, before: Nodes, dropped: set[str]) -> None:
         node = before[node_id]
@@ -224,9 +252,20 @@ class Checks:
             if node.row_id in self._rows and new_ids.get(node.row_id) != node_id:
                 self.fail("a row keeps its node", "its node was deleted, or has another row", node.row_id)
             if node_id in after:
+                self._check_values(node_id, node, after[node_id])
                 self._check_links(node_id, before, after, dropped)
             elif node_id in self._rejected:
                 self.fail("a rejected delete is not made", f"this {node.kind} is gone", node.row_id)
+
+    def _check_values(self, node_id: str, before: Node, after: Node) -> None:
+        for name, value in after.values.items():
+            if (node_id, name) not in self._filled_in or value == before.values[name]:
+                continue
+            self._filled_in.remove((node_id, name))
+            if value is None and (node_id, name) in self._maybe_supplied:
+                self.allow(Allowance.SUPPLIED_VALUE)
+            elif value is None:
+                self.fail("a blank keeps what a person entered", f"{name} was erased", before.row_id)
 
     def _check_links(self, node_id: str, before: Nodes, after: Nodes, dropped: set[str]) -> None:
         node = before[node_id]
@@ -260,6 +299,16 @@ class Checks:
         for node_id, node in after.items():
             for name in _list_changed_fields(before[node_id], node):
                 self._set_by_hand[node_id, name] = node.fields[name]
+                if before[node_id].fields[name] is None:
+                    self._filled_in.add((node_id, name))
+                    self._maybe_supplied.discard((node_id, name))
+        self._note_supplied_values(after)
+
+    def _note_supplied_values(self, nodes: Nodes) -> None:
+        for node_id, name in self._filled_in:
+            row = self._rows.get(nodes[node_id].row_id) if node_id in nodes else None
+            if row is not None and row.fields[name] == nodes[node_id].values[name]:
+                self._maybe_supplied.add((node_id, name))
 
     def needs_taken_port(self, review: Review, nodes: Nodes) -> bool:
         """Return whether a request needs a port of a cable that was moved by hand, and leaves that cable alone."""

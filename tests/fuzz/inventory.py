@@ -177,6 +177,9 @@ class Inventory:
     def set_serial(self, new: int, device: int) -> None:
         self[device]["serial_number"] = f"S{new}"
 
+    def clear_serial(self, new: int, device: int) -> None:
+        self[device]["serial_number"] = None
+
     def move(self, new: int, device: int, rack: int) -> None:
         self[device]["location"] = [rack]
 

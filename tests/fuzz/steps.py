@@ -57,6 +57,7 @@ _CHANCE_OF_FREEZE = 0.2  # For each day.
 _CHANCE_OF_RETURN = 0.3  # For each edit, once the site has deleted a row.
 _CHANCE_OF_MANUAL_EDIT = 0.3  # For each site and day.
 _CHANCE_OF_SAME_EDIT = 0.5  # For each edit that a person can also make in Infrahub.
+_CHANCE_OF_BLANK_EDIT = 0.7  # For each site and day.
 _CHANCE_OF_LATE_EDITS = 0.25  # For each day: the manual edits come between the passes and the decision.
 
 _EDITS: dict[tuple[str, ...], int] = {
@@ -150,6 +151,7 @@ def select_site(steps: Sequence[Step], site: int) -> list[Step]:
 def invent_steps(seed: int) -> list[Step]:
     """Return the histories of a seed. Even seeds exempt cables from approval."""
     rng = random.Random(seed)
+    blank_rng = random.Random(f"blanks {seed}")  # CI's seeds were chosen for their other edits, which must not shift.
     inventories = [Inventory(site) for site in range(SITES_PER_SEED)]
     steps = [EXEMPT_CABLES] if seed % 2 == 0 else []
     for day in range(_DAYS):
@@ -168,6 +170,13 @@ def invent_steps(seed: int) -> list[Step]:
                 if rng.random() < _CHANCE_OF_LOSS:
                     row_id = new if new in inventories[site].rows else edit.ids[1]
                     steps.append(Step(rng.choice(["lose_response", "lose_request"]), (row_id,)))
+            if inventories[site].select(DEVICE) and blank_rng.random() < _CHANCE_OF_BLANK_EDIT:
+                edit = _invent_blank_edit(blank_rng, inventories[site], first_new + 80)
+                if edit.action.startswith(BY_HAND):
+                    manual_edits.append(edit)
+                else:
+                    steps.append(edit)
+                    inventories[site] = inventories[site].edit(edit.action, *edit.ids)
         steps += _invent_evening(rng, manual_edits)
     return steps
 
@@ -198,6 +207,16 @@ def _invent_manual_edit(rng: random.Random, inventory: Inventory, new: int) -> S
             ids = (new, *map(rng.choice, candidates))
             if inventory.edit(action, *ids).rows != inventory.rows:
                 return _make_by_hand(Step(action, ids), inventory)
+
+
+def _invent_blank_edit(rng: random.Random, inventory: Inventory, new: int) -> Step:
+    """Return an edit that clears a serial or, if one is blank already, fills it in by hand or in the source."""
+    devices = inventory.select(DEVICE)
+    for device in devices:
+        if inventory[device]["serial_number"] is None:
+            [action] = rng.choices([BY_HAND + "set_serial", "set_serial"], [3, 1])
+            return Step(action, (new, device))
+    return Step("clear_serial", (new, rng.choice(devices)))
 
 
 def _make_by_hand(edit: Step, inventory: Inventory) -> Step:

@@ -97,3 +97,24 @@ def test_dropped_peer_may_be_unlinked_only_if_another_takes_its_place(
     checks.check_pass(EAST, inventory.export(), before, _relink(before, holder, link, peers))
     failed = [failure.check for failure in checks.failures.values()]
     assert failed == ([] if is_move else ["an object that was not deleted stays whole"])
+
+
+@pytest.mark.parametrize(
+    ("was_empty", "is_cleared", "failed"),
+    [
+        (True, False, []),
+        (True, True, ["a blank keeps what a person entered"]),
+        (False, True, []),
+        (False, False, ["in_sync is true"]),
+    ],
+)
+def test_blank_must_keep_a_manual_edit_only_if_the_field_was_empty(
+    failed: list[str], *, was_empty: bool, is_cleared: bool
+) -> None:
+    blank, edited = _FIRST.edit("clear_serial", 100, 10), _build_nodes(_FIRST.edit("set_serial", 200, 10))
+    checks = _start_checks(blank)
+    checks.note_manual_edit(_build_nodes(blank if was_empty else _FIRST), edited)
+    after = _build_nodes(blank) if is_cleared else edited
+    checks.check_pass(EAST, blank.export(), edited, after)
+    checks.check_in_sync(EAST, blank.export(), after)
+    assert [failure.check for failure in checks.failures.values()] == failed

@@ -30,6 +30,7 @@ async def test_random_histories_harm_no_object_and_end_equal_to_the_rows(
     record_property("situations", {**result.situations, **allowances})
     assert result.failures == [], f"Shrink them with: make fuzz N={SITES_PER_SEED} SEED={seed}"
     assert result.situations["approved and applied"]
+    assert result.situations["kept value"]
     assert result.situations["lost answer"]
     assert result.situations["replug by hand"]
     assert result.situations["row returns to its node"]

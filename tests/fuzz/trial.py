@@ -19,7 +19,7 @@ from ledger.events.commit import Policy
 from ledger.lifecycle.approvals import Approval
 from ledger.review.document import build_review_document
 from scripts.servers.sandbox.faults import ActiveFault, FaultAnswer, FaultRule
-from tests.fuzz.checks import Allowance, Checks, Nodes, list_node_facts, list_row_facts
+from tests.fuzz.checks import Allowance, Checks, Nodes, list_node_facts
 from tests.fuzz.installation import APPROVER, Installation
 from tests.fuzz.inventory import CABLE, SOURCES, Inventory, export_rows
 from tests.fuzz.manual_edits import ManualEditor
@@ -65,6 +65,7 @@ class Trial:
         self._installation.sandbox.faults.clear()
         await self._check_idle_passes()
         await self._check_ledger()
+        await self._check_drift()
         await self._check_revert()
 
     async def _take(self, step: Step) -> None:
@@ -214,8 +215,8 @@ class Trial:
                 break
             await self._approve()
         check = "approving everything ends in sync"
-        found, wanted = list_node_facts(self._installation.read_nodes()), list_row_facts(export_rows(self._inventories))
-        self._checks.require_equal(check, found, wanted)
+        rows, nodes = export_rows(self._inventories), self._installation.read_nodes()
+        self._checks.require_equal(check, list_node_facts(nodes), self._checks.list_wanted_facts(rows, nodes))
         for source in unsettled:
             status = await get_sync(self._context, source)
             self._checks.fail(check, f"{source} is {status.state}: {[item.message for item in status.problems]}")
@@ -232,11 +233,27 @@ class Trial:
         self._checks.check_runs(await self._app.list_runs(limit=1000))
         states = {item.state.node.key: item.to_dict() async for item in history.state(self._context, branch="main")}
         self._checks.check_replay(states, self._installation.read_nodes())
-        for drift in await self._app.drift():
-            self._checks.fail("nothing has drifted", drift)
         for report in (await self._app.verify()).reports:
             if not report.is_intact:
                 self._checks.fail("the ledger verifies", report.problems)
+
+    async def _check_drift(self) -> None:
+        """Check that ``drift`` and ``status`` report the kept values, and nothing else."""
+        nodes = self._installation.read_nodes()
+        kept = self._checks.find_kept_values(export_rows(self._inventories), nodes)
+        self.situations["kept value"] += len(kept)
+        drifted = {(drift.node_id, drift.field): drift for drift in await self._app.drift()}
+        for key, drift in drifted.items():
+            if key not in kept:
+                self._checks.fail("only kept values have drifted", drift)
+        for node_id, name in sorted(kept.difference(drifted)):
+            self._checks.fail("drift lists each kept value", name, nodes[node_id].row_id)
+
+        counted = 0
+        for source in SOURCES:
+            counted += (await get_sync(self._context, source)).kept_edits
+        if counted != len(kept):
+            self._checks.fail("status counts the kept values", f"it counts {counted} instead of {len(kept)}")
 
     async def _check_revert(self) -> None:
         if self._before_last_write is None:

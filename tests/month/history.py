@@ -12,7 +12,7 @@ from itertools import product
 from typing import Any, NamedTuple, Protocol
 
 from tests.month.grace import GraceHistory
-from tests.month.model import ASSETS, PARENT_FIELDS, SOURCES, TAGS, Identity, Item, Model
+from tests.month.model import ALL_ATTRIBUTES, ASSETS, PARENT_FIELDS, SOURCES, TAGS, Identity, Item, Model
 from tests.month.nodes import Node, Nodes
 from tests.month.sheet import SheetHistory
 from tests.month.supplies import OPTIONAL_FIELDS, Cells, SupplyHistory
@@ -25,6 +25,7 @@ class Edit(NamedTuple):
 
     value: Any
     sources: Set[str]
+    fills_blank: bool  # Whether the sources had left the field empty.
     is_given_up: bool = False
 
 
@@ -237,7 +238,8 @@ class History:
     # Taking notes
 
     def note_edit(self, node: Node, field: str, value: Any) -> None:
-        self._edits[node.id, field] = Edit(value, set(self.list_sources_that_have(node)))
+        fills_blank = self.is_filled_in(node, field) if self.is_edited(node, field) else node.values[field] is None
+        self._edits[node.id, field] = Edit(value, set(self.list_sources_that_have(node)), fills_blank)
         self._edited_nodes.add(node.id)
         self.supplies.note_edit(node, field)
         self._names[node.id].add(node.name)
@@ -582,6 +584,14 @@ class History:
         edit = self._edits.get((node.id, field))
         return edit is not None and edit.value == node.values[field]
 
+    def is_filled_in(self, node: Node, field: str) -> bool:
+        """Return whether somebody has entered the value of an attribute that the sources had left empty."""
+        return field in ALL_ATTRIBUTES and self.is_edited(node, field) and self._edits[node.id, field].fills_blank
+
+    def is_given_up(self, node: Node, field: str) -> bool:
+        """Return whether a repair was approved after the edit of a field."""
+        return self._edits[node.id, field].is_given_up
+
     def was_ever_edited(self, node_id: str) -> bool:
         return node_id in self._edited_nodes
 
@@ -648,6 +658,8 @@ class History:
             return True
         others = self._list_suppliers(node, field) - {source}
         is_null = item.exported_values[field] is None and field != "name"
+        if is_null and self.is_filled_in(node, field) and self.model.sources[source].on_drift == "default":
+            return True
         if is_null and self.is_edited(node, field):
             return bool(others) and self.get_owner(node, field) != source
         return is_null and any(self._may_have_supplied(other, node, field) for other in SOURCES if other != source)

@@ -136,6 +136,21 @@ def a_protected_edit_stays(history: History, writes: Writes) -> Violations:
             yield f"{writes.source} undid the edit of the {field} of {old}, although the policy is {policies}."
 
 
+def a_blank_keeps_what_a_person_entered(history: History, writes: Writes) -> Violations:
+    """Without ``on_drift``, a source does not clear an attribute that was empty until somebody filled it in.
+
+    The repair of a restore does, and it needs an approval.
+    """
+    if history.model.sources[writes.source].on_drift != "default":
+        return
+    for node, field, value in writes.list_values():
+        old = writes.before.get(node.id)
+        if value is not None or old is None or old.id in writes.approved:
+            continue
+        if history.is_filled_in(old, field) and not history.is_given_up(old, field):
+            yield f"{writes.source} erased the {field} {old.values[field]}, which somebody had entered in {old}."
+
+
 def a_field_stays_with_its_owner(history: History, writes: Writes) -> Violations:
     """No source replaces the value of another, even while that one loses most of its rows by accident."""
     for node, field, value in writes.list_values():
@@ -226,6 +241,7 @@ ON_WRITES = (
     a_spared_node_keeps_its_links,
     what_people_make_stays,
     a_protected_edit_stays,
+    a_blank_keeps_what_a_person_entered,
     a_field_stays_with_its_owner,
     a_chosen_value_stays,
     a_blank_takes_back_only_its_own_value,

@@ -35,15 +35,15 @@ TAGS = ("red", "green", "blue", "personal")
 GRACE_DAYS = 3
 """How many days after its release an object is due, in the one source that has a grace period."""
 
-OnDrift = Literal["overwrite", "keep", "hold"]
+OnDrift = Literal["default", "overwrite", "keep", "hold"]
 _POLICIES: list[tuple[OnDrift, ...]] = [
-    ("overwrite", "overwrite", "keep", "hold", "overwrite"),
-    ("keep", "keep", "hold", "overwrite", "overwrite"),
-    ("hold", "hold", "overwrite", "overwrite", "keep"),
+    ("default", "default", "keep", "hold", "overwrite"),
+    ("keep", "keep", "hold", "default", "default"),
+    ("hold", "hold", "default", "overwrite", "keep"),
     ("keep", "keep", "overwrite", "keep", "hold"),
     ("keep", "hold", "keep", "overwrite", "keep"),
 ]
-"""The ``on_drift`` of each source. The seeds take turns."""
+"""The ``on_drift`` of each source. With ``default``, its file has none. The seeds take turns."""
 
 
 class Identity(NamedTuple):
@@ -234,7 +234,9 @@ class Source:
 
     @property
     def policies(self) -> set[OnDrift]:
-        return {self.on_drift, self.former_on_drift or self.on_drift}
+        """The policies by which it may bind other sources. For those, the default is ``overwrite``."""
+        settings = (self.on_drift, self.former_on_drift or self.on_drift)
+        return {"overwrite" if setting == "default" else setting for setting in settings}
 
 
 class Model:

@@ -171,9 +171,13 @@ def _build_configuration(source: Source, api: RestServer | None) -> dict[str, An
         "source": {"name": "netbox" if api else "jsonl", "settings": settings},
         "track_renames": True,
         "destination": {"name": "infrahub"},
-        "on_drift": source.on_drift,
+        **_build_drift_setting(source),
         "schema_mapping": entries,
     }
+
+
+def _build_drift_setting(source: Source) -> dict[str, str]:
+    return {} if source.on_drift == "default" else {"on_drift": source.on_drift}
 
 
 def _build_sheet_configuration(source: Source) -> dict[str, Any]:
@@ -194,7 +198,7 @@ def _build_sheet_configuration(source: Source) -> dict[str, Any]:
         "name": source.sync_name,
         "source": {"name": "jsonl", "settings": {"directory": source.name}},
         "destination": {"name": "infrahub"},
-        "on_drift": source.on_drift,
+        **_build_drift_setting(source),
         "schema_mapping": entries,
     }
 

@@ -428,6 +428,34 @@ async def passes_in_grace_period(month: Month) -> bool:
     return True
 
 
+async def value_in_empty_field(month: Month) -> None:
+    """Somebody describes a device, monitoring gets that device too, and then its source has a description for a while.
+
+    This follows the end of the month, because it needs two sources without ``on_drift``, which few seeds have.
+    """
+    model, scene = month.model, month.build_scene(DEVICE_SOURCES[0])
+    for source in (scene.source, MONITORING):
+        model.sources[source].on_drift = "default"
+        model.sources[source].former_on_drift = None
+    device = model.add_device(scene.source, scene.pick_site())
+    device.description = None
+    month.note(Event(f"{device} is added without a description"))
+    await month.deliver(scene.source)
+    node = scene.find_synced_node(device)
+    assert node is not None
+
+    month.note(scene.edit(node, "description", model.invent("manual")))
+    model.watches[device] = Watch(model.invent_row_id())
+    month.note(Event(f"monitoring gets {device} too"))
+    for source in (scene.source, MONITORING, scene.source):
+        await month.deliver(source)
+
+    for description in (model.invent("text"), None):
+        device.description = description
+        month.note(Event(f"{device} is described as {description}"))
+        await month.deliver(scene.source)
+
+
 STORIES: tuple[Story, ...] = (
     twin_with_ports,
     retirement_during_review,

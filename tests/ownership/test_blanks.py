@@ -1,4 +1,4 @@
-"""Blank text is no value: it owns nothing, differs from no null, and is released where it was recorded."""
+"""Blank text is no value: it owns nothing, differs from no null, and erases nothing that a person has entered."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ def host(**fields: Any) -> Inventory:
     return {"Host": {"h": fields}}
 
 
-def on_drift(policy: str) -> dict[str, Any]:
-    return {"config": {"on_drift": policy}}
+def on_drift(policy: str | None) -> dict[str, Any]:
+    return {"config": {"on_drift": policy} if policy else {}}
 
 
 @contextmanager
@@ -96,11 +96,137 @@ async def test_mandatory_text_receives_a_blank_that_owns_nothing(strict_lab: Lab
     assert lab.find("h").values["note"] == ""
 
 
+# Values that a person has entered
+
+
+async def test_entered_value_stays_until_the_source_supplies_one(lab: Lab) -> None:
+    await lab.sync("netbox", host(note=""))
+    lab.edit("h", note="mine")
+    for mtu, blank in enumerate(["", None, " "]):  # Each pass writes the host, and records a new claim on it.
+        run = await lab.sync("netbox", host(note=blank, mtu=mtu))
+        assert (lab.find("h").read("note"), lab.find("h").read("mtu")) == ("mine", mtu)
+        assert (run.omissions.kept_edits, run.held) == (1, None)
+    assert await lab.list_drift() == [("h", "note")]
+
+    run = await lab.sync("netbox", host(note="theirs"))
+    assert (lab.find("h").read("note"), run.omissions.kept_edits) == ("theirs", 0)
+    assert await lab.list_drift() == []
+
+
+async def test_value_that_is_entered_after_the_source_has_cleared_its_own_stays(lab: Lab) -> None:
+    await lab.sync("netbox", host(note="a", mtu=1500))
+    await lab.sync("netbox", host(note=None, mtu=None))
+    lab.edit("h", note="a", mtu=0)
+    assert is_settled(await lab.plan("netbox", host(note=None, mtu=None)))
+    assert await lab.list_drift() == [("h", "mtu"), ("h", "note")]
+
+
+async def test_blank_clears_a_field_that_the_source_has_supplied_whoever_typed_the_value(lab: Lab) -> None:
+    await lab.sync("netbox", host(note=None, mtu=0))
+    lab.edit("h", note="agreed")
+    await lab.sync("netbox", host(note="agreed", mtu=0))
+    lab.edit("h", mtu=9000)
+    await lab.sync("netbox", host(note=None, mtu=None))
+    assert (lab.find("h").read("note"), lab.find("h").read("mtu")) == (None, None)
+
+
+async def test_blank_after_a_marker_clears_only_the_value_of_the_source(lab: Lab) -> None:
+    source = {"name": "jsonl", "settings": {"directory": "rows", "na_values": ["TBD"]}}
+    markers: dict[str, Any] = {"config": {"source": source}}
+    await lab.sync("sheet", host(note="a", community=""), **markers)
+    lab.edit("h", community="mine")
+    await lab.sync("sheet", host(note="TBD", community="TBD"), **markers)
+    assert lab.find("h").read("note") == "a"
+    await lab.sync("sheet", host(note="", community=""), **markers)
+    assert (lab.find("h").read("note"), lab.find("h").read("community")) == (None, "mine")
+
+
+@pytest.mark.parametrize("first_source", ["maps it", "has dropped it", "only enriches it"])
+async def test_later_source_keeps_what_was_entered_in_a_synced_object(lab: Lab, first_source: str) -> None:
+    lab.pipeline.add("LabHost", name="h")
+    await lab.sync("first", host(mtu=1500), entries={"Host": {"update_only": first_source == "only enriches it"}})
+    if first_source == "has dropped it":
+        await lab.sync("first", {"Host": {}}, allow_rowcount_drop=True)
+    lab.edit("h", note="mine")
+
+    run = await lab.sync("later", host(note=None))
+    assert (lab.find("h").read("note"), run.omissions.kept_edits) == ("mine", 1)
+    assert await lab.list_drift() == [("h", "note")]
+
+    await lab.sync("third", host(note="theirs"))
+    assert lab.find("h").read("note") == "theirs"
+
+
+async def test_entered_value_stays_in_place_of_a_default_or_of_mandatory_blank_text(strict_lab: Lab) -> None:
+    lab, blanks = strict_lab, host(note="", community="")
+    await lab.sync("netbox", host(note="a", community="private"))
+    await lab.sync("netbox", blanks)
+    assert (await lab.plan("netbox", blanks)).omissions.kept_edits == 0
+
+    lab.edit("h", note="mine", community="mine")
+    run = await lab.plan("netbox", blanks)
+    assert (is_settled(run), run.omissions.kept_edits) == (True, 2)
+    assert await lab.list_drift() == [("h", "community"), ("h", "note")]
+
+
+@pytest.mark.parametrize(
+    ("of_file", "of_note", "cleared", "is_held"),
+    [
+        ("overwrite", None, {"note", "mtu"}, False),
+        (None, "overwrite", {"note"}, False),
+        ("keep", "overwrite", {"note"}, False),
+        ("overwrite", "keep", {"mtu"}, False),
+        ("hold", None, {"note", "mtu"}, True),
+        (None, "hold", {"note"}, True),
+    ],
+)
+async def test_explicit_policy_decides_about_an_entered_value(
+    lab: Lab, of_file: str | None, of_note: str | None, cleared: set[str], is_held: bool
+) -> None:
+    await lab.sync("netbox", host(note=None, mtu=None))
+    lab.edit("h", note="mine", mtu=9000)
+    settings = {"note": {"on_drift": of_note}} if of_note else {}
+    run = await lab.plan("netbox", host(note=None, mtu=None), settings=settings, **on_drift(of_file))
+
+    (update,) = operations(run.held or run)
+    assert update.payload == {"name": "h", **dict.fromkeys(cleared)}
+    holds = [hold.cause for hold in (run.held or run).manifest.holds or ()]
+    assert holds == (["manual_edit"] if is_held else [])
+
+
+@pytest.mark.parametrize(("policy", "holds"), [("overwrite", []), ("hold", ["manual_edit"])])
+async def test_explicit_policy_applies_beside_a_source_without_one(lab: Lab, policy: str, holds: list[str]) -> None:
+    await lab.sync("netbox", host(note=None))
+    await lab.sync("strict", host(note=None), **on_drift(policy))
+    lab.edit("h", note="mine")
+    assert is_settled(await lab.plan("netbox", host(note=None)))
+
+    run = await lab.plan("strict", host(note=None), **on_drift(policy))
+    assert [update.payload for update in operations(run)] == [{"name": "h", "note": None}]
+    assert [hold.cause for hold in run.holds] == holds
+
+
+async def test_blank_removes_links_that_a_person_has_added(lab: Lab) -> None:
+    inventory = host(note=None, place=None, tags=[]) | {"Campus": {"ams": {}}, "Tag": {"red": {}}}
+    await lab.sync("netbox", inventory)
+    lab.edit("h", note="mine", place=lab.find("ams").id, tags=[lab.find("red").id])
+    await lab.sync("netbox", inventory)
+    assert (lab.get_peers("h", "place"), lab.get_peers("h", "tags")) == (set(), set())
+    assert lab.find("h").read("note") == "mine"
+
+
 # Adoption
 
 
-@pytest.mark.parametrize("policy", POLICIES)
-async def test_what_an_adopted_object_had_is_an_edit_where_the_source_has_nothing(lab: Lab, policy: str) -> None:
+async def test_object_that_was_only_listed_as_a_peer_loses_its_values_when_it_is_adopted(lab: Lab) -> None:
+    lab.pipeline.add("LabHost", name="h", note="mine")
+    await lab.sync("facilities", {"Campus": {"ams": {"hosts": ["h"]}}})
+    await lab.sync("netbox", host(note=None))
+    assert lab.find("h").read("note") is None
+
+
+@pytest.mark.parametrize("policy", [None, *POLICIES])
+async def test_what_an_adopted_object_had_is_an_edit_where_the_source_has_nothing(lab: Lab, policy: str | None) -> None:
     place, tag = lab.pipeline.add("LabCampus", name="ams"), lab.pipeline.add("LabTag", name="red")
     lab.pipeline.add("LabHost", name="h", note="mine", community="mine", mtu=1, place=place, tags=[tag])
     inventory = host(note="", community=None, mtu=2, place=None, tags=[])

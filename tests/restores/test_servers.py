@@ -68,6 +68,22 @@ async def assert_edits_are_kept(site: Installation, names: str, description: str
 # Restores
 
 
+async def test_repair_clears_restored_values_that_the_source_has_cleared_since(
+    site: Installation, store: SandboxStore
+) -> None:
+    async def sync_without_policy(description: str) -> SyncResult:
+        site.write("ab", description)
+        (site.cli.folder / "config.yml").write_text(CONFIGURATION.replace("BuiltinTag", "LabTag"))
+        return await site.app.sync("config.yml")
+
+    await sync_without_policy("old")
+    backup = store.back_up()
+    await sync_without_policy("")
+    store.restore(backup)
+    await repair(site, await sync_without_policy(""))
+    assert site.read() == dict.fromkeys("ab")
+
+
 async def test_each_restore_is_repaired_by_one_decision(site: Installation, store: SandboxStore) -> None:
     await sync(site, "abcd")
     backup = store.back_up()

@@ -406,7 +406,7 @@ async def test_manual_edits_that_a_revert_brings_back_are_still_kept(lab: Revert
     lab.edit("h", note="manual", mtu=9000, place=lab.find("south").id)
     before = await lab.dump()
     without_host: Inventory = {**inventory, "Campus": {"south": {}}, "Host": {"other": {}}}
-    run = await lab.load("a", without_host if is_deleted else inventory, prune=True)
+    run = await lab.load("a", without_host if is_deleted else inventory, prune=True, config={"on_drift": "overwrite"})
     assert run.held is None
 
     await lab.revert(run)
@@ -437,6 +437,29 @@ async def test_manual_links_that_a_run_undid_from_their_other_end_are_kept_after
     next_plan = await lab.plan("a", inventory, config={"on_drift": "keep"})
     assert [item for item in operations(next_plan) if item.action == "update"] == []
     assert await lab.dump() == before
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("supplier", ["a", "later"])
+async def test_blank_keeps_an_entered_value_that_a_revert_has_brought_back(lab: RevertLab, supplier: str) -> None:
+    await lab.load("a", host(note=None))
+    lab.edit("h", note="manual")
+    await lab.revert(await lab.load(supplier, host(note="wrong")))
+
+    assert lab.find("h").read("note") == "manual"
+    assert operations(await lab.plan("a", host(note=None))) == []
+
+
+@pytest.mark.slow
+async def test_revert_of_a_revert_clears_an_entered_value_again(lab: RevertLab) -> None:
+    await lab.load("a", host(note=None))
+    lab.edit("h", note="manual")
+    revert = await lab.revert(await lab.load("a", host(note=None), config={"on_drift": "overwrite"}))
+    assert lab.find("h").read("note") == "manual"
+
+    await lab.revert(revert)
+
+    assert lab.find("h").read("note") is None
 
 
 @pytest.mark.slow

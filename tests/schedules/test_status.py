@@ -58,6 +58,22 @@ async def test_kept_edits_are_in_sync_and_counted(site: Installation) -> None:
     assert (await site.sync()).kept_edits == 0
 
 
+async def test_value_entered_in_an_empty_field_is_counted_until_the_file_says_overwrite(site: Installation) -> None:
+    site.write("abc", "")
+    await site.app.sync("config.yml")
+    site.edit("a", "entered")
+    for _ in range(3):
+        result = await site.app.sync("config.yml")
+        status = await get_status(site)
+        assert (status.state, status.kept_edits, site.read()["a"]) == ("in_sync", 1, "entered")
+    assert result.shortcut
+    assert "Left alone: 1 manual edit" in site.cli.expect(0, "status")
+
+    (site.cli.folder / "config.yml").write_text(f"{CONFIGURATION}on_drift: overwrite")
+    await site.app.sync("config.yml")
+    assert ((await get_status(site)).kept_edits, site.read()["a"]) == (0, None)
+
+
 async def test_edits_that_the_last_change_has_overwritten_are_counted(site: Installation) -> None:
     await site.sync()
     site.edit("a", "edited")

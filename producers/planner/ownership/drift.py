@@ -10,6 +10,10 @@ Suppose that a person has changed the serial of device sw1 in Infrahub. ``edits`
 ``keep``       left alone                           held
 =============  ===================================  ======================================
 
+Without ``on_drift``, the policy is ``overwrite``, with one exception. Suppose that sw1 was synced without a serial, and
+that a person has entered one since. The source's blank has nothing to take back, so the policy for that attribute is
+``keep`` until the source has a value. A blank is never claimed, so the kept serial does not become a baseline.
+
 The policy of the field's owner counts as well as that of the running sync, and the more cautious verdict wins. A null
 or a list has no owner, so there every source that maps the field counts, and one that has released its value.
 
@@ -37,7 +41,7 @@ from ledger.plan.coverage import DELETION
 from ledger.plan.holds import Hold
 from ledger.plan.ids import NodeId, get_node_target
 from ledger.plan.manifest import DriftPolicies, DriftPolicy
-from ledger.plan.values import same_value
+from ledger.plan.values import is_blank, same_value
 from producers.planner.extract.mapping import FieldMapping
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
 from producers.planner.match.missing_nodes import find_recreated_nodes
@@ -46,6 +50,7 @@ from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
 from producers.planner.ownership.kept_edits import KeptEdits
 
 _HOLD = Hold(cause="manual_edit", reason="it undoes edits that were made by hand in Infrahub")
+_DEFAULT_POLICY: DriftPolicy = "overwrite"
 
 
 class Verdict(IntEnum):
@@ -76,7 +81,7 @@ class UndoneEdits:
 
 def collect_drift_policies(context: PlanningContext) -> DriftPolicies:
     """Return the policies that a plan records for the other sources."""
-    default = context.sync.on_drift
+    default = context.sync.on_drift or _DEFAULT_POLICY
     policies: list[tuple[str, DriftPolicy]] = []
     for entry in context.mapping.entries:
         policies.append((entry.kind, default))
@@ -153,7 +158,8 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
         # Even with ``keep``, a person decides, because staying deleted also stops the rows that need the object.
         claimants = context.claims.list_other_claimants(deleted_id)
         others = _list_other_policies(context, [(source, draft.row.kind) for source in claimants])
-        if _apply_policies(context, [Edit.REPLACE], [context.sync.on_drift, *others]) is Verdict.HOLD:
+        policy = context.sync.on_drift or _DEFAULT_POLICY
+        if _apply_policies(context, [Edit.REPLACE], [policy, *others]) is Verdict.HOLD:
             holds[draft.record] = _HOLD
         # Only the claim on the old node shows the deletion, so it must not be released before the create.
         if not context.overwrites_drift:  # What a restore has lost is no edit, even if its create is skipped.
@@ -233,7 +239,15 @@ class DriftJudge:
             return Verdict.KEEP
         edit = self._edits.find_value_edit(node, name, wanted)
         others = self._list_binding_policies([(PeerPointer(node.kind, node.id), name)])
-        return _apply_policies(self._context, [edit], [field.on_drift or self._context.sync.on_drift, *others])
+        policy = field.on_drift or self._context.sync.on_drift or self._choose_default_policy(node, name, wanted)
+        return _apply_policies(self._context, [edit], [policy, *others])
+
+    def _choose_default_policy(self, node: NodeRecord, name: str, wanted: Any) -> DriftPolicy:
+        # A document or a revert asks for its null explicitly, whereas a row has a blank wherever nothing is known.
+        is_blank_cell = self._context.is_sync and is_blank(wanted)
+        if is_blank_cell and self._edits.is_filled_in_by_hand(node, name):
+            return "keep"
+        return _DEFAULT_POLICY
 
     def _judge_peers(
         self, row: Row, node: NodeRecord | None, name: str, wanted: Iterable[ObjectRef]
@@ -261,7 +275,7 @@ class DriftJudge:
             return Verdict.KEEP
 
         field_policies = [mapped.on_drift for mapped in (field, peer_field) if mapped is not None and mapped.on_drift]
-        policies = field_policies or [self._context.sync.on_drift]
+        policies = field_policies or [self._context.sync.on_drift or _DEFAULT_POLICY]
         edits = self._edits.find_link_edits(change)
         ends = [(PeerPointer(kind, change.node.id if change.node else ""), change.name)]
         if change.reverse is not None:

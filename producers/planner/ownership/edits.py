@@ -81,6 +81,14 @@ class EditFinder:
         attribute = self._context.schema.kinds[node.kind].attributes[name]
         return Edit.REPAIR if same_value(attribute, wanted, expected) else Edit.REPLACE
 
+    def is_filled_in_by_hand(self, node: NodeRecord, name: str) -> bool:
+        """Return whether an attribute of a synced object has a value, although its baseline is blank or absent."""
+        state = self._claims.get(node.id)
+        if state is None or not state.was_synced:
+            return False
+        expected = self._get_baseline(node.id).values.get(name)
+        return is_blank(expected) and not self._has_value(node, name, expected)
+
     def find_link_edits(self, change: PeerChange) -> list[Edit]:
         """Return what a change does on each single end that already exists or, if there is none, to the link itself."""
         node, peer, reverse = change.node, change.peer, change.reverse

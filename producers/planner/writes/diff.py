@@ -208,7 +208,7 @@ def _list_created_fields(item: DesiredObject) -> list[str]:
     names = []
     for name, value in item.values.items():
         # An explicit null would hide the value of a profile, so it is sent in two cases only:
-        # - The object has a template, whose value would otherwise be copied now and cleared by the next sync.
+        # - The object has a template, whose value would otherwise be copied and then look like a manual edit.
         # - The attribute is mandatory, so that validation must see the null to report it.
         if value is not None or has_template or not item.kind.attributes[name].optional:
             names.append(name)
