@@ -61,8 +61,10 @@ async def test_first_pass_is_measured_against_the_values_that_it_finds(lab: Lab)
     await lab.sync("a", {"Host": {f"h{number}": {} for number in range(12)}})
     for number in range(12):
         lab.edit(f"h{number}", note="n")
-    assert not list_reasons(await lab.plan("a", hosts(12, changed=5, note=None)))
-    assert list_reasons(await lab.plan("a", hosts(12, changed=7, note=None))) == [
+    assert not list_reasons(await lab.plan("a", hosts(12, changed=7, note=None)))  # By default, the notes stay.
+    mirror = {"on_drift": "overwrite"}
+    assert not list_reasons(await lab.plan("a", hosts(12, changed=5, note=None), config=mirror))
+    assert list_reasons(await lab.plan("a", hosts(12, changed=7, note=None), config=mirror)) == [
         "the source has lost more than half of its LabHost.note values (7 of 12)"
     ]
 

@@ -13,6 +13,7 @@ from tests.support.plans.artifacts import read_coverage
 
 KEEP: dict[str, Any] = {"config": {"on_drift": "keep"}}
 HOLD: dict[str, Any] = {"config": {"on_drift": "hold"}}
+OVERWRITE: dict[str, Any] = {"config": {"on_drift": "overwrite"}}
 
 
 def hosts(**fields: Any) -> Inventory:
@@ -31,7 +32,7 @@ def list_holds(run: Plan) -> list[str]:
 async def test_overwrite_says_which_edits_it_undoes(lab: Lab) -> None:
     await lab.sync("a", hosts(note="a", community=None, mtu=1, place="ams", tags=["red"]))
     lab.edit("h", note="mine", community="mine", place=lab.find("ber").id, tags=[lab.find("blue").id])
-    run = await lab.sync("a", hosts(note="a", community=None, mtu=2, place="ams", tags=["red"]))
+    run = await lab.sync("a", hosts(note="a", community=None, mtu=2, place="ams", tags=["red"]), **OVERWRITE)
     assert get_line(run, "h").undone_edits == ["community", "note", "place", "tags"]
     assert lab.find("h").values["note"] == "a"
 

@@ -78,7 +78,8 @@ async def test_repair_clears_restored_values_that_the_source_has_cleared_since(
 
     await sync_without_policy("old")
     backup = store.back_up()
-    await sync_without_policy("")
+    for _ in range(2):  # The second pass reads the update times that show the restore.
+        await sync_without_policy("")
     store.restore(backup)
     await repair(site, await sync_without_policy(""))
     assert site.read() == dict.fromkeys("ab")
