@@ -66,7 +66,7 @@ class SyncContext:
         flags: The setting ``diffsync_flags``.
         track_renames: Match rows by their ids, and record the ids in the claims.
         ignore_unclaimed: Record deletes only for the objects that this source has dropped.
-        on_drift: What to do about manual edits of the fields that have no policy of their own, if the file says.
+        on_drift: What to do about manual edits of the fields that have no policy of their own. None if not set.
         prune_after: The grace period of dropped objects, in seconds.
         fingerprints: Hashes of the current settings that decide which rows are read.
         added_kinds: The newly mapped kinds, if they are the only difference from the confirmed settings.

@@ -96,7 +96,7 @@ async def test_precedence_resolves_known_conflict_despite_force(lab: Lab) -> Non
 async def test_null_clears_only_what_no_other_source_asserts(lab: Lab) -> None:
     lab.pipeline.add("LabHost", name="h", community="by hand")
     await lab.sync("a", host(note="a", mtu=1, place="north"))
-    run = await lab.sync("b", host(note=None, mtu=1, place=None, community=None))
+    run = await lab.sync("b", host(note=None, mtu=1, place=None, community=None), config={"on_drift": "overwrite"})
     assert (run.conflicts, [item.field_values for item in operations(run)]) == ({}, [{"name": "h", "community": None}])
     await lab.sync("a", host(note=None, mtu=None, place=None))
     assert (lab.find("h").read("note"), lab.find("h").read("mtu"), lab.get_peers("h", "place")) == (None, 1, set())
