@@ -71,7 +71,8 @@ async def test_value_entered_in_an_empty_field_is_counted_until_the_file_says_ov
 
     (site.cli.folder / "config.yml").write_text(f"{CONFIGURATION}on_drift: overwrite")
     await site.app.sync("config.yml")
-    assert ((await get_status(site)).kept_edits, site.read()["a"]) == (0, None)
+    assert (await get_status(site)).kept_edits == 0
+    assert site.read() == dict.fromkeys("abc")
 
 
 async def test_edits_that_the_last_change_has_overwritten_are_counted(site: Installation) -> None:
