@@ -46,6 +46,7 @@ class RunRecord(BaseModel):
         document: The path of the document that replaces a configuration, or ``-`` for standard input.
         reverts: The id of the run that the plan undoes.
         prune: Which objects the plan was asked to prune, as in its manifest.
+        hold_adopted: Whether it was also asked to plan the deletes of adopted objects, and to hold them.
         allow_rowcount_drop: Whether the guard against mass deletes was switched off.
         ignore_unclaimed: Whether the plan is of a pass, which records no deletes for unclaimed objects.
         only: The kinds and objects to which the plan was narrowed.
@@ -70,6 +71,7 @@ class RunRecord(BaseModel):
     document: str | None = None
     reverts: str | None = None
     prune: str | None = None
+    hold_adopted: bool = False
     allow_rowcount_drop: bool = False
     ignore_unclaimed: bool = False
     only: list[str] = []

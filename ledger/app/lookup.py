@@ -226,7 +226,7 @@ def read_plan_origin(run_dir: Path) -> PlanOrigin:
         warnings=tuple(record.warnings),
         problems=tuple(record.problems),
         reverts=record.reverts,
-        prune=record.prune,
+        prune=None if record.hold_adopted else record.prune,  # An explicit --prune would override the [[sync]].
         only=tuple(record.only),
         selected=tuple(record.selected),
         unmatched_rows=tuple(record.unmatched_rows),

@@ -74,6 +74,7 @@ class SyncSettings(BaseModel):
 
     Attributes:
         name: The name of the schedule. It defaults to the name in ``config_file``, and is empty if that is unreadable.
+        prune_adopted: Whether to prune adopted objects too. Their deletes always wait for a person.
         timeout: The time limit of a pass, in seconds.
     """
 
@@ -87,6 +88,7 @@ class SyncSettings(BaseModel):
     url: str | None = None
     branch: str | None = None
     prune: bool = False
+    prune_adopted: bool = False
     approve_deletes: bool = True
     continue_on_error: bool = True
     deliver: Delivery = "direct"
@@ -119,6 +121,10 @@ class SyncSettings(BaseModel):
             raise ValueError("a document needs a name, for the source that owns what it sets")
         if self.document is None and self.url:
             raise ValueError("url does not apply to a config_file")
+        if self.prune_adopted and self.document is not None:
+            raise ValueError("prune_adopted does not apply to a document")
+        if self.prune_adopted and not self.prune:
+            raise ValueError("prune_adopted requires prune = true")
         return self
 
     @property

@@ -48,6 +48,7 @@ from ledger.cli.output import (
     write_result,
 )
 from ledger.cli.runs import suggest_decisions, suggest_successor, suggest_target
+from ledger.cli.schedules import describe_adopted_objects
 from ledger.cli.targets import DestinationAndFileOptions
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
@@ -395,7 +396,10 @@ def print_unclaimed(saved: Plan) -> None:
     count = saved.omissions.unclaimed
     if count:
         print_line(f"Left alone: {format_count(count, 'object')} in Infrahub that no source claims.", "dim")
-    if saved.omissions.orphans:
+    adopted = saved.omissions.adopted_objects
+    if adopted:
+        print_line(describe_adopted_objects(adopted))
+    if saved.omissions.orphans > adopted:  # Otherwise the previous line has counted them.
         orphans = format_count(saved.omissions.orphans, "object")
         print_line(f"Left alone: {orphans} that this source dropped earlier. See `apply-ledger plan --detail`.", "dim")
 

@@ -239,6 +239,8 @@ def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
         notes.append(f"The last change overwrote {edits}. See `apply-ledger show {status.last_change_run}`.")
     if status.kept_edits:
         notes.append(f"Left alone: {format_count(status.kept_edits, 'manual edit')}. See `apply-ledger drift`.")
+    if status.adopted_objects:
+        notes.append(describe_adopted_objects(status.adopted_objects))
     if status.unconfirmed_values:
         values = format_count(status.unconfirmed_values, "unconfirmed value")
         notes.append(f"{values}, which no source states any more. See `apply-ledger drift`.")
@@ -250,6 +252,15 @@ def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
         notes.append(f"{rows} without an object. See `apply-ledger {command} --detail`.")
     notes += [f"Warning: {warning}" for warning in status.warnings]
     return notes
+
+
+def describe_adopted_objects(count: int) -> str:
+    """Return the note about the adopted objects that a pruning sync leaves in place, with the remedy."""
+    return (
+        f"Left alone: {format_count(count, 'adopted object')} that the source has dropped. "
+        "To delete objects that apply-ledger did not create, set `prune_adopted = true` in the [[sync]], "
+        "or sync with `--prune-adopted`."
+    )
 
 
 def describe_rejected_run(run_id: str) -> str:

@@ -119,6 +119,7 @@ class Omissions(BaseModel):
         default_factory=dict, description="For each rejected run, how many of its changes the source still asks for."
     )
     kept_edits: int = Field(default=0, description="The manual edits that `on_drift` or a person keeps.")
+    adopted_objects: int = Field(default=0, description="The dropped objects that pruning leaves, as they are adopted.")
     unclaimed: int = Field(default=0, description="The objects that no source claims, unless the plan lists them.")
     orphans: int = Field(default=0, description="The objects that the source dropped earlier, unless they are listed.")
     unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")

@@ -64,7 +64,7 @@ class PlanOrigin:
         warnings: Warnings raised during planning.
         problems: What the plan cannot apply, by root cause.
         reverts: The id of the run that the plan undoes.
-        prune: ``created`` or ``adopted``, if the plan was asked to prune such objects.
+        prune: ``created`` or ``adopted``, if planning again takes an option to prune such objects.
         only: The kinds and objects to which the plan was narrowed.
         selected: The result for each of those objects.
         unmatched_rows: The names of the rows of ``update_only`` entries that have no object.

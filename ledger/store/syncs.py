@@ -162,6 +162,7 @@ class SyncStatus(BaseModel):
     )
     rejected_since: datetime | None = Field(default=None, description="The time of the oldest of these rejections.")
     kept_edits: int = Field(default=0, description="The manual edits that `on_drift` or a person keeps.")
+    adopted_objects: int = Field(default=0, description="The dropped objects that pruning leaves, as they are adopted.")
     overwritten_edits: int = Field(default=0, description="The manual edits that `last_change_run` has overwritten.")
     unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")
     unconfirmed_values: int = Field(default=0, description="The values that it supplied, and no source states now.")
@@ -291,6 +292,7 @@ class SyncQueries:
                 **assessment,
                 "problems": problems,
                 "kept_edits": summary.kept_edits,
+                "adopted_objects": summary.adopted_objects,
                 "unmatched_rows": summary.unmatched_rows,
                 "unconfirmed_values": unconfirmed.get((row["binding_id"], row["source"]), 0),
                 "grace": summary.grace,

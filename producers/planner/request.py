@@ -46,6 +46,8 @@ class PlanOptions:
         prune: Delete the objects that were created through this ledger and that this source was the last to map.
             Without it, the deletes of a document, a replacement or a key handover are held.
         prune_adopted: Prune, and include objects that existed before a source mapped them.
+        hold_adopted: With ``prune``, also plan the deletes of those objects, but hold them for a person. This is what
+            ``prune_adopted`` means in a ``[[sync]]``, where nobody has confirmed the individual pass.
         ignore_unclaimed: Only count the objects that no source claims, earlier orphans included, and let the ledger
             only count the skipped ones. Every pass does, because it would store them again with each change.
         only: Narrow the plan to these kinds, generics and objects, with the changes that they need. An object is
@@ -61,6 +63,7 @@ class PlanOptions:
     force_conflicts: bool = False
     prune: bool = False
     prune_adopted: bool = False
+    hold_adopted: bool = False
     ignore_unclaimed: bool = False
     only: Sequence[str] = ()
 

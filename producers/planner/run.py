@@ -229,6 +229,7 @@ class PlanningRun:
             warnings=self.warnings,
             problems=[finding for finding in findings if isinstance(finding, Problem)],
             prune=self.request.options.prune_mode,
+            hold_adopted=self.request.options.hold_adopted,
             allow_rowcount_drop=self.request.options.allow_rowcount_drop,
             ignore_unclaimed=self.request.options.ignore_unclaimed,
             only=[escape_text(term) for term in self.request.options.only],

@@ -9,6 +9,7 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from unittest import mock
 
 import httpx
 import pytest
@@ -108,6 +109,23 @@ def test_entry_does_not_prune_by_a_rule_that_only_the_producer_has(remote: Comma
     table = ("[[sync]]", 'config_file = "config.yml"', 'schedule = "@daily"', "prune = true")
     remote.declare("require_approval = { deletes = true }", *table)
     assert "Add --prune" in remote.expect(0, "plan", "tags")
+
+
+def test_producer_counts_adopted_objects_or_asks_about_them(service: Service, remote: CommandLine) -> None:
+    remote.sandbox.store.create("BuiltinTag", {"name": "c"}, branch=remote.branch)
+    remote.sync()
+    remote.source(*make_tags("ab"))
+    remote.sync("--prune")
+    assert "1 adopted object" in remote.expect(0, "status")
+
+    remote.declare(
+        "[[sync]]", 'config_file = "config.yml"', 'schedule = "@daily"', "prune = true", "prune_adopted = true"
+    )
+    # The shared server has no approval rule, so this stands for one that exempts tags.
+    with mock.patch("ledger.app.planning.selection._deletes_need_approval", return_value=True):
+        request = remote.sync(code=ExitCode.APPROVAL_MISSING)["held_run"]
+    assert [hold["cause"] for hold in request["approval"]["request"]["holds"]] == ["unconfirmed_delete"]
+    remote.expect(0, "reject", request["run_id"], "--reason", "In use.", **service.approver)
 
 
 def test_server_remembers_a_missing_row_and_holds_the_reuse_of_its_id(remote: CommandLine) -> None:

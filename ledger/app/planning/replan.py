@@ -104,6 +104,7 @@ def _get_options(record: RunRecord, reviewed: PlanArtifact) -> PlanOptions:
         use_cache=False,
         prune=record.prune is not None,
         prune_adopted=reviewed.manifest.prune == "adopted",
+        hold_adopted=record.hold_adopted,
         force_conflicts="forced" in statuses,
         ignore_unclaimed=record.ignore_unclaimed,
         only=record.only,

@@ -312,8 +312,12 @@ async def add_defaults(
     if overrides.prune is None and entry.prune and not options.prune_adopted:
         # Nobody has typed --prune, so a delete must neither pass unseen nor come from a trial with other data.
         if not sync.reads_other_data and await _deletes_need_approval(context, binding, source.name):
-            options = replace(options, prune=True)
+            options = replace(options, prune=True, hold_adopted=entry.prune_adopted)
             added.append("--prune")
+            if entry.prune_adopted:
+                note = " Deletes of adopted objects wait for a person."
+        elif entry.prune_adopted:
+            note = " Add --prune to prune the objects that are not adopted."
         else:
             note = " Add --prune to prune as its schedule does."
     defaults = f", with {' '.join(added)}" if added else ""

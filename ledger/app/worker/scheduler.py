@@ -204,7 +204,7 @@ async def run_pass(context: Context, entry: SyncSettings, wait: WaitOptions = Wa
     scheduled = Pass(
         context,
         source,
-        PlanOptions(prune=entry.prune, continue_on_error=entry.continue_on_error),
+        PlanOptions(prune=entry.prune, hold_adopted=entry.prune_adopted, continue_on_error=entry.continue_on_error),
         reason=f"Scheduled sync '{entry.name}'",
         policy=Policy(on_unknown="converge", deliver=entry.deliver),
         wait=wait,

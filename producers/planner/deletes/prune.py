@@ -13,7 +13,8 @@ It counts as dropped even if another source was the last to map it, because that
 children of this source. A person must confirm that delete.
 
 An *adopted* node existed before any source mapped it. Without ``--prune-adopted``, it is deleted only if it is
-replaced, and a person must then confirm that. Otherwise it stays, and blocks any delete that cascades to it.
+replaced, and a person must then confirm that. Otherwise it stays, and blocks any delete that cascades to it. With
+``prune_adopted`` in a ``[[sync]]``, it is pruned like any other node, but every delete that removes it is held.
 
 With ``prune_after``, a dropped node that is not replaced becomes a candidate only when it is due (see ``grace``). A
 replaced one goes *early*, but only together with the write that replaces it.
@@ -187,9 +188,15 @@ def is_own(context: PlanningContext, node_id: str) -> bool:
 
 
 def is_protected_as_adopted(context: PlanningContext, node_id: str) -> bool:
-    """Return whether pruning a node would take ``--prune-adopted``, which this pass lacks."""
+    """Return whether a node is adopted, and this pass may neither prune such a node nor ask a person about it."""
+    options = context.options
+    return is_adopted(context, node_id) and not (options.prune_adopted or options.hold_adopted)
+
+
+def is_adopted(context: PlanningContext, node_id: str) -> bool:
+    """Return whether a source has mapped a node that this ledger did not create."""
     state = context.claims.get(node_id)
-    return state is not None and state.created_by is None and not context.options.prune_adopted
+    return state is not None and state.created_by is None
 
 
 # Replaced nodes

@@ -33,6 +33,7 @@ from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.report.coverage import record_remaining_differences
 from producers.planner.report.root_causes import Occurrence, group_occurrences
 from producers.planner.request import PlanRequest
+from producers.planner.triage.adopted import count_unpruned_adopted, hold_adopted_deletes
 from producers.planner.triage.earlier_changes import (
     EarlierChanges,
     collect_earlier_changes,
@@ -142,6 +143,7 @@ def triage_changes(
         skipped_writes=len(skipped),
         rejections=rejections,
         kept_edits=len(computed.kept_edits) + computed.kept_deletions,
+        adopted_objects=count_unpruned_adopted(context, computed),
         unclaimed=count_unclaimed(context, computed.matches),
         unmatched_rows=len(computed.matches.unmatched_rows),
         has_unselected=has_unselected,
@@ -261,6 +263,7 @@ def _find_holds(
     """Return the holds in force, and those that an option waives. Some are of changes that are already skipped."""
     context = wanted.context
     stage_holds = list(_collect_stage_holds(context, wanted.computed))
+    stage_holds += hold_adopted_deletes(context, content)
     holds = [
         *hold_mass_losses(context, wanted.computed, content, wanted.losses),
         *find_guard_holds(context, content),
@@ -273,7 +276,7 @@ def _find_holds(
         holds += [(target, AGNOSTIC_HOLD) for target in agnostic]
     holds += find_lasting_holds(wanted, earlier, new_holds=holds)
 
-    # The stages have considered the options. ``--prune`` does not confirm the replacement of an adopted node.
+    # The stages have considered the options. ``--prune`` does not confirm the delete of an adopted node.
     unwaivable = set(stage_holds)
     in_force, waived = defaultdict(list), defaultdict(list)
     for target, hold in holds:
