@@ -33,7 +33,7 @@ from ledger.core.text import format_count
 from ledger.lifecycle.freezes import Freeze
 from ledger.review.grace import print_grace_summary
 from ledger.review.printer import Printer
-from ledger.store.syncs import SyncStatus
+from ledger.store.syncs import Concern, SyncStatus
 
 if TYPE_CHECKING:
     from typer._click import Command, Context
@@ -96,10 +96,11 @@ def _show_all(context: typer.Context, output: OutputFormat) -> None:
     tasks, notes = [], []
     for status in statuses:
         tasks += [f"{status.name}: {task}" for task in _list_tasks(settings, status)]
-        if status.problems:
+        if "problems" in status.concerns:
             problems = format_count(len(status.problems), "open problem")
             tasks.append(f"{status.name}: {problems}. See `apply-ledger status {status.name}`.")
         notes += [f"{status.name}: {note}" for note in _list_notes(settings, status)]
+        notes += [f"{status.name}: {note}" for note in _summarise_kept_objects(status)]
         if status.grace.count:
             objects = format_count(status.grace.count, "object")
             notes.append(f"{status.name}: {objects} in a grace period. See `apply-ledger status {status.name}`.")
@@ -139,7 +140,7 @@ def show(context: typer.Context, name: NameArgument, output: OutputOption = Outp
     if status.freeze:
         _print_freeze(status.freeze)
     _print_statuses([status])
-    for note in [*_list_tasks(settings, status), *_list_notes(settings, status)]:
+    for note in [*_list_tasks(settings, status), *_list_notes(settings, status), *_list_kept_objects(status)]:
         print_line(note)
     printer = Printer(get_stdout_console())
     print_grace_summary(printer, status.grace)
@@ -211,23 +212,40 @@ def _format_value(value: object) -> object:
 def _list_tasks(settings: Settings, status: SyncStatus) -> list[str]:
     """Return what keeps a sync from getting further until somebody acts, apart from its problems."""
     tasks = []
-    if status.paused:
-        tasks.append(f"Paused by {status.pauser}. {status.pause_reason}")
-    if status.error:
-        since = f"Failing since {_format_value(status.failing_since)}. " if status.failing_since else ""
-        tasks.append(since + status.error)
-    if status.binding_id:
-        for run_id in status.waiting_runs:
-            subject = "Changes" if run_id == status.waiting_run else "Later changes"
-            url = settings.build_review_url(status.binding_id, run_id)
-            title = status.waiting_titles.get(run_id, run_id)
-            tasks.append(f"{subject} wait for a decision: {title}. See `apply-ledger show {run_id}` or {url}")
-    if status.proposal:
-        tasks.append(f"Changes wait for a merge: {status.proposal.url}")
-    tasks += [describe_rejected_run(run_id) for run_id in status.rejected_runs]
-    if status.schedule and not status.served:
-        tasks.append(describe_unserved(status.name, is_remote=settings.server is not None))
+    for concern in status.concerns:
+        tasks += _describe_concern(settings, status, concern)
     return tasks
+
+
+def _describe_concern(settings: Settings, status: SyncStatus, concern: Concern) -> list[str]:
+    match concern:
+        case "failing":
+            since = f"Failing since {_format_value(status.failing_since)}. " if status.failing_since else ""
+            return [f"{since}{status.error}"]
+        case "waiting":
+            return _describe_requests(settings, status)
+        case "proposed":
+            return [f"Changes wait for a merge: {status.proposal.url}"] if status.proposal else []
+        case "no_worker":
+            return [describe_unserved(status.name, is_remote=settings.server is not None)]
+        case "problems":
+            return []  # `status` counts them, and `status NAME` prints each.
+        case "rejected":
+            return [describe_rejected_run(run_id) for run_id in status.rejected_runs]
+        case "paused":
+            return [f"Paused by {status.pauser}. {status.pause_reason}"]
+
+
+def _describe_requests(settings: Settings, status: SyncStatus) -> list[str]:
+    if status.binding_id is None:
+        return []
+    lines = []
+    for run_id in status.waiting_runs:
+        subject = "Changes" if run_id == status.waiting_run else "Later changes"
+        url = settings.build_review_url(status.binding_id, run_id)
+        title = status.waiting_titles.get(run_id, run_id)
+        lines.append(f"{subject} wait for a decision: {title}. See `apply-ledger show {run_id}` or {url}")
+    return lines
 
 
 def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
@@ -252,6 +270,21 @@ def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
         notes.append(f"{rows} without an object. See `apply-ledger {command} --detail`.")
     notes += [f"Warning: {warning}" for warning in status.warnings]
     return notes
+
+
+def _summarise_kept_objects(status: SyncStatus) -> list[str]:
+    """Return at most one note. Rejections add up over the years, so only ``status NAME`` lists them all."""
+    if len(status.kept_by_run) > 1:
+        return [_describe_kept_objects(status.kept_objects, f"status {status.name}")]
+    return _list_kept_objects(status)
+
+
+def _list_kept_objects(status: SyncStatus) -> list[str]:
+    return [_describe_kept_objects(count, f"show {run_id}") for run_id, count in status.kept_by_run.items()]
+
+
+def _describe_kept_objects(count: int, command: str) -> str:
+    return f"Left alone: {format_count(count, 'object')} that a person has kept. See `apply-ledger {command}`."
 
 
 def describe_adopted_objects(count: int) -> str:

@@ -83,6 +83,11 @@ class PlannedChanges(View):
         writes = (self.delete, self.cleared, self.collapsed, self.other_creates, self.other_updates)
         return self.edits > 0 and not any((*writes, self.unstated, self.released, self.forced))
 
+    @property
+    def only_deletes(self) -> bool:
+        """Whether the source asks for nothing but deletes."""
+        return self.delete > 0 and not any((self.create, self.update, self.unstated, self.released, self.forced))
+
 
 @dataclass(frozen=True, slots=True)
 class LoadedEvent:

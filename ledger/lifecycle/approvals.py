@@ -157,6 +157,14 @@ class Approval(BaseModel):
         return self.request.offers_keep and self.causes == {"manual_edit"}
 
     @property
+    def is_routine(self) -> bool:
+        """Whether the plan is held only for consent: neither a guard nor ``max_deletes`` doubts its source."""
+        for hold in self.request.holds:
+            if hold.cause not in ("unconfirmed_delete", "approval_rule") or hold.limit is not None:
+                return False
+        return bool(self.request.holds)  # A closed proposal does not say why it had waited.
+
+    @property
     def exceeded_limit(self) -> int | None:
         """The value of ``max_deletes`` that the plan has exceeded, if no other rule holds it."""
         limits = []

@@ -166,6 +166,19 @@ class HeldChange:
         is_bystander = self.hold is None and not self.is_picked_out and self.change.action != "delete"
         return self.is_rejected and is_bystander and self.approval.is_about_edits and not self.keeps_edit
 
+    @property
+    def keeps_objects(self) -> bool:
+        """Whether its rejection is the choice to keep the nodes that it spares, and leaves nothing to correct.
+
+        The holds of the whole request decide, because ``approval_rule`` hides ``mass_delete`` on a single change.
+        """
+        if not self.is_rejected:
+            return False
+        is_closed_proposal = not self.approval.request.holds
+        if is_closed_proposal:  # Only the change's own cause is known, so it must be one that hides no other.
+            return self.change.hold_cause in (None, "unconfirmed_delete")
+        return self.approval.is_routine
+
     def list_spared_nodes(self, unlinking: Container[str]) -> Sequence[TargetId]:
         """Return the targets that a plan may not delete while this change is rejected.
 

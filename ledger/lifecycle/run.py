@@ -352,6 +352,13 @@ class Run(View):
             return False
         return self.approval.is_about_edits or self.planned_changes.only_undoes_edits
 
+    @property
+    def keeps_objects(self) -> bool:
+        """Whether a rejection of its request keeps objects that the source has dropped, and refuses nothing else."""
+        if self.approval is None or self.planned_changes is None or self.reverts is not None:
+            return False
+        return self.approval.is_routine and self.planned_changes.only_deletes
+
     @computed_field  # type: ignore[prop-decorator]
     @property
     def run(self) -> str:

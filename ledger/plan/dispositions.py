@@ -4,7 +4,7 @@
 ``held``        It waits for a person, or behind another change.
 ``rejected``    A person said no.
 ``problem``     It cannot be applied until somebody fixes something.
-``left_alone``  A setting or a rule says not to touch it.
+``left_alone``  A setting, a rule or a person says not to touch it.
 ==============  ======================================================
 
 The plan format has the single action ``skip`` for all four, so the stage that skips a change also records its word.

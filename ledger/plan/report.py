@@ -114,11 +114,14 @@ class Omissions(BaseModel):
 
     model_config = ConfigDict(frozen=True)
 
-    skipped_writes: int = Field(default=0, description="The objects whose write is not applied, for whatever reason.")
+    skipped_writes: int = Field(default=0, description="The objects whose write is not applied, unless they are kept.")
     rejections: dict[str, int] = Field(
-        default_factory=dict, description="For each rejected run, how many of its changes the source still asks for."
+        default_factory=dict,
+        description="For each rejected run, how many of its changes the source still asks for, except kept objects.",
     )
     kept_edits: int = Field(default=0, description="The manual edits that `on_drift` or a person keeps.")
+    kept_objects: int = Field(default=0, description="The dropped objects that a person has kept, with their cascades.")
+    kept_by_run: dict[str, int] = Field(default={}, description="How many of `kept_objects` each rejected run keeps.")
     adopted_objects: int = Field(default=0, description="The dropped objects that pruning leaves, as they are adopted.")
     unclaimed: int = Field(default=0, description="The objects that no source claims, unless the plan lists them.")
     orphans: int = Field(default=0, description="The objects that the source dropped earlier, unless they are listed.")

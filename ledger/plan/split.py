@@ -92,6 +92,11 @@ def skip_with_dependants(
     """Return a plan that skips some changes, each for its reason, and the changes that need them."""
     if not reasons:
         return content
+    return skip_changes(content, explain_dependants(content, reasons), disposition)
+
+
+def explain_dependants(content: PlanContent, reasons: Mapping[TargetId, str]) -> dict[TargetId, str]:
+    """Return the reasons for skipping some changes, with a reason for each change that needs them."""
     names = {}
     for change in content.changes:
         if change.target in reasons and change.operation_line is not None:
@@ -99,7 +104,7 @@ def skip_with_dependants(
     all_reasons = dict(reasons)
     for dependant, needed in find_dependants(content.changes, reasons).items():
         all_reasons[dependant] = f"it needs the change to {names.get(needed, needed)}: {reasons[needed]}"
-    return skip_changes(content, all_reasons, disposition)
+    return all_reasons
 
 
 def skip_changes(content: PlanContent, reasons: Mapping[TargetId, str], disposition: Disposition) -> PlanContent:

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Literal, NamedTuple, Self
+from typing import Any, Literal, NamedTuple, Self, get_args
 from uuid import UUID
 
 from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
@@ -35,6 +35,8 @@ from ledger.store.proposals import ProposalQueries
 from ledger.store.runs import RunQueries
 
 SyncState = Literal["paused", "failing", "syncing", "waiting", "proposed", "problems", "rejected", "pending", "in_sync"]
+Concern = Literal["failing", "waiting", "proposed", "no_worker", "problems", "rejected", "paused"]
+"""A reason why a sync needs a person's attention. The most urgent one comes first."""
 
 _MAX_WARNINGS = 20
 _MAX_LISTED_RUNS = 100
@@ -158,10 +160,12 @@ class SyncStatus(BaseModel):
     waiting_titles: dict[str, str] = Field(default={}, description="What each of `waiting_runs` would do, by run id.")
     rejected_runs: tuple[str, ...] = Field(
         default=(),
-        description="The latest rejected runs whose changes the source asks for.",
+        description="The latest rejected runs whose changes the source asks for, unless they only keep objects.",
     )
     rejected_since: datetime | None = Field(default=None, description="The time of the oldest of these rejections.")
     kept_edits: int = Field(default=0, description="The manual edits that `on_drift` or a person keeps.")
+    kept_objects: int = Field(default=0, description="The dropped objects that a person has kept, with their cascades.")
+    kept_by_run: dict[str, int] = Field(default={}, description="How many of `kept_objects` each rejected run keeps.")
     adopted_objects: int = Field(default=0, description="The dropped objects that pruning leaves, as they are adopted.")
     overwritten_edits: int = Field(default=0, description="The manual edits that `last_change_run` has overwritten.")
     unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")
@@ -197,6 +201,23 @@ class SyncStatus(BaseModel):
         """Whether it should run on a schedule, but no worker looks after that."""
         return bool(self.schedule) and not (self.paused or self.served or self.running)
 
+    @property
+    def concerns(self) -> list[Concern]:
+        """Why it needs attention, most urgent first. Both ``status`` and the dashboard go by this.
+
+        Warnings and whatever is left alone keep no change from arriving, so they are only notes.
+        """
+        applies: dict[Concern, bool] = {
+            "failing": bool(self.error),
+            "waiting": bool(self.waiting_run),
+            "proposed": self.proposal is not None,
+            "no_worker": self.is_unattended,
+            "problems": bool(self.problems),
+            "rejected": bool(self.rejected_runs),
+            "paused": self.paused,
+        }
+        return [concern for concern in get_args(Concern) if applies[concern]]
+
     def redact(self) -> Self:
         """Return a copy without the texts of its error, problems and warnings, which may quote a server or a source."""
         texts = {
@@ -222,7 +243,7 @@ class _NotableRuns:
         rejected: The latest rejected runs, newest first.
         proposal: The open proposal.
         has_unexplained_skips: Whether ``latest_whole`` skips objects or leaves some to a second plan, and no pass has
-            said why, as after ``apply``.
+            said why, as after ``apply``. Objects that are left alone need no explanation.
         overwritten_edits: The number of manual edits that ``change`` has overwritten.
     """
 
@@ -505,10 +526,24 @@ def _add_runs(status: SyncStatus, runs: _NotableRuns, summary: PassSummary, idle
     rejected = [run for run in runs.rejected if _keeps_changes_out(run, summary)]
     facts["rejected_runs"] = [run.run_id for run in rejected]
     facts["rejected_since"] = min((run.ended_at for run in rejected if run.ended_at), default=None)
+    kept_by_run = _count_kept_objects(runs.rejected, summary)
+    facts.update(kept_objects=sum(kept_by_run.values()), kept_by_run=kept_by_run)
 
     decisive = [run for run in (runs.latest_whole, runs.held) if run is not None and _is_decisive(run, idle_at)]
     status = SyncStatus(**(dict(status) | facts))
     return _add_state(status, has_arrived=_has_everything_arrived(status, runs, summary, decisive))
+
+
+def _count_kept_objects(rejected: Sequence[Run], summary: PassSummary) -> dict[str, int]:
+    """Return the counts of the last pass by run id, corrected for the decisions that people have made since."""
+    counts = dict(summary.kept_by_run)
+    for run in rejected:
+        is_new = run.run_id not in summary.rejections
+        if run.approval is None or run.approval.state != "rejected":
+            counts.pop(run.run_id, None)
+        elif is_new and run.keeps_objects and _is_settled(run) and run.planned_changes is not None:
+            counts[run.run_id] = run.planned_changes.delete
+    return dict(sorted(counts.items()))
 
 
 def _keeps_changes_out(run: Run, summary: PassSummary) -> bool:
@@ -518,17 +553,18 @@ def _keeps_changes_out(run: Run, summary: PassSummary) -> bool:
         return summary.rejections[run.run_id] > 0
     # No pass has looked since. Only that can tell whether the changes that were picked out are just kept edits.
     is_partial = run.approval.rejection is not None and bool(run.approval.rejection.targets)
-    if run.keeps_edits or (is_partial and "manual_edit" in run.approval.causes):
+    if run.keeps_edits or run.keeps_objects or (is_partial and "manual_edit" in run.approval.causes):
         return False
     return run.reverts is None  # The source has asked for all but a revert.
 
 
 def _is_settled(run: Run) -> bool:
-    """Return whether a run was applied, or would only have undone edits that a person has kept."""
+    """Return whether a run was applied, or would only have removed edits or objects that a person has kept."""
     approval, changes = run.approval, run.planned_changes
     if approval is None or approval.rejection is None or changes is None:
         return run.state is RunState.APPLIED
-    return approval.state == "rejected" and changes.only_undoes_edits and not approval.rejection.targets
+    is_kept = changes.only_undoes_edits or run.keeps_objects
+    return approval.state == "rejected" and is_kept and not approval.rejection.targets
 
 
 def _has_everything_arrived(

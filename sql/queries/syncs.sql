@@ -107,11 +107,12 @@ select s.source, r.role, to_jsonb(r) - 'details' - 'role' - 'is_stored' || r.det
            select from ledger.artifact a join ledger.plan on plan.checksum = a.plan_checksum
            where (a.binding_id, a.run_id) = (r.binding_id, r.run_id)
              and (plan.body::json ->> 'is_split' = 'true'
-                  or (plan.body::json #> '{coverage,unstored}')::jsonb - 'in_grace' <> '{}'
+                  or (plan.body::json #> '{coverage,unstored}')::jsonb - 'in_grace' - 'left_alone' <> '{}'
                   or exists (
                       select from ledger.plan_coverage c
                       where c.plan_checksum = a.plan_checksum
                         and c.operation_id is null and starts_with(c.line, '{"action":"skip"')
+                        and strpos(c.line, '"disposition":"left_alone"') = 0
                         and strpos(c.line, '"due_at":') = 0))
        ) as has_unexplained_skips
 from unnest($3::text[]) as s (source)

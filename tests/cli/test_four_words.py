@@ -11,8 +11,8 @@ from tests.support.harness.cli import SYNC, CommandLine, make_tags
 @pytest.mark.slow
 def test_plan_names_each_change_that_it_does_not_apply(cli: CommandLine) -> None:
     approver = cli.read(0, "token", "create", cli.branch, "--role", "approver")["token"]
-    cli.declare("require_approval = { deletes = true }")
-    cli.source(*make_tags("abcdefgh"))
+    cli.declare("require_approval = { deletes = true }", "max_deletes = 2")
+    cli.source(*make_tags("abcdefghij"))
     cli.sync()
     cli.source(*make_tags("abcdefg"))
     rejected = cli.sync("--prune", code=7)["run"]["run_id"]
@@ -24,8 +24,8 @@ def test_plan_names_each_change_that_it_does_not_apply(cli: CommandLine) -> None
     cli.source(*make_tags("abcde"), {"id": "new", "name": "z"}, *twins)
     output = cli.expect(7, *SYNC, "--prune", "--continue-on-error")
     assert f"Held (1)\n  ! BuiltinTag 'g': it waits in run {waiting}" in output
-    assert "Rejected (1)\n  ! BuiltinTag 'h': delete rejected by" in output
-    assert "1 to create, 1 held, 1 rejected, 2 with a problem, 5 unchanged." in output
+    assert "Rejected (3)\n  ! BuiltinTag 'h': delete rejected by" in output
+    assert "1 to create, 1 held, 3 rejected, 2 with a problem, 5 unchanged." in output
 
 
 def test_total_of_what_is_left_alone_gives_its_reasons() -> None:

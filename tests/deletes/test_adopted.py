@@ -97,6 +97,14 @@ async def test_delete_waits_without_a_rule_and_despite_later_prunes(net: Network
     assert "never synced" in net.read()
 
 
+async def test_rejected_delete_keeps_the_adopted_object(net: Network) -> None:
+    net.delete("legacy", hold=False)
+    status = await run_schedule(net, prune=True, prune_adopted=True)
+    await net.app.reject(str(status.waiting_run), reason="Still in use.")
+    status = await run_schedule(net, prune=True, prune_adopted=True)
+    assert (status.state, status.kept_objects, status.adopted_objects) == ("in_sync", 1, 0)
+
+
 async def test_manual_sync_inherits_the_setting_with_prune_and_holds_an_exempt_kind(net: Network) -> None:
     declare(net, '{ deletes = { except = ["LabCable"] } }')
     net.delete("patch", hold=False)

@@ -7,14 +7,15 @@ know nothing about holds, needs or claims. If one fails, suspect the product fir
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Any, NamedTuple
 
 from ledger.lifecycle.run import Run
 from ledger.plan.records import list_references
+from ledger.plan.split import find_reachable
 from tests.fuzz.inventory import CABLE, DEVICE, ENDS, IDS_PER_SITE, KINDS, LISTS, PARENT_LINKS, Row
 from tests.fuzz.reviews import Key, Review, ShownFields
 
@@ -44,6 +45,10 @@ class Allowance(Enum):
     SUPPLIED_VALUE = (
         "A blank clears a value that a person entered in an empty field. A row has had the same value since, although"
         " no pass with that row ended in sync."
+    )
+    KEPT_OBJECT = (
+        "A sync is in_sync although an object has no row. The person has rejected its delete, or that of a dropped"
+        " object to which it is linked."
     )
     VALUE_BY_HAND = "The replay lacks a value that the ledger has never had to write. A person entered it in Infrahub."
 
@@ -114,6 +119,7 @@ class Checks:
         self._sources = {row_id: row.source for row_id, row in first_rows.items()}  # Also of rows that are gone.
         self._reentered: set[int] = set()  # The ids of dropped rows whose switch has been entered again.
         self._rejected: dict[str, set[str]] = {}  # For each rejected delete, the nodes whose return would end that.
+        self._spared: set[str] = set()  # The nodes of rejected deletes, until their own rows return.
         self._set_by_hand: dict[tuple[str, str], Any] = {}  # The last manual edit, by node id and field.
         self._filled_in: set[tuple[str, str]] = set()  # The attributes that were empty until a person set them.
         self._maybe_supplied: set[tuple[str, str]] = set()  # Those of them whose value a row has had too.
@@ -140,16 +146,18 @@ class Checks:
         dropped = self._find_dropped(before, after)
         with_row = before.keys() - dropped
         self._rejected = {node_id: ending for node_id, ending in self._rejected.items() if not ending & with_row}
+        self._spared -= with_row
         for node_id in sorted(before.keys() - after.keys()):
             self._check_delete_by_pass(node_id, before, dropped)
         self._check_writes(before, after)
         self._note_supplied_values(after)
 
     def check_in_sync(self, source: str, rows: Rows, nodes: Nodes) -> None:
-        """Check that the objects of a source equal its rows, apart from the blanks that people have filled in."""
+        """Check that the objects of a source equal its rows, apart from the values and objects that people keep."""
         own_rows = {row_id: row for row_id, row in rows.items() if row.source == source}
         own_nodes = {node_id: node for node_id, node in nodes.items() if self._sources[node.row_id] == source}
-        self.require_equal("in_sync is true", list_node_facts(own_nodes), self.list_wanted_facts(own_rows, own_nodes))
+        found = list_node_facts(self._omit_kept_objects(own_rows, own_nodes))
+        self.require_equal("in_sync is true", found, self.list_wanted_facts(own_rows, own_nodes))
         kept = self.find_kept_values(own_rows, own_nodes)
         supplied = {(node_id, name) for node_id, name in self._filled_in - kept if node_id in own_nodes}
         self._filled_in -= supplied
@@ -171,6 +179,32 @@ class Checks:
             del facts[Fact(row_id, name, None)]
             facts[Fact(row_id, name, self._set_by_hand[node_id, name])] += 1
         return facts
+
+    def _omit_kept_objects(self, rows: Rows, nodes: Nodes) -> Nodes:
+        """Return some nodes without the kept objects, and without the links to them."""
+        kept = self._find_kept_objects(rows, nodes)
+        if kept:
+            self.allow(Allowance.KEPT_OBJECT)
+        others = {}
+        for node_id, node in nodes.items():
+            if node_id in kept:
+                continue
+            values = dict(node.values)
+            if node.kind == CABLE and node.links[ENDS] & kept and node.row_id in rows:
+                values["label"] = rows[node.row_id].fields["label"]  # A made-up label still names the kept end.
+            links = {name: peers - kept for name, peers in node.links.items()}
+            others[node_id] = replace(node, values=values, links=links)
+        return others
+
+    def _find_kept_objects(self, rows: Rows, nodes: Nodes) -> set[str]:
+        dropped = {node_id for node_id, node in nodes.items() if node.row_id not in rows}
+        neighbours = defaultdict(set)
+        for node_id in dropped:
+            for peers in nodes[node_id].links.values():
+                for peer_id in peers & dropped:
+                    neighbours[node_id].add(peer_id)
+                    neighbours[peer_id].add(node_id)
+        return find_reachable(neighbours, dropped & self._spared)
 
     def _check_delete_by_pass(self, node_id: str, before: Nodes, dropped: set[str]) -> None:
         node = before[node_id]
@@ -239,9 +273,11 @@ class Checks:
         links = [*PARENT_LINKS, ENDS] if self._exempts_cables else PARENT_LINKS
         for node_id in review.deletes.keys() & before.keys():
             self._rejected[node_id] = _follow_links(node_id, links, before) & review.deletes.keys()
+            self._spared.add(node_id)
 
     def note_lifted_rejections(self) -> None:
         self._rejected.clear()
+        self._spared.clear()
 
     # After each pass and each approval
 

@@ -45,6 +45,13 @@ async def test_history_fails_if_an_approval_also_deletes_a_rejected_switch(campa
 
 
 @pytest.mark.slow
+async def test_kept_switch_with_its_cables_is_in_sync(campaign: Campaign) -> None:
+    result = await campaign.run(parse_steps("more_sites 2000; delete 100 10; pass east; reject; pass east"))
+    assert result.failures == []
+    assert result.allowances[Allowance.KEPT_OBJECT]
+
+
+@pytest.mark.slow
 async def test_switch_takes_a_name_that_another_source_gave_up_and_is_cabled_in_the_same_pass(
     campaign: Campaign,
 ) -> None:

@@ -36,7 +36,7 @@ async def test_update_flows_while_a_delete_waits_and_after_it_is_rejected(site: 
     await site.app.approve(str(remainder), reason="retired", token=token)
     await site.app.wait(str(remainder))
     status = await site.sync()
-    assert (status.waiting_run, status.rejected_runs, sorted(site.read())) == (None, (run,), ["a", "b", "c", "d"])
+    assert (status.state, status.kept_by_run, sorted(site.read())) == ("in_sync", {run: 1}, ["a", "b", "c", "d"])
 
 
 @pytest.mark.slow

@@ -288,7 +288,7 @@ async def test_updates_flow_while_a_delete_waits_and_after_it_is_rejected(site: 
     await decide(site, approve=False)
     site.edit("c", "still in service")
     site.write("ab", description="later")
-    assert (await site.sync()).state == "rejected"
+    assert (await site.sync()).state == "in_sync"
     assert site.read() == {"a": "later", "b": "later", "c": "still in service"}
 
 

@@ -198,6 +198,21 @@ async def test_rejection_is_reported_once(site: Installation, webhook: Webhook) 
 
 
 @pytest.mark.slow
+async def test_kept_object_is_reported_once(site: Installation, webhook: Webhook) -> None:
+    await poll(site.context)
+    await site.sync()
+    site.write("ab")
+    run_id = str((await site.sync()).waiting_run)
+    approver = site.cli.read(0, "token", "create", "grace", "--role", "approver")["token"]
+    site.cli.expect(0, "reject", run_id, "--reason", "In use.", APPLY_LEDGER_APPROVER_TOKEN=approver)
+    for _pass in range(2):
+        await site.sync()
+        await poll(site.context)
+    [sent] = webhook.drain()
+    assert "keeps 1 object that its source has dropped" in sent["message"]
+
+
+@pytest.mark.slow
 async def test_failing_sync_is_reported_once_per_outage(app: Application, context: Context, webhook: Webhook) -> None:
     await poll(context)
     for _outage in range(2):

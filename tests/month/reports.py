@@ -158,6 +158,8 @@ class Explanations:
         self._has_nameless_row = any(item.exported_values["name"] is None for item in history.model.export(source))
 
     def keeps(self, difference: Difference) -> bool:
+        if difference.dropped_id is not None and self._keeps_node(difference.dropped_id):
+            return True
         field = "tags" if difference.field in TAGS else difference.field
         for change in self._held:
             if not isinstance(change, HeldChange) or not change.keeps_edit:
@@ -166,6 +168,21 @@ class Explanations:
                 if self._follows_deletion(difference, change):
                     return True
             elif field in change.kept_fields and _resolves(change, difference, self._nodes):
+                return True
+        return False
+
+    def _keeps_node(self, node_id: str) -> bool:
+        """Return whether a person has rejected an undoubted delete of a node, or one that its own delete needs."""
+        roots = {node_id, self._nodes[node_id].parent_id} - {None}  # A delete has one line for its whole cascade.
+        lines = [line for line in self._coverage if line.destination_id in roots and line.disposition == "left_alone"]
+        for item in self._held:
+            approval = item.approval
+            is_doubted = bool(approval.causes - {"approval_rule", "unconfirmed_delete"})
+            if approval.state != "rejected" or is_doubted or not item.change.cascade:
+                continue
+            if any(member.id == node_id for member in item.change.cascade):
+                return True
+            if any(approval.run_id in (line.reason or "") for line in lines):
                 return True
         return False
 

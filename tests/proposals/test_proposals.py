@@ -721,6 +721,16 @@ async def test_request_stands_if_the_destination_proposes_it_anyway(site: Instal
 # The status
 
 
+async def test_closing_the_proposal_of_an_ordinary_delete_keeps_the_object(site: Installation) -> None:
+    await sync(site, "abc")
+    write(site, "ab")
+    site.cli.run(*SYNC, "--prune", "--propose")
+    site.cli.sandbox.store.proposed_changes.close(list_changes(site)[0].id)
+    site.cli.expect(0, *SYNC, "--prune", "--propose")
+    status = await get_sync(site.context, "tags")
+    assert (status.state, status.kept_objects) == ("in_sync", 1)
+
+
 async def test_rest_of_a_closed_proposal_keeps_the_sync_rejected_until_that_is_lifted(site: Installation) -> None:
     closed = (await propose(site, "abc", a={"description": "typo"})).plan.run_id
     site.cli.sandbox.store.proposed_changes.close(list_changes(site)[0].id)

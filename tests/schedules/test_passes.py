@@ -177,9 +177,9 @@ async def test_status_says_why_run_was_refused(site: Installation) -> None:
 
 
 @pytest.mark.slow
-async def test_rejected_delete_counts_while_the_sync_prunes(site: Installation) -> None:
+async def test_rejected_mass_delete_counts_while_the_sync_prunes(site: Installation) -> None:
     await site.sync()
-    site.write("ab")
+    site.write("a")
     run = str((await site.sync()).waiting_run)
     token = SecretStr((await create_token(site.context, "grace", Role.APPROVER)).text)
     await site.app.reject(run, reason="in use", token=token)

@@ -112,17 +112,22 @@ async def test_controls_return_to_the_page(site: Installation, operator: Visitor
 
 
 @pytest.mark.slow
-async def test_kept_objects_need_no_attention_but_stay_listed(site: Installation, operator: Visitor) -> None:
+@pytest.mark.parametrize(("names", "is_kept"), [("ab", True), ("a", False)], ids=["one delete", "mass delete"])
+async def test_status_and_overview_agree_whether_a_rejection_needs_attention(
+    site: Installation, operator: Visitor, names: str, is_kept: bool
+) -> None:
     await site.sync()
-    site.write("a")
+    site.write(names)
     run_id = (await site.sync()).waiting_run
     assert run_id is not None
     approver = await create_token(site.context, "grace", Role.APPROVER)
     await site.app.reject(run_id, reason="Still in use.", token=SecretStr(approver.text))
     await site.sync()
 
-    assert "rejected" not in await read_attention(operator)
-    assert "has rejected changes" in (await operator.get("/")).text
+    tasks, _, notes = site.cli.expect(0, "status").partition("Notes:")
+    assert (run_id in tasks, run_id in notes) == (not is_kept, is_kept)
+    assert ("rejected" in await read_attention(operator)) is not is_kept
+    assert ("1 object kept" if is_kept else "has rejected changes") in (await operator.get("/")).text
     assert f"{run_id}/review" in (await operator.get(PAGE)).text
 
 

@@ -117,7 +117,7 @@ async def test_overview_has_one_line_for_a_sync_and_its_page_has_the_details(sha
     attention = (await _get(shared, "/")).partition('id="attention"')[2].partition("</section>")[0]
     assert attention.count("/syncs/sheet") == 1
     assert "Row 0" not in attention
-    path = _find_link(attention, "sheet : 12 problems, 1 warning")
+    path = _find_link(attention, "sheet : 12 problems")
     details = _strip(await _get(shared, path))
     assert "Row 11 has" in details
     assert "A column is empty." in details

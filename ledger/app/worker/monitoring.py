@@ -126,6 +126,7 @@ METRICS = {
     ),
     "sync_problems": MetricType("gauge", (*_BINDING, "sync"), "Open problems of a sync, by root cause."),
     "sync_kept_edits": MetricType("gauge", (*_BINDING, "sync"), "Fields in which a sync keeps a manual edit."),
+    "sync_kept_objects": MetricType("gauge", (*_BINDING, "sync"), "Dropped objects that a person has chosen to keep."),
     "sync_adopted_objects": MetricType(
         "gauge", (*_BINDING, "sync"), "Adopted objects that have left the source, and that a pruning sync leaves alone."
     ),
@@ -271,6 +272,7 @@ async def _add_syncs(scrape: _Scrape, ledger: Ledger) -> None:
             scrape.add("sync_last_success_timestamp_seconds", last_success, *labels)
         scrape.add("sync_problems", len(sync.problems), *labels)
         scrape.add("sync_kept_edits", sync.kept_edits, *labels)
+        scrape.add("sync_kept_objects", sync.kept_objects, *labels)
         scrape.add("sync_adopted_objects", sync.adopted_objects, *labels)
         scrape.add("sync_unconfirmed_values", sync.unconfirmed_values, *labels)
         scrape.add("sync_unmapped_columns", len(sync.unmapped.columns) if sync.unmapped else 0, *labels)

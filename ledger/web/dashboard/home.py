@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import Annotated, Any, Literal, NamedTuple
+from typing import Annotated, Any, Literal, NamedTuple, get_args
 
 from fastapi import APIRouter, Form, Query, Request
 from starlette.responses import RedirectResponse, Response
@@ -20,7 +20,7 @@ from ledger.lifecycle.run import Run
 from ledger.plan.errors import OwnershipConflictError
 from ledger.store.ledger import Ledger
 from ledger.store.runs import RunFilter
-from ledger.store.syncs import SyncFailure, SyncStatus
+from ledger.store.syncs import Concern, SyncFailure, SyncStatus
 from ledger.web.auth import CAN_AUDIT, CAN_OPERATE, CAN_READ, CSRF_CHECK, CurrentCaller, PageRoute, get_caller
 from ledger.web.dashboard.rendering import PageQuery, href, is_refresh, load_source_colours, render, sanitize_local_url
 from ledger.web.parameters import MAX_BIGINT, SyncName
@@ -159,7 +159,7 @@ class Attention(NamedTuple):
     """The line of a sync on the home page: its most urgent state, for how long, and all its needs but requests."""
 
     sync: SyncStatus
-    state: str
+    state: Concern
     summary: str
     duration: str
 
@@ -173,35 +173,30 @@ def list_attention(syncs: Sequence[SyncStatus], now: datetime) -> list[Attention
     """Return a line for each sync that needs attention, the most urgent first."""
     lines = []
     for sync in syncs:
-        phrases = _describe_needs(sync)
-        if phrases:
-            states = sorted(phrases, key=_URGENCY.index)
-            summary = ", ".join(phrases[state] for state in states if phrases[state])
-            lines.append(Attention(sync, states[0], summary, _describe_duration(sync, states[0], now)))
-    return sorted(lines, key=lambda line: _URGENCY.index(line.state))
+        concerns = sync.concerns
+        if concerns:
+            phrases = [_describe_concern(sync, concern) for concern in concerns]
+            summary = ", ".join(phrase for phrase in phrases if phrase)
+            lines.append(Attention(sync, concerns[0], summary, _describe_duration(sync, concerns[0], now)))
+    return sorted(lines, key=lambda line: get_args(Concern).index(line.state))
 
 
-_URGENCY = ("failing", "waiting", "proposed", "no_worker", "problems", "paused", "warning")
-
-
-def _describe_needs(sync: SyncStatus) -> dict[str, str]:
-    """Return a phrase for each state of ``_URGENCY`` that applies. Rejected changes are decided, and need nobody."""
-    phrases = {}
-    if sync.error:
-        phrases["failing"] = "its last pass or run failed"
-    if sync.waiting_run:
-        phrases["waiting"] = ""  # The page links each request by its title.
-    if sync.proposal:
-        phrases["proposed"] = "changes wait for a merge"
-    if sync.is_unattended:
-        phrases["no_worker"] = "no worker checks it"
-    if sync.problems:
-        phrases["problems"] = _describe_problems(sync)
-    if sync.paused:
-        phrases["paused"] = "paused"
-    if sync.warnings:
-        phrases["warning"] = format_count(len(sync.warnings), "warning")
-    return phrases
+def _describe_concern(sync: SyncStatus, concern: Concern) -> str:
+    match concern:
+        case "failing":
+            return "its last pass or run failed"
+        case "waiting":
+            return ""  # The page links each request by its title.
+        case "proposed":
+            return "changes wait for a merge"
+        case "no_worker":
+            return "no worker checks it"
+        case "problems":
+            return _describe_problems(sync)
+        case "rejected":
+            return "the source asks for rejected changes"
+        case "paused":
+            return "paused"
 
 
 def _describe_problems(sync: SyncStatus) -> str:
@@ -214,9 +209,9 @@ def _count_conflicts(sync: SyncStatus) -> int:
     return sum(problem.count for problem in sync.problems if problem.code == OwnershipConflictError.code)
 
 
-def _describe_duration(sync: SyncStatus, state: str, now: datetime) -> str:
-    """Return how long a state of ``_URGENCY`` has lasted, such as "waiting for 3 h 12 min"."""
-    match state:
+def _describe_duration(sync: SyncStatus, concern: Concern, now: datetime) -> str:
+    """Return how long a concern has lasted, such as "waiting for 3 h 12 min"."""
+    match concern:
         case "failing":
             subject, since = "no success", sync.last_success
         case "waiting":
@@ -227,8 +222,8 @@ def _describe_duration(sync: SyncStatus, state: str, now: datetime) -> str:
             subject, since = "open", min(problem.since for problem in sync.problems)
         case "paused" | "no_worker":
             subject, since = "not checked", sync.last_check
-        case _:
-            return ""  # A warning is only about the last pass.
+        case "rejected":
+            subject, since = "behind", sync.rejected_since
     if since is None:
         return f"{subject} yet"
     return f"{subject} for {format_duration(max((now - since).total_seconds(), 1))}"

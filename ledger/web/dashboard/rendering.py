@@ -258,7 +258,7 @@ STATES: Mapping[str, State] = {
     "protected": State("warn", "protected", "The plan overwrites a protected value"),
     "skip": State("quiet", "not applied", "Held, rejected, a problem or left alone"),
     "held": State("warn", "held", "It waits for a person, or behind another change"),
-    "left_alone": State("quiet", "left alone", "A setting or a rule says not to touch it"),
+    "left_alone": State("quiet", "left alone", "A setting, a rule or a person says not to touch it"),
     "kept": State("quiet", "not in the source", "Not in the source. It stays at the destination."),
     # Operations
     "skipped": State("quiet", "left alone", "Not in the source. It stays at the destination."),

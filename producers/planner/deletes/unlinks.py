@@ -79,7 +79,10 @@ def find_unlinks(
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
             reason = f"the change to {unlink.field} follows the delete of {peer.label}, which {delay.reason}"
-            skipped.append(SkippedUnlink(unlink, reason, delay.disposition, delays_new_peers=loss is _Loss.UNCLEAR))
+            delays_new_peers = loss is _Loss.UNCLEAR
+            # The link to a kept object is settled, unless it keeps out a peer that the source asks for.
+            disposition = "left_alone" if delay.is_kept and not delays_new_peers else delay.disposition
+            skipped.append(SkippedUnlink(unlink, reason, disposition, delays_new_peers=delays_new_peers))
         elif unlink.peer.id in delete_plan.removed:
             planned.append(unlink)
     return Unlinks(planned, skipped)
@@ -297,6 +300,7 @@ class _Delay(NamedTuple):
 
     reason: str
     disposition: Disposition
+    is_kept: bool = False
 
 
 _IN_GRACE = _Delay("waits for a grace period", "left_alone")
@@ -391,7 +395,7 @@ def find_doubted_nodes(matches: Matches) -> dict[str, NodeRecord]:
 
 def _describe_request(held: HeldChange) -> _Delay:
     if held.is_rejected:
-        return _Delay(f"was {held.approval.describe_rejection()}", "rejected")
+        return _Delay(f"was {held.approval.describe_rejection()}", "rejected", is_kept=held.keeps_objects)
     return _Delay(f"waits in run {held.approval.run_id}", "held")
 
 

@@ -34,18 +34,13 @@ from producers.planner.report.coverage import record_remaining_differences
 from producers.planner.report.root_causes import Occurrence, group_occurrences
 from producers.planner.request import PlanRequest
 from producers.planner.triage.adopted import count_unpruned_adopted, hold_adopted_deletes
-from producers.planner.triage.earlier_changes import (
-    EarlierChanges,
-    collect_earlier_changes,
-    count_rejected,
-    find_lasting_holds,
-    find_rejected,
-)
+from producers.planner.triage.earlier_changes import EarlierChanges, collect_earlier_changes, find_lasting_holds
 from producers.planner.triage.exemptions import hold_parts_of_dropped_objects
 from producers.planner.triage.guards import find_guard_holds
 from producers.planner.triage.mass_loss import hold_mass_losses, record_held_loss
 from producers.planner.triage.parts import PlanPart, divide_changes
 from producers.planner.triage.proposals import ProposalQueue
+from producers.planner.triage.rejections import Rejections, find_rejections
 from producers.planner.triage.relinks import restore_links, restore_links_before_holding
 from producers.planner.triage.repairs import record_unrepaired_values
 from producers.planner.triage.retries import RetryVerdicts, find_retries, keep_new_row_ids, order_retries_last
@@ -104,14 +99,14 @@ def triage_changes(
     """Divide ``content``, which has all changes of the ``computed`` plan with their needs."""
     wanted = WantedPlan(context, computed, record_remaining_differences(computed, content))
     earlier = collect_earlier_changes(context.ledger.decisions)
+    rejections = find_rejections(wanted, earlier)
     queue = ProposalQueue(wanted, _find_outdated_proposed(wanted, selection), _find_valid_deferred(wanted))
 
     # Guards and rules judge the full plan first, so that skipping changes gets nothing past them. For example, the
     # creates of a wrong export stay held although its deletes are skipped.
     content, attempted, retries, waived, postpones_deletes, standing = _judge_full_plan(
-        wanted, earlier, queue, request, selection
+        wanted, earlier, rejections, queue, request, selection
     )
-    rejections = count_rejected(wanted, earlier)
     has_unselected = False
     if selection is not None:
         full, content = content, selection.narrow_changes(content)
@@ -140,8 +135,10 @@ def triage_changes(
     problems = _group_problems(attempted, retries.list_problems(skipped), retries.skipped) + delete_problems
     parts = [_record_waivers(part, waived) for part in divide_changes(wanted, report, earlier, repeated_run)]
     omissions = Omissions(
-        skipped_writes=len(skipped),
-        rejections=rejections,
+        skipped_writes=len(skipped - rejections.kept.keys()),
+        rejections=rejections.rejected_by_run,
+        kept_objects=sum(rejections.kept_by_run.values()),
+        kept_by_run=rejections.kept_by_run,
         kept_edits=len(computed.kept_edits) + computed.kept_deletions,
         adopted_objects=count_unpruned_adopted(context, computed),
         unclaimed=count_unclaimed(context, computed.matches),
@@ -211,10 +208,15 @@ def _find_outdated(wanted: WantedPlan, items: Sequence[HeldChange]) -> list[Held
 
 
 def _judge_full_plan(
-    wanted: WantedPlan, earlier: EarlierChanges, queue: ProposalQueue, request: PlanRequest, selection: Selection | None
+    wanted: WantedPlan,
+    earlier: EarlierChanges,
+    rejections: Rejections,
+    queue: ProposalQueue,
+    request: PlanRequest,
+    selection: Selection | None,
 ) -> _Judgement:
     """Skip what was rejected, is on its way or keeps failing, and give the other changes their holds."""
-    content = skip_with_dependants(wanted.content, find_rejected(wanted, earlier), "rejected")
+    content = rejections.skip(wanted.content)
     content = skip_with_dependants(content, queue.find_queued(), "held")
 
     # A pass reports only the failures of the changes that it was asked to make.

@@ -220,8 +220,10 @@ class _Collector:
             self._report(messages.describe_unmapped(sync, new, sync.unmapped.config_file))
 
     def _check_rejections(self, sync: SyncStatus, record: SyncRecord) -> None:
-        new = set(sync.rejected_runs) - record.rejected_runs
-        record.rejected_runs = set(sync.rejected_runs)
+        # Kept objects are reported too, because an export that has lost a few rows looks like ordinary deletes.
+        run_ids = {*sync.rejected_runs, *sync.kept_by_run}
+        new = run_ids - record.rejected_runs
+        record.rejected_runs = run_ids
         for run_id in sorted(new):
             self._report(messages.describe_rejection(sync, run_id))
 

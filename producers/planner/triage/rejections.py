@@ -1,0 +1,112 @@
+"""Skip the changes that a person has rejected, and tell kept objects from differences that need attention (ADR 0089).
+
+Suppose that the source drops switch sw1, and that a person rejects its delete.
+
+* If the delete only waited for consent, sw1 is *kept*. It is left alone, and so is the rack whose delete would need
+  that of sw1. The question is settled, and the sync can be ``in_sync``.
+* If a guard doubted the request, as in a mass delete, the source is probably wrong. The delete stays *rejected*.
+* If a new switch needs the serial number of sw1, Infrahub lacks something that the source has. That create is rejected
+  even though sw1 is kept.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from ledger.lifecycle.held_changes import HeldChange, HeldItem
+from ledger.plan.changes import PlanContent
+from ledger.plan.derived import omit_derived
+from ledger.plan.ids import TargetId
+from ledger.plan.split import explain_dependants, find_dependants, skip_changes
+from producers.planner.triage.earlier_changes import EarlierChanges, iter_rejected_repeats
+from producers.planner.triage.wanted import WantedPlan
+
+
+class Rejections(NamedTuple):
+    """What the rejections in force take out of a plan.
+
+    Attributes:
+        rejected: Why each rejected change is skipped, by target.
+        kept: The same for the deletes of kept objects, and for the deletes and claims that only follow from them.
+        rejected_by_run: For each rejected run, how many changes it keeps out, apart from ``kept``. That can be 0.
+        kept_by_run: The number of objects that each run keeps, cascades included, if it keeps any.
+    """
+
+    rejected: Mapping[TargetId, str]
+    kept: Mapping[TargetId, str]
+    rejected_by_run: dict[str, int]
+    kept_by_run: dict[str, int]
+
+    def skip(self, content: PlanContent) -> PlanContent:
+        """Return a plan that lists these changes as skipped."""
+        if self.rejected:
+            content = skip_changes(content, self.rejected, "rejected")
+        if self.kept:
+            content = skip_changes(content, self.kept, "left_alone")
+        return content
+
+
+def find_rejections(wanted: WantedPlan, earlier: EarlierChanges) -> Rejections:
+    """Return the wanted changes that were rejected or need a rejected one, divided into kept and rejected ones."""
+    changes = wanted.content.changes
+    rejected_by_run = _count_rejected_values(wanted, earlier)
+    reasons = {}
+    keeping_runs: dict[TargetId, str] = {}  # For each change, the run that has kept its object or one in its way.
+    rejected: set[TargetId] = set()
+    for item, repeat in iter_rejected_repeats(wanted, earlier):
+        reasons[repeat.target] = f"{repeat.action or 'release'} {item.approval.describe_rejection()}"
+        if repeat.cascade and isinstance(item, HeldChange) and item.keeps_objects:
+            keeping_runs[repeat.target] = item.approval.run_id
+        else:
+            rejected.add(repeat.target)
+            rejected_by_run[item.approval.run_id] += 1
+    if not reasons:
+        return Rejections({}, {}, rejected_by_run, {})
+
+    # Whatever needs a kept delete stays too. For a create or an update, that leaves Infrahub behind its source.
+    for dependant, needed in find_dependants(changes, keeping_runs).items():
+        keeping_runs[dependant] = keeping_runs[needed]
+    for change in changes:
+        is_blocked_write = change.target in keeping_runs and change.action in ("create", "update")
+        if is_blocked_write and change.target not in rejected:
+            rejected.add(change.target)
+            rejected_by_run[keeping_runs[change.target]] += 1
+    rejected.update(find_dependants(changes, rejected))
+
+    keeping_runs = {target: run_id for target, run_id in keeping_runs.items() if target not in rejected}
+    kept_nodes = _find_kept_nodes(wanted.content, keeping_runs)
+    # A cable that stays in a kept port may have no room for its new end.
+    for skipped in wanted.computed.matches.skipped_unlinks:
+        if skipped.delays_new_peers and skipped.unlink.peer.id in kept_nodes:
+            rejected_by_run[kept_nodes[skipped.unlink.peer.id]] += 1
+
+    reasons = explain_dependants(wanted.content, reasons)
+    return Rejections(
+        rejected={target: reason for target, reason in reasons.items() if target in rejected},
+        kept={target: reason for target, reason in reasons.items() if target not in rejected},
+        rejected_by_run=rejected_by_run,
+        kept_by_run=dict(Counter(kept_nodes.values())),
+    )
+
+
+def _find_kept_nodes(content: PlanContent, keeping_runs: Mapping[TargetId, str]) -> dict[str, str]:
+    """Return the run that keeps each node in the cascades of some changes, by node id."""
+    kept_nodes: dict[str, str] = {}
+    for change in content.changes:
+        if change.target in keeping_runs:
+            for member in omit_derived(change.cascade):
+                kept_nodes[member.id] = keeping_runs[change.target]
+    return kept_nodes
+
+
+def _count_rejected_values(wanted: WantedPlan, earlier: EarlierChanges) -> dict[str, int]:
+    """Return for every rejected run how many updates are planned without a value that it has rejected."""
+    items: list[HeldItem] = [*earlier.forbidden, *earlier.doubted_renames, *earlier.rejected_claims]
+    counts = {item.approval.run_id: 0 for item in items}
+    dropped = {(draft.desired.id, name) for draft in wanted.computed.drafts for name in draft.desired.rejected}
+    for change in earlier.forbidden:
+        if any((change.target, name) in dropped for name in change.change.observed):
+            counts[change.approval.run_id] += 1
+    return counts
