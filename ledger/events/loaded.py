@@ -97,6 +97,11 @@ class PlannedChanges(View):
             (*writes, self.unstated, self.released, self.forced, self.renamed, self.matched)
         )
 
+    @property
+    def only_deletes(self) -> bool:
+        """Whether the source asks for nothing but deletes."""
+        return self.delete > 0 and not any((self.create, self.update, self.unstated, self.released, self.forced))
+
 
 @dataclass(frozen=True, slots=True)
 class LoadedEvent:

@@ -30,6 +30,7 @@ async def test_random_histories_harm_no_object_and_end_equal_to_the_rows(
     record_property("situations", {**result.situations, **allowances})
     assert result.failures == [], f"Shrink them with: make fuzz N={SITES_PER_SEED} SEED={seed}"
     assert result.situations["approved and applied"]
+    assert result.situations["kept value"]
     assert result.situations["lost answer"]
     assert result.situations["replug by hand"]
     assert result.situations["row returns to its node"]
@@ -41,6 +42,13 @@ async def test_history_fails_if_an_approval_also_deletes_a_rejected_switch(campa
     with mock.patch.object(Application, "reject"):  # The rejection is lost, so the switch goes with the tag.
         result = await campaign.run(steps)
     assert [failure.check for failure in result.failures] == ["a rejected delete is not made"]
+
+
+@pytest.mark.slow
+async def test_kept_switch_with_its_cables_is_in_sync(campaign: Campaign) -> None:
+    result = await campaign.run(parse_steps("more_sites 2000; delete 100 10; pass east; reject; pass east"))
+    assert result.failures == []
+    assert result.allowances[Allowance.KEPT_OBJECT]
 
 
 @pytest.mark.slow
