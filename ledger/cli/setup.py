@@ -7,7 +7,7 @@ import os
 import shlex
 import textwrap
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Literal
@@ -159,6 +159,7 @@ def init(
     _print_made_up(result.scaffold.made_up)
     _print_report(result, options)
     _print_owned(result.owned)
+    _print_custom_texts(result.scaffold.custom_texts)
     _print_next_steps(result, options)
     return ExitCode.DONE
 
@@ -227,16 +228,24 @@ def _update(context: typer.Context, options: InitOptions) -> None:
         print_line(line, _DIFF_STYLES.get(line[0], ""), no_wrap=True)
     if result.conflicts and not result.had_lock:
         print_warning(f"{get_lock_path(config_file)} was missing, so all that the files had counts as yours.")
-    for warning in (*result.conflicts, *result.omissions):
+    for warning in (*result.conflicts, *result.omissions, *map(escape_text, result.warnings)):
         print_warning(warning)
+    if result.had_examples:
+        print_warning(
+            f"Removed the example values of unmapped columns from the comments of {config_file} and its lock file. "
+            "If one was a secret, change it, because version control may still have it."
+        )
     if not result.is_checked and not result.is_sandbox:
         print_warning(_NOT_CHECKED)
     command = _build_update_command(config_file, result.binding, options)
     _print_offer(result.offered, command)
+    _print_custom_texts(result.custom_texts)
     if columns := result.unmapped_columns:
         print_line(escape_text(f"Columns with data that are not mapped: {', '.join(columns)}. To add one:"))
         print_line(escape_text(f"  {shlex.join([*command, '--add', [*columns.values()][-1]])}"), no_wrap=True)
-    print_line("Updated. Review the changes above." if result.diff else "Nothing is new.", "bold")
+    print_line(
+        "Updated. Review the changes above." if result.diff or result.had_examples else "Nothing is new.", "bold"
+    )
     if result.diff or result.extension_file is not None:
         _print_load_and_sync(result, config_file, options, has_invalid_rows=result.has_invalid_rows)
 
@@ -429,6 +438,13 @@ def _print_empty_fields(fields: Mapping[str, Sequence[str]]) -> None:
         print_line("Fields of the schema that get no value from this source:", "bold")
     for kind, names in fields.items():
         print_line(f"  {kind}: {', '.join(names)}")
+
+
+def _print_custom_texts(fields: Mapping[str, Collection[str]]) -> None:
+    if fields:
+        print_line("Custom text fields that are mapped. If one holds a secret, remove it before you sync:", "bold")
+    for endpoint, names in sorted(fields.items()):
+        print_line(escape_text(f"  {endpoint}: {', '.join(sorted(names))}"))
 
 
 def _print_owned(owned: Mapping[str, Mapping[str, int]]) -> None:

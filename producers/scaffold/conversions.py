@@ -172,6 +172,21 @@ def _translate_choices(candidate: Candidate, value: Expression) -> Field:
     return replace(field, value=Expression(f"{table!r}.get({value})"))
 
 
+def build_strict_choice_field(candidate: Candidate) -> Field:
+    """Return a field that only translates the spellings of the attribute's choices. A sync reports any other word.
+
+    Raises:
+        UnmappableError: The cells are lists or objects.
+    """
+    value, choices = Expression.from_column(candidate.column), _index_choices(candidate)
+    translation = _match_choices(_list_source_values(candidate, value), choices, synonyms={})
+    seen = Translation(translation)
+    for choice in choices.values():
+        if isinstance(choice, str) and choice not in seen:
+            translation[choice.capitalize()] = choice
+    return replace(candidate.start_field(value), values=_list_values(candidate, translation))
+
+
 def _explain_near(near: Mapping[Any, Any]) -> list[str]:
     return [f"Guess: the nearest choice for {', '.join(map(str, near))}."] if near else []
 
@@ -393,7 +408,7 @@ def _exclude_invalid(candidate: Candidate, field: Field) -> Field:
     if not invalid:
         return field
     if len(invalid) == len(distinct) or (candidate.attribute.optional and len(invalid) > MAX_EXCEPTIONS):
-        raise UnmappableError(f"the schema refuses {format_count(len(invalid), 'value')}, such as {invalid[0]!r}")
+        raise UnmappableError(f"the schema refuses {format_count(len(invalid), 'value')}")
     if not candidate.can_stay_empty:
         return field  # The report shows these rows.
     comment = "The field stays empty for the listed values, which the schema refuses."

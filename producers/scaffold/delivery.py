@@ -99,9 +99,7 @@ class DeliveryCounter:
             (record.url_type, record.row_id) for record in self._planned if not self._problems.is_skipped(record)
         }
         self._mapping = mapping
-        self._main_records = {
-            self._identify(record): record for record in self._planned if record.entry.merges_duplicates
-        }
+        self._main_records = {self._identify(record): record for record in self._planned}
         self._readers = {
             entry.index: _list_readers(entry, config.schema_mapping[entry.index]) for entry in mapping.entries
         }
@@ -140,6 +138,20 @@ class DeliveryCounter:
             else:
                 losses = delivery.discarded if readers or items else delivery.unmapped
                 losses[endpoint][".".join(column)] += 1
+
+    def get_main_record(self, record: SourceRecord) -> SourceRecord:
+        """Return the record with which the planner has merged a duplicate, or else the record itself."""
+        if record in self._planned or self._problems.is_skipped(record) or record.entry.update_only:
+            return record
+        return self._main_records.get(self._identify(record), record)
+
+    def list_unmapped_values(self, endpoint: str, row: Row, records: Sequence[SourceRecord]) -> dict[str, Any]:
+        """Return the values of a row that no field reads, by column."""
+        values = {}
+        for column, value in self._list_values(endpoint, row):
+            if not any(self._find_readers(record.entry.index, column) for record in records):
+                values[".".join(column)] = value
+        return values
 
     def _list_values(self, endpoint: str, row: Row) -> Iterator[tuple[ColumnPath, Any]]:
         for name, value in list_columns(row, is_text=self._has_cells).items():

@@ -229,7 +229,8 @@ class DraftEntry:
     Attributes:
         rows_by_node: The row of each existing object that exactly one row of a file describes, by node id.
         present: The values that those objects have, by attribute and node id.
-        unmapped: An example for each column of a file that is only a comment.
+        id_comment: Why the entry has ``id_columns``.
+        unmapped: The columns of a file that are only a comment. It never quotes a cell, which could be a secret.
         doubts: Why such a column is not mapped although it is named after a field, as a clause.
         warnings: Sentences that ``init`` prints about the entry.
     """
@@ -241,13 +242,14 @@ class DraftEntry:
     fields: dict[str, Field] = field(default_factory=dict)
     identifiers: tuple[str, ...] = ()
     id_columns: tuple[str, ...] = ()
+    id_comment: str = ""
     merges_duplicates: bool = False
     comments: list[str] = field(default_factory=list)
     is_derived: bool = False
     is_update_only: bool = False
     rows_by_node: dict[str, Row] = field(default_factory=dict)
     present: dict[str, dict[str, Any]] = field(default_factory=dict)
-    unmapped: dict[str, str] = field(default_factory=dict)
+    unmapped: list[str] = field(default_factory=list)
     doubts: dict[str, str] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
 

@@ -13,12 +13,14 @@ Column        Example    Result
 ``uptime``    86400      A comment even if there is such a field. Each poll changes it.
 ============  =========  ===========================================================
 
+A clear name is enough in two cases: the column and its field are both empty, or new objects would otherwise get a
+default choice. A sync then reports each word that is not a choice.
+
 A column that the user names with ``--add`` is mapped despite any doubt, and gets a new field if it needs one.
 """
 
 from __future__ import annotations
 
-import json
 import re
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
@@ -27,26 +29,25 @@ from typing import Any
 
 from ledger.core.attribute_kinds import ValueType
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
-from ledger.core.schema import Attribute, Relationship
-from ledger.core.secret_names import is_community
+from ledger.core.schema import Attribute, Kind, Relationship
 from ledger.core.text import format_count, with_close_match
 from ledger.infrahub.nodes import FieldSelection
-from ledger.plan.describe import looks_secret
 from ledger.plan.values import check_value, normal_form
 from producers.config.paths import KEY_COLUMN, PARENT_COLUMN
-from producers.config.secret_names import is_secret
+from producers.config.secret_names import may_be_secret
 from producers.config.spellings import MatchRule, read_spelling
 from producers.planner.extract.cells import parse_list_cell
 from producers.scaffold.addresses import build_port_link
 from producers.scaffold.attributes import AttributeMapper
 from producers.scaffold.catalog import Column, find_synonyms, load_vocabulary, stem
-from producers.scaffold.conversions import Candidate, build_field, normalise
+from producers.scaffold.conversions import Candidate, build_field, build_strict_choice_field, normalise
 from producers.scaffold.draft import DraftEntry, Expression, Field, Row, UnmappableError, has_data
 from producers.scaffold.existing import ExistingObjects, is_most, read_text
 from producers.scaffold.headings import find_host_link, is_host
+from producers.scaffold.inventory import Inventory
 from producers.scaffold.markers import find_real_values, list_filled_rows
 from producers.scaffold.naming import has_words, make_plural, name_fields
-from producers.scaffold.schema import Schema, list_writable_attributes, list_writable_relationships
+from producers.scaffold.schema import Schema, list_key_fields, list_writable_attributes, list_writable_relationships
 
 ReadOwners = Callable[[Collection[str]], Awaitable[Mapping[str, Mapping[str, str]]]]
 """Returns the fields of some nodes that other sources own, as ``{node id: {field: source}}``."""
@@ -57,9 +58,7 @@ _MAX_CORRECTIONS = 2
 _MAX_TEXT_LENGTH = 100
 """A longer text is more likely a banner or a dump than something that people keep in an inventory."""
 
-_MAX_EXAMPLE_LENGTH = 50
 _SAMPLE_SIZE = 200
-_URL_WITH_SECRET = re.compile(r":\S*@|://\S+[/?]\S")  # A login, or a path that may be the key of a webhook.
 
 
 async def compare_with_existing(entry: DraftEntry, existing: ExistingObjects, read_owners: ReadOwners) -> None:
@@ -72,19 +71,8 @@ async def compare_with_existing(entry: DraftEntry, existing: ExistingObjects, re
     links = [link.name for link in list_writable_relationships(kind)]
     candidates = _list_candidates(existing.schema, entry, [*list_writable_attributes(kind), *links])
     names = sorted({name for _, name in candidates})
-    attributes = [name for name in names if name in kind.attributes]
-    single = [name for name in names if name in links and kind.relationships[name].cardinality == "one"]
     owners = await read_owners(entry.rows_by_node.keys())
-
-    entry.present = {name: {} for name in names}
-    async for node in existing.reader.read(kind.kind, FieldSelection(attributes, one=single)):
-        for name, value in node.attributes.items():
-            is_unset = value == kind.attributes[name].default and name not in owners.get(node.id, {})
-            if has_data(value) and not is_unset:
-                entry.present[name][node.id] = normal_form(kind.attributes[name], value, kind="")
-        for name, peer in node.one.items():
-            if peer is not None:
-                entry.present[name][node.id] = peer.id
+    entry.present = await _read_present(existing, kind, names, owners)
 
     for column, name in candidates:
         if name not in links or not entry.is_update_only or name in entry.fields or entry.reads(column):
@@ -98,6 +86,27 @@ async def compare_with_existing(entry: DraftEntry, existing: ExistingObjects, re
             entry.fields[name] = port or await _fit_link(entry, column, link, existing)
         except UnmappableError as doubt:
             entry.doubts.setdefault(column.name, str(doubt))
+
+
+async def _read_present(
+    existing: ExistingObjects, kind: Kind, names: Collection[str], owners: Mapping[str, Mapping[str, str]]
+) -> dict[str, dict[str, Any]]:
+    """Return the values of some fields by field and node id. A default only counts if a source owns it."""
+    present: dict[str, dict[str, Any]] = {name: {} for name in names}
+    if not names or not existing.counts.get(kind.kind):
+        return present
+    loaded = existing.schema.parsed.kinds[kind.kind]  # It lacks the fields that the extension will add.
+    attributes = [name for name in names if name in loaded.attributes]
+    single = [name for name, link in loaded.relationships.items() if name in names and link.cardinality == "one"]
+    async for node in existing.reader.read(kind.kind, FieldSelection(attributes, one=single)):
+        for name, value in node.attributes.items():
+            is_unset = value == kind.attributes[name].default and name not in owners.get(node.id, {})
+            if has_data(value) and not is_unset:
+                present[name][node.id] = normal_form(kind.attributes[name], value, kind="")
+        for name, peer in node.one.items():
+            if peer is not None:
+                present[name][node.id] = peer.id
+    return present
 
 
 def refer_to_equipment(entries: Sequence[DraftEntry], schema: Schema, counts: Mapping[str, int]) -> list[DraftEntry]:
@@ -170,10 +179,66 @@ def map_clear_fits(entry: DraftEntry, mapper: AttributeMapper) -> None:
         can_add_choices = column.is_added and mapper.can_add_choices(entry, attribute)
         try:
             candidate = Candidate(mapper.inventory, mapper.schema, entry, column, attribute, can_add_choices)
-            entry.fields[name] = _fit_attribute(candidate)
+            kept = find_real_values(mapper.schema, entry, column, name)
+            entry.fields[name] = _fit_attribute(candidate, _list_filled_rows(entry, column, name, list(kept)))
         except UnmappableError as doubt:
             outcome = f", so new objects get {attribute.default!r}" if _would_get_default(entry, attribute) else ""
             entry.doubts.setdefault(column.name, f"{doubt}{outcome}")
+
+
+async def map_empty_columns(
+    entries: Sequence[DraftEntry], inventory: Inventory, schema: Schema, existing: ExistingObjects
+) -> None:
+    """Give each free field the column of its name that has no value yet, unless a sync would then clear something.
+
+    Raises:
+        DestinationReadError: The destination cannot be read.
+    """
+    for entry in entries:
+        if entry.is_derived:
+            continue
+        kind = entry.kind
+        same_kind = [other for other in entries if other.kind.kind == kind.kind]
+        candidates = _list_empty_candidates(schema, entry)
+        unread = {name for _, name in candidates} - entry.present.keys()
+        present = entry.present | await _read_present(existing, kind, unread, owners={})
+        for column, name in candidates:
+            if name in entry.fields or entry.reads(column):
+                continue
+            try:
+                if present[name]:
+                    raise UnmappableError(f"it has no value, and Infrahub has values for {name}")
+                if any(other.has_values(name) for other in same_kind if other.is_update_only):
+                    raise UnmappableError(f"it has no value, and another table has values for {name}")
+                entry.fields[name] = _fit_empty_column(inventory, schema, entry, column, name)
+                entry.doubts.pop(column.name, None)
+            except UnmappableError as doubt:
+                entry.doubts[column.name] = str(doubt)
+
+
+def _list_empty_candidates(schema: Schema, entry: DraftEntry) -> list[tuple[Column, str]]:
+    fields = list_writable_attributes(entry.kind)
+    for link in list_writable_relationships(entry.kind):
+        peer = schema.parsed.node(link.peer)
+        if link.optional and link.cardinality == "one" and peer and len(list_key_fields(peer)) == 1:
+            fields.append(link.name)  # One cell can name such a peer.
+
+    candidates = []
+    for column, name in _list_candidates(schema, entry, fields):
+        # Only its values could show that a "Community" is no secret.
+        if name in entry.fields or may_be_secret(column.name):
+            continue
+        kept = find_real_values(schema, entry, column, name)
+        if not list_filled_rows(column, entry.rows, name, list(kept)):
+            candidates.append((column, name))
+    return candidates
+
+
+def _fit_empty_column(inventory: Inventory, schema: Schema, entry: DraftEntry, column: Column, name: str) -> Field:
+    if link := entry.kind.relationships.get(name):
+        return Field(name, Expression.from_column(column), column, reference=link.peer)
+    candidate = Candidate(inventory, schema, entry, column, entry.kind.attributes[name], can_add_choices=False)
+    return _fit_attribute(candidate, rows=[])
 
 
 def _list_candidates(schema: Schema, entry: DraftEntry, fields: Sequence[str]) -> list[tuple[Column, str]]:
@@ -195,13 +260,11 @@ def _list_filled_rows(entry: DraftEntry, column: Column, field: str = "", kept: 
     return filled
 
 
-def _fit_attribute(candidate: Candidate) -> Field:
-    """Return the field that fills an attribute from a column, or raise ``UnmappableError`` with the doubt."""
+def _fit_attribute(candidate: Candidate, rows: Sequence[Row]) -> Field:
+    """Return the field that fills an attribute from the filled rows, or raise ``UnmappableError`` with the doubt."""
     entry, column, attribute = candidate.entry, candidate.column, candidate.attribute
     if _is_count(column, attribute) and not column.only_field:
         raise UnmappableError(f"it looks like a count, and {attribute.name} is a size")
-    kept = find_real_values(candidate.schema, entry, column, attribute.name)
-    rows = _list_filled_rows(entry, column, attribute.name, list(kept))
     try:
         mapped = _convert_without_loss(candidate, rows)
     except (UnmappableError, ApplyLedgerError):
@@ -214,7 +277,7 @@ def _fit_attribute(candidate: Candidate) -> Field:
         raise UnmappableError("it changes with each poll")
     if _is_child(entry) and _repeats_name(entry, column):
         raise UnmappableError("it only repeats the name")  # As SNMP's description of a port does.
-    agreeing = _require_agreement(entry, mapped, rows, lambda value: normalise(candidate, value))
+    agreeing = _require_agreement(entry, mapped, rows, lambda value: _read_known_value(candidate, value))
     is_long = any(isinstance(text, str) and len(text) > _MAX_TEXT_LENGTH for text in mapped.evaluate(rows))
     if (is_long or column.type == "longtext") and not agreeing:
         raise UnmappableError("it is long free text")
@@ -228,12 +291,17 @@ def _convert_without_loss(candidate: Candidate, rows: Sequence[Row]) -> Field:
     """Return a field whose values arrive and mean the same. A poller's "online" need not be "active"."""
     entry, column, attribute = candidate.entry, candidate.column, candidate.attribute
     sparse = column.model_copy(update={"sparse": True})  # A host that fails in a later poll will lack it.
-    mapped = build_field(replace(candidate, entry=replace(entry, rows=rows), column=sparse))
+    filled = replace(candidate, entry=replace(entry, rows=rows), column=sparse)
     if column.is_added:
-        return mapped
+        return build_field(filled)
 
+    is_choice = _is_choice(attribute)
+    # Without the column, a planned device would silently be active. It is better that unknown words are problems.
+    if is_choice and (not rows or (_would_get_default(entry, attribute) and _is_about_choice(filled))):
+        return build_strict_choice_field(filled)
+
+    mapped = build_field(filled)
     labels = candidate.schema.list_choice_labels(entry.kind, attribute.name)
-    is_choice = attribute.choices is not None or bool(attribute.enum)
     cells = Expression.from_column(column).evaluate(rows)
     suitable = []
     for row, cell, value in zip(rows, cells, mapped.evaluate(rows), strict=True):
@@ -242,10 +310,32 @@ def _convert_without_loss(candidate: Candidate, rows: Sequence[Row]) -> Field:
             suitable.append(row)
     if len(suitable) == len(rows) and not mapped.is_lossy:
         return mapped
-    # Without the column, a planned device would silently be active. It is better that the odd rows are problems.
+    # Without the column, every port would silently get the default MTU. It is better that the odd rows are problems.
     if _would_get_default(entry, attribute) and len(suitable) < len(rows) and is_most(len(suitable), len(rows)):
         return _convert_without_loss(candidate, suitable)
     raise UnmappableError
+
+
+def _is_choice(attribute: Attribute) -> bool:
+    return attribute.choices is not None or bool(attribute.enum)
+
+
+def _is_about_choice(candidate: Candidate) -> bool:
+    """Return whether a column has the attribute's own name or a familiar word. A ``State`` of Ohio is no status."""
+    if stem(candidate.attribute.name) in stem(candidate.column.name):
+        return True
+    try:
+        build_field(candidate)
+    except UnmappableError:
+        return False
+    return True
+
+
+def _read_known_value(candidate: Candidate, value: Any) -> Any:
+    """Return a value as a sync compares it, or None for an unknown word, which contradicts nothing in Infrahub."""
+    normal = normalise(candidate, value)
+    is_unknown = _is_choice(candidate.attribute) and check_value(candidate.attribute, normal)
+    return None if is_unknown else normal
 
 
 def _would_get_default(entry: DraftEntry, attribute: Attribute) -> bool:
@@ -381,27 +471,7 @@ def finish_entry(entry: DraftEntry, nested_paths: Collection[str]) -> None:
     for column in entry.table.columns:
         if entry.reads(column) or column.derived or column.name in nested_paths:
             continue
-        example = _format_example(column, Expression.from_column(column).evaluate(entry.rows))
-        doubt = entry.doubts.get(column.name)
-        entry.unmapped[column.name] = f"{example}  (doubtful: {doubt})" if doubt and example else example or "(empty)"
-
-
-def _format_example(column: Column, values: Sequence[Any]) -> str:
-    """Return the first value of a column, if it has any. What could hold a secret is only described."""
-    value = next(filter(has_data, values), None)
-    if value is None:
-        return ""
-    if isinstance(value, Mapping | list):
-        return f"({format_count(len(value), 'item')})"
-    text = str(value)
-    if "\n" in text:  # Such as a device's configuration.
-        return "(several lines)"
-    start = text[: _MAX_EXAMPLE_LENGTH * 10]
-    if looks_secret(column.name, value) or is_secret(start) or is_community(start) or _URL_WITH_SECRET.search(start):
-        return "(hidden)"
-    if len(text) > _MAX_EXAMPLE_LENGTH:
-        value = f"{text[:_MAX_EXAMPLE_LENGTH]}..."
-    return json.dumps(value, ensure_ascii=False, default=str)
+        entry.unmapped.append(column.name)
 
 
 def list_added_fields(added: Collection[str], entries: Sequence[DraftEntry]) -> set[tuple[str, str]]:

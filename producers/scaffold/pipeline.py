@@ -5,7 +5,7 @@
 3. ``pairing``: Which kinds may each other table describe? ``entries`` tries them in turn.
 4. ``extension``: Which kinds, keys and fields does the schema lack?
 5. ``entries``: Which column fills each field? It asks ``attributes``, ``links`` and, for a file, ``headings``, ``fits``
-   and ``addresses``.
+   and ``addresses``. ``peer_columns`` then checks the links between files.
 6. ``spellings`` and ``twins``: How are made-up names spelt? What happens to rows that have the same key?
 7. ``render`` writes the files, and ``report`` tries them.
 """
@@ -53,12 +53,15 @@ from producers.scaffold.inventory import Inventory
 from producers.scaffold.markers import handle_markers, list_filled_rows
 from producers.scaffold.naming import name_fields, name_object
 from producers.scaffold.pairing import NEW_KIND, Overrides, Pair
+from producers.scaffold.peer_columns import FileLinker
 from producers.scaffold.render import render_configuration, render_extension
 from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import SYSTEM_GENERICS, Schema, apply_extension, is_built_in, list_writable_relationships
 from producers.scaffold.spellings import SpellingChooser
 from producers.scaffold.tables import describe_columns, describe_file, list_tables, record_columns
 from producers.scaffold.twins import prepare_for_twins
+
+_CUSTOM_TEXT_TYPES = ("text", "longtext", "markdown", "url", "json")
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +123,7 @@ class Scaffold:
     schema's own kinds that were considered for the tables that have none of them. ``columns`` is for the lock.
     ``files`` has the entries of files, without derived ones. ``added_fields`` has the kinds and fields of ``--add``.
     ``secret_columns`` has the columns of each file that are named like secrets. ``empty_endpoints`` is for the lock.
+    ``custom_texts`` has the mapped custom fields of each endpoint that hold free text, and so could hold a secret.
     """
 
     configuration: str
@@ -135,6 +139,7 @@ class Scaffold:
     added_fields: Set[tuple[str, str]]
     secret_columns: Mapping[str, Sequence[str]]
     empty_endpoints: list[str]
+    custom_texts: Mapping[str, Set[str]]
 
     @property
     def kinds(self) -> dict[str, dict[str, str]]:
@@ -185,7 +190,12 @@ async def build_scaffold(
         drafted = fits.refer_to_equipment(drafted, with_proposal, counts)
         added_fields = fits.list_added_fields(choices.added, drafted)
         await fits.drop_dangling_links(drafted, existing)
+        await fits.map_empty_columns(drafted, inventory, with_proposal, existing)
         header = await asyncio.to_thread(handle_markers, header, drafted, with_proposal)
+        for entry in drafted:
+            if not entry.is_update_only:
+                await asyncio.to_thread(add_mask, entry, choices.written)
+        await FileLinker(inventory, with_proposal, existing, fits.drop_idle(drafted), choices.edited).resolve_links()
         draft = await asyncio.to_thread(_finish_files, replace(draft, entries=drafted), choices)
     mapped = {entry.table.endpoint for entry in draft.entries}
     unpaired = "no kind has that name (see --pair)" if inventory.has_files else "the schema has no kind for them"
@@ -244,6 +254,7 @@ async def build_scaffold(
         added_fields=added_fields,
         secret_columns={entry.row_set: _list_secret_columns(entry, inventory) for entry in files},
         empty_endpoints=_list_empty_endpoints(ends, mapped | excluded, choices),
+        custom_texts=_list_custom_texts(draft.entries),
     )
 
 
@@ -326,6 +337,15 @@ def _list_secret_columns(entry: DraftEntry, inventory: Inventory) -> list[str]:
     for row in entry.rows:
         names.update(list_columns(row, is_text=inventory.yields_text))
     return sorted(filter(may_be_secret, names))
+
+
+def _list_custom_texts(entries: Sequence[DraftEntry]) -> dict[str, set[str]]:
+    names: dict[str, set[str]] = {}
+    for entry in entries:
+        for mapped in entry.fields.values():
+            if mapped.column is not None and mapped.column.custom_type in _CUSTOM_TEXT_TYPES:
+                names.setdefault(entry.table.endpoint, set()).add(mapped.column.name)
+    return names
 
 
 def _list_made_up(entries: Sequence[DraftEntry]) -> dict[str, Any]:
@@ -421,8 +441,6 @@ def _finish_files(draft: MappingDraft, choices: Choices) -> MappingDraft:
     entries = fits.drop_idle(draft.entries) or [entry for entry in draft.entries if choices.mapped.get(entry.row_set)]
     for entry in draft.entries:
         paths = [other.table.for_each for other in entries if other.table.endpoint == entry.table.endpoint]
-        if not entry.is_update_only:
-            add_mask(entry, choices.written)
         if not entry.is_derived:
             fits.finish_entry(entry, paths)
         if not paths:

@@ -60,7 +60,7 @@ def _render_entry(entry: DraftEntry) -> Iterator[str]:
     if entry.is_update_only:
         yield "    update_only: true  # A row without an existing object creates nothing."
     if entry.id_columns:
-        yield f"    id_column: {_render_inline(list(entry.id_columns))}  # Guess, because the column id repeats."
+        yield f"    id_column: {_render_inline(list(entry.id_columns))}  # {entry.id_comment}"
     yield f"    identifiers: {_render_inline(list(entry.identifiers))}"
     if entry.merges_duplicates:
         yield "    merge_duplicates: true  # An address that several rows have arrives once."
@@ -86,20 +86,21 @@ def _render_fields(entry: DraftEntry) -> Iterator[str]:
         yield _wrap(f"      - {_render_inline(_describe_field(field, entry))}")
     if entry.unmapped:
         yield _UNMAPPED_HEADING
-    for column, example in entry.unmapped.items():
-        yield _render_unmapped(column, example)
+    for column in entry.unmapped:
+        doubt = entry.doubts.get(column)
+        yield _render_unmapped(f"{column}  (doubtful: {doubt})" if doubt else column)
 
 
-def _render_unmapped(column: str, example: str) -> str:
+def _render_unmapped(comment: str) -> str:
     # YAML ends a comment at several characters besides the line feed, and refuses others. None of them is printable.
-    text = "".join(char if char.isprintable() else ascii(char)[1:-1] for char in f"{column}: {example}")
+    text = "".join(char if char.isprintable() else ascii(char)[1:-1] for char in comment)
     return f"      #   {text}"
 
 
 def remove_comments(configuration: str, columns: Iterable[str]) -> str:
     """Return the text of a configuration without the comments that call some columns unmapped."""
     for column in columns:
-        configuration = re.sub(f"(?m)^{re.escape(_render_unmapped(column, ''))}.*\n", "", configuration)
+        configuration = re.sub(f"(?m)^{re.escape(_render_unmapped(column))}(  .*)?\n", "", configuration)
     return re.sub(f"{re.escape(_UNMAPPED_HEADING)}\n(?! +#   )", "", configuration)
 
 

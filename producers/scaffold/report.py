@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from ledger.core.text import format_count
+from ledger.core.text import escape_text, format_count
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership.rules import Ownership
 from ledger.plan.coverage import Providers
@@ -75,14 +75,15 @@ class MappingReport:
     """What a sync would bring to Infrahub.
 
     Attributes:
-        objects: How many rows the source has, and how many of them Infrahub has or would get. The rows that
-            ``update_only`` entries find no object for are not meant to arrive, and do not count.
+        objects: How many objects the source describes, and how many of them Infrahub has or would get. Rows that merge
+            count once. The rows that ``update_only`` entries find no object for do not count.
         delivery: The same for their values and links.
-        left_out: The number of the other rows, by reason and endpoint. A reason is a clause.
+        left_out: The number of the other objects, by reason and endpoint. A reason is a clause.
         withheld: The rows of the endpoints, and the values of the columns, that ``init`` leaves out on purpose.
         offered: The rows of each endpoint that awaits the user's request. They do not count either.
         problems: What the plan would report.
-        losses: What the plan would warn about, such as the links that merged duplicates lose.
+        losses: What the plan would warn about, such as the links that merged duplicates lose, and the unmapped columns
+            in which merged rows differ.
         has_invalid_rows: Whether the plan would be refused without ``--continue-on-error``.
         unreadable: The error for each endpoint that could not be read. Their objects are not counted.
         source_warnings: What else was not read, such as a file that is named like a secret, and the mapped secrets.
@@ -90,7 +91,7 @@ class MappingReport:
         matches: What becomes of the rows of ``update_only`` entries, by the name of their row set.
         enriched_fields: The fields for which those rows have a value, by node id.
         filled_fields: The fields that get a value in some object, by kind. A link fills both of its ends.
-        failed: The positions of the entries in which every row has a problem.
+        failed: The positions of the entries in which every row has a problem, other than a word to translate.
     """
 
     objects: Share
@@ -237,25 +238,27 @@ def build_report(
 
     counter = DeliveryCounter(config, mapping, computed, inventory)
     objects = Share()
+    rows_by_object: dict[Hashable, list[tuple[str, _SourceRow]]] = defaultdict(list)
     left_out: dict[str, dict[str, int]] = defaultdict(Counter)
     for name, rows in sorted(_collect_rows(inventory, mapping, [*records, *sync.unreadable_rows]).items()):
         unselected = reasons.get(name) or _explain_unselected(config, inventory, name, extracted.exclusions)
         for item in rows:
             if _is_without_object(item, computed):
                 continue
-            reason = _explain_absence(item, computed, unselected)
+            main_records = [counter.get_main_record(record) for record in _list_own_records(item)]
+            reason = _explain_absence(item, main_records, computed, unselected)
+            counter.count(name, item.row, item.records if reason is None else ())
+            if key := frozenset(record for record in main_records if not record.entry.is_constant):
+                rows_by_object[key].append((name, item))
+                if len(rows_by_object[key]) > 1:
+                    continue
             objects.total += 1
             if reason is None:
                 objects.arriving += 1
             elif not item.records or not all(record.entry.update_only for record in item.records):  # See ``matches``.
                 left_out[reason][name] += 1
-            counter.count(name, item.row, item.records if reason is None else ())
 
-    read_columns = set()
-    for entry in config.schema_mapping:
-        for path in find_entry_paths(entry):
-            if path:
-                read_columns.add(path[0])
+    read_columns = _list_read_columns(config)
     return MappingReport(
         objects=objects,
         delivery=counter.delivery,
@@ -263,7 +266,7 @@ def build_report(
         withheld={name: count for name, count in inventory.count_withheld().items() if name not in read_columns},
         offered=inventory.count_offered(),
         problems=list_problems(config.name, computed),
-        losses=computed.matches.warnings,
+        losses=[*computed.matches.warnings, *_describe_merges(rows_by_object.values(), counter)],
         has_invalid_rows=bool(computed.findings),
         unreadable=inventory.unreadable,
         source_warnings=[*inventory.list_warnings(), *(f"{text}." for text in extracted.warn_about_secrets(mapping))],
@@ -271,8 +274,43 @@ def build_report(
         matches=_count_matches(records, computed),
         enriched_fields=_list_enriched_fields(computed),
         filled_fields=_list_filled_fields(mapping, computed),
-        failed=_list_failed(computed),
+        failed=_list_failed(mapping, computed),
     )
+
+
+def _list_read_columns(config: SyncConfiguration) -> set[str]:
+    columns = set()
+    for entry in config.schema_mapping:
+        for path in find_entry_paths(entry):
+            if path:
+                columns.add(path[0])
+    return columns
+
+
+def _describe_merges(groups: Iterable[Sequence[tuple[str, _SourceRow]]], counter: DeliveryCounter) -> list[str]:
+    """Return a sentence for the endpoints whose rows merge although they differ. Each group has one object's rows."""
+    sizes: dict[str, list[int]] = defaultdict(list)
+    columns: dict[str, set[str]] = defaultdict(set)
+    for group in groups:
+        if len(group) == 1:
+            continue
+        first, *others = [counter.list_unmapped_values(name, item.row, item.records) for name, item in group]
+        differing: set[str] = set()
+        for other in others:
+            differing.update(column for column in first | other if first.get(column) != other.get(column))
+        if differing:
+            endpoints = " and ".join(sorted({name for name, _ in group}))
+            sizes[endpoints].append(len(group))
+            columns[endpoints] |= differing
+
+    sentences = []
+    for endpoints, counts in sizes.items():
+        names = escape_text(", ".join(sorted(columns[endpoints])))
+        sentences.append(
+            f"In {endpoints}, {sum(counts):,} rows merge into {format_count(len(counts), 'object')}, although they "
+            f"differ in {names} (not mapped). If they are different objects, give them different identifiers."
+        )
+    return sentences
 
 
 def _explain_unselected(
@@ -357,14 +395,21 @@ def _count_matches(records: Iterable[SourceRecord], computed: ComputedPlan) -> d
     return counts
 
 
-def _list_failed(computed: ComputedPlan) -> set[int]:
+def _list_failed(mapping: CompiledMapping, computed: ComputedPlan) -> set[int]:
     skipped, planned = set(), set()
     for record in (*computed.matches.unidentified, *(row.record for row in computed.matches.rows)):
-        if computed.problems.is_skipped(record):
+        if computed.problems.is_skipped(record) and not _awaits_translation(mapping, computed, record):
             skipped.add(record.entry.index)
         else:
             planned.add(record.entry.index)
     return skipped - planned
+
+
+def _awaits_translation(mapping: CompiledMapping, computed: ComputedPlan, record: SourceRecord) -> bool:
+    """Return whether a row is skipped for an unknown choice. The user needs the mapping to add its ``values``."""
+    cause = computed.problems.find_root_cause(record)
+    attribute = mapping.schema.kinds[cause.kind].attributes.get(cause.subject) if cause else None
+    return attribute is not None and attribute.default is not None and bool(attribute.choices or attribute.enum)
 
 
 def _list_enriched_fields(computed: ComputedPlan) -> dict[str, list[str]]:
@@ -394,12 +439,17 @@ def _list_filled_fields(mapping: CompiledMapping, computed: ComputedPlan) -> dic
     return filled
 
 
-def _explain_absence(item: _SourceRow, computed: ComputedPlan, unselected: str) -> str | None:
+def _list_own_records(item: _SourceRow) -> list[SourceRecord]:
+    # An item of a nested list is a value of its row, unless the row gives nothing but such items.
+    return [record for record in item.records if not record.entry.for_each] or item.records
+
+
+def _explain_absence(
+    item: _SourceRow, records: Sequence[SourceRecord], computed: ComputedPlan, unselected: str
+) -> str | None:
     """Return why a row does not arrive, or None if it does. To give a placeholder is not to arrive."""
     if item.is_outside_query:
         return "the endpoint's query excludes them"
-    # An item of a nested list is a value of its row, unless the row gives nothing but such items.
-    records = [record for record in item.records if not record.entry.for_each] or item.records
     if any(map(computed.problems.is_skipped, records)):
         return "of the problems below"
     is_placeholder_only = all(record.entry.is_constant for record in records)

@@ -114,3 +114,13 @@ def test_doctor_counts_a_nested_list_and_not_the_namesakes_of_its_columns(trial:
 
     assert "2 of 3 values (66%) and 1 of 1 link" in output
     assert "not mapped: devices: speed (1)." in output
+
+
+def test_rows_that_merge_count_once_and_their_difference_is_named(trial: Trial) -> None:
+    rows = [f"{name},{site},Ada\n" for site in ("Oslo", "Bergen", "Narvik") for name in ("Users", "Voice")]
+    (trial.folder / "vlans.csv").write_text("Name,Site,Contact\n" + "".join(rows))
+    trial.serve_kinds(kind("Vlan"))
+    output = " ".join(init(trial, "csv").split())
+
+    assert "2 of 2 objects will arrive" in output
+    assert "6 rows merge into 2 objects, although they differ in Site (not mapped)" in output

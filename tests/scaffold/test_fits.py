@@ -37,16 +37,17 @@ def list_hosts(**columns: Any) -> list[dict[str, Any]]:
 @pytest.mark.parametrize(
     ("columns", "comment"),
     [
-        ({"version": "17.10"}, 'version: "17.10"'),
-        ({"psu": {"description": "AC"}}, 'psu.description: "AC"'),
-        ({"description": None}, "description: (empty)"),
-        ({"status": 1}, "status: 1  (doubtful: its values do not suit status)"),
-        ({"status": "online"}, 'status: "online"  (doubtful: its values do not suit status)'),
-        ({"type": "network"}, 'type: "network"  (doubtful: it differs from type in 4 of 4 objects)'),
-        ({"speed": 1}, "speed: 1  (doubtful: it differs from speed in 4 of 4 objects)"),
-        ({"Disks": 2}, "Disks: 2  (doubtful: it looks like a count, and disk is a size)"),
-        ({"memory": 4096}, "memory: 4096  (doubtful: nothing shows that it has the unit of memory_gb)"),
-        ({"uptime": 60}, "uptime: 60  (doubtful: it changes with each poll)"),
+        ({"version": "17.10"}, "version"),
+        ({"psu": {"description": "AC"}}, "psu.description"),
+        ({"type": None}, "type  (doubtful: it has no value, and Infrahub has values for type)"),
+        ({"memory": None}, "memory  (doubtful: nothing shows that it has the unit of memory_gb)"),
+        ({"status": 1}, "status  (doubtful: its values do not suit status)"),
+        ({"status": "online"}, "status  (doubtful: its values do not suit status)"),
+        ({"type": "network"}, "type  (doubtful: it differs from type in 4 of 4 objects)"),
+        ({"speed": 1}, "speed  (doubtful: it differs from speed in 4 of 4 objects)"),
+        ({"Disks": 2}, "Disks  (doubtful: it looks like a count, and disk is a size)"),
+        ({"memory": 4096}, "memory  (doubtful: nothing shows that it has the unit of memory_gb)"),
+        ({"uptime": 60}, "uptime  (doubtful: it changes with each poll)"),
     ],
 )
 def test_column_without_a_clear_fit_is_a_comment(trial: Trial, columns: dict[str, Any], comment: str) -> None:
@@ -67,12 +68,14 @@ def test_columns_that_mostly_agree_or_state_their_unit_are_mapped(trial: Trial) 
 
 
 @pytest.mark.usefixtures("sandbox")
-def test_examples_show_no_secret_and_stay_in_their_comment(trial: Trial) -> None:
+def test_comments_quote_no_cell_and_no_heading_escapes_them(trial: Trial) -> None:
     columns = {
         "config": "hostname sw1\nusername admin sesame",
         "note": "the password is sesame",
         "console": "ssh://admin:sesame@192.0.2.1",
         "community": "sesame",
+        "Zugang": "sesame",
+        "speed": "sesame",
         "login": {"user": "admin", "password": "sesame"},
         "agent": {"community": {"sesame": {"mode": "ro"}}},
         "macros": [{"name": "x", "value": "sesame"}],
@@ -325,3 +328,38 @@ def test_export_without_a_converted_column_erases_nothing(trial: Trial, cli_data
 
     assert read_values(sandbox, "AcmeDevice", "power_state") == {"sw1": "powered_on"}
     assert "erases none" in output
+
+
+def test_columns_without_a_value_are_mapped_to_empty_fields(trial: Trial) -> None:
+    texts = [attribute(name, optional=True) for name in ("serial", "description", "community")]
+    link = relationship("platform", "AcmePlatform", "platform")
+    sandbox = trial.serve_kinds(kind("Platform"), kind("Device", *texts, dropdown("status", "active"), link))
+    sandbox.store.create("AcmePlatform", {"name": "ios"})
+    sandbox.store.create("AcmeDevice", {"name": "other", "description": "by hand"})
+    header = "Name,Serial,Status,Platform,Description,Community\n"
+    init(trial, "devices.csv", f"{header}sw1,,TBD,TBD,,\nsw2,N/A,,,,\n")
+    (trial.folder / "second/devices.csv").write_text(f"{header}sw1,A1,Active,ios,a,sesame\n")
+
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"serial": "A1", "status": "active", "platform": "ios"}}
+
+
+@pytest.mark.parametrize("is_enum", [False, True])
+@pytest.mark.parametrize("known", ["", "sw3,Planned\n"])
+def test_unknown_word_is_a_problem_instead_of_the_default(trial: Trial, known: str, is_enum: bool) -> None:
+    status = dropdown("status", "active", "planned", default_value="active")
+    if is_enum:
+        status = attribute("status", optional=True, enum=["active", "planned"], default_value="active")
+    trial.serve_kinds(kind("Device", status))
+    output = init(trial, "devices.csv", f"Name,Status\nsw1,In Service\nsw1,In Service\nsw2,In Service\n{known}")
+
+    assert ("1 of 3 objects" if known else "0 of 2 objects") in output
+    assert '`values: {"In Service": CHOICE}`' in " ".join(output.split())
+    (trial.folder / "config.yml").write_text(trial.read().replace("values: {A", "values: {In Service: planned, A"))
+    assert "Nothing is new." in trial.run("init", "--update")
+    assert {fields["status"] for fields in trial.list_creates("AcmeDevice").values()} == {"planned"}
+
+
+def test_state_of_a_postal_address_is_no_status(trial: Trial) -> None:
+    trial.serve_kinds(kind("Site", dropdown("status", "active", default_value="active")))
+    init(trial, "sites.csv", "Name,State\nAkron,Ohio\n")
+    assert list_fields(trial) == {"name": "Name"}

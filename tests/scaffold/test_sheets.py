@@ -34,7 +34,7 @@ def test_export_gives_devices_with_their_peers_and_stores_nothing_twice(trial: T
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     trial.serve_schema(load_library())
     assert "3 of 3 objects will arrive (100%), with 17 of 19 values" in init(trial, EXPORT, name="netbox_devices (2)")
-    assert "#   Location:" in trial.read()
+    assert "#   Location\n" in trial.read()
 
     assert list_peers(trial, "DcimDevice", "location") == {"sw1": "Amsterdam/R1", "sw2": "Berlin/R1", "sw3": "Berlin"}
     assert list_peers(trial, "DcimDeviceType", "manufacturer") == {"X100": "Acme", "X200": "Acme"}

@@ -38,6 +38,7 @@ from producers.config.yaml_loader import parse_yaml
 from producers.config_loader import load_configuration, read_yaml_document
 from producers.scaffold.catalog import KNOWN_SOURCES
 from producers.scaffold.inventory import Inventory
+from producers.scaffold.old_comments import list_quoted_columns, remove_examples
 from producers.scaffold.pairing import NEW_KIND, NO_KIND
 from producers.scaffold.pipeline import Choices, Ends, Scaffold, build_scaffold
 from producers.scaffold.render import remove_comments
@@ -67,6 +68,9 @@ class UpdateResult:
         omissions: A sentence for each table that the update had to leave out.
         offered: The number of rows of each endpoint that is only mapped on request, and has not been requested.
         unmapped_columns: The columns of files that have data, and that no entry reads, each as ``--add`` takes it.
+        custom_texts: The custom fields of free text that the configuration maps, by endpoint.
+        warnings: What the user should know about the new entries of files.
+        had_examples: Whether a file quoted values of unmapped columns. The diff does not show their removal.
         had_lock: Whether the user's edits could be told from what ``init`` wrote.
         has_invalid_rows: Whether a sync would need ``--continue-on-error``, as far as the generated mapping shows.
         is_sandbox: Whether the destination is the sandbox, which loads an extension in its own way.
@@ -81,6 +85,9 @@ class UpdateResult:
     omissions: Sequence[str]
     offered: Mapping[str, int]
     unmapped_columns: Mapping[str, str]
+    custom_texts: Mapping[str, Collection[str]]
+    warnings: Sequence[str]
+    had_examples: bool
     had_lock: bool
     has_invalid_rows: bool
     is_sandbox: bool
@@ -124,7 +131,10 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
         # The files are read only now, because somebody may have edited them while the source was read.
         old = {path: _read_text(path) for path in (extension_file, config_file)}
         extension = merge_extension(old[extension_file], lock.extension, scaffold.extension or "")
-        current = remove_comments(old[config_file], scaffold.list_mapped_columns())
+        cleaned, base = _remove_examples(old[config_file], lock.configuration, scaffold)
+        had_examples = (cleaned, base) != (old[config_file], lock.configuration)
+        lock = lock.model_copy(update={"configuration": base})
+        current = remove_comments(cleaned, scaffold.list_mapped_columns())
         configuration = merge_configuration(current, lock.configuration, scaffold.configuration, scaffold.added_fields)
         new = {extension_file: extension.text, config_file: configuration.text}
         changed = {path: text for path, text in new.items() if text != old[path]}
@@ -136,20 +146,46 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
     # The lock comes last. If it stays behind, the next update finds the same changes, and that the files have them.
     new_lock = _advance_lock(lock, scaffold, ends.inventory.unreadable)
     _replace_files(changed if new_lock == earlier else {**changed, get_lock_path(config_file): new_lock.render()})
+    shown = old | {config_file: cleaned}  # The output may end up in the log of a CI job.
+    new_files = [entry for entry in scaffold.files if entry.table.endpoint not in mapped]
     return UpdateResult(
         name=loaded.config.name,
         binding=destination.binding,
-        diff="".join(_build_diff(path, old[path], text, loaded) for path, text in reversed(changed.items())),
+        diff="".join(_build_diff(path, shown[path], text, loaded) for path, text in reversed(changed.items())),
         conflicts=[*retained.conflicts, *configuration.conflicts, *extension.conflicts],
         extension_file=None if SchemaExtension(config_file, ends.schema.parsed).is_loaded() else extension_file,
         is_checked=is_checked,
         omissions=omissions,
         offered=scaffold.report.offered,
         unmapped_columns=_list_unmapped_columns(scaffold, loaded.config),
+        custom_texts=_list_custom_texts(scaffold, configuration.text),
+        warnings=[warning for entry in new_files for warning in entry.warnings],
+        had_examples=had_examples,
         had_lock=earlier is not None,
         has_invalid_rows=scaffold.report.has_invalid_rows,
         is_sandbox=uses_sandbox,
     )
+
+
+def _remove_examples(configuration: str, base: str, scaffold: Scaffold) -> tuple[str, str]:
+    """Return a configuration, and the lock's copy of it, without the values that an earlier release has quoted."""
+    columns = list_quoted_columns(configuration, base)
+    columns += [column for entry in scaffold.files for column in entry.unmapped]
+    return remove_examples(configuration, columns), remove_examples(base, columns)
+
+
+def _list_custom_texts(scaffold: Scaffold, configuration: str) -> dict[str, set[str]]:
+    """Return the scaffold's custom text fields, without those that the user has removed from the configuration."""
+    read = set()
+    for table in parse_yaml(configuration)["schema_mapping"]:
+        entry = EntryTable.model_validate(table)
+        read |= {(normalize_endpoint(entry.mapping or ""), *path[:2]) for path in find_entry_paths(entry)}
+    mapped = defaultdict(set)
+    for endpoint, names in scaffold.custom_texts.items():
+        for name in names:
+            if (normalize_endpoint(endpoint), "custom_fields", name) in read:
+                mapped[endpoint].add(name)
+    return mapped
 
 
 def _list_unmapped_columns(scaffold: Scaffold, config: SyncConfiguration) -> dict[str, str]:

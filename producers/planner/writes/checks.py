@@ -78,6 +78,8 @@ def _with_advice(context: PlanningContext, draft: Draft, error: RefusalError) ->
     advice = None
     if attribute is not None and attribute.choices is not None and has_value:
         advice = context.sync.advise_on_field((kind.kind, error.field)) or _advise_on_choice(context, draft, attribute)
+    elif attribute is not None and attribute.enum and has_value:
+        advice = _advise_on_choice(context, draft, attribute)
     elif error.field in kind.relationships:
         advice = context.sync.advise_on_field((kind.kind, error.field))
     if not advice:
@@ -91,6 +93,8 @@ def _advise_on_choice(context: PlanningContext, draft: Draft, attribute: Attribu
         return None
     value = json.dumps(mask_value(attribute.name, draft.desired.values[attribute.name]), ensure_ascii=False)
     translation = escape_text(f"`values: {{{value}: CHOICE}}` in the field {attribute.name}")
+    if attribute.enum:  # An extension cannot add to it.
+        return f"correct the source, or translate it with {translation} of the mapping"
     return f"correct the source, translate it with {translation} of the mapping, or {context.sync.schema_advice}"
 
 

@@ -1,0 +1,70 @@
+"""Links between files whose cells do not hold the key of their peer."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.scaffold.conftest import Trial, kind
+from tests.support.plans.lab_schema import attribute, relationship
+from tests.support.servers.sandbox import RunningSandbox
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("sandbox")]
+
+VLANS = "Line,VID,Name\n1, 2 ,Users\n2,1,Voice\n"
+DEVICES = "Name,VLAN\nsw1,2\nsw2,TBD\n"
+
+
+@pytest.fixture
+def sandbox(trial: Trial) -> RunningSandbox:
+    vlan = kind("Vlan", attribute("vid", "Number", optional=True))
+    links = [relationship("vlan", "AcmeVlan"), relationship("trunk", "AcmeVlan", cardinality="many")]
+    return trial.serve_kinds(vlan, kind("Device", *links))
+
+
+def init(trial: Trial, argument: str = ".", **files: str) -> str:
+    for name, text in files.items():
+        (trial.folder / f"{name}.csv").write_text(text)
+    return " ".join(trial.run("init", argument).split())
+
+
+def test_link_resolves_by_a_unique_column_and_an_update_keeps_it(trial: Trial) -> None:
+    output = init(trial, vlans=VLANS, devices='Name,VLAN,Trunk\nsw1,2,"1, 2"\nsw2,TBD,\n')
+
+    assert "a later duplicate stops the sync" in output
+    assert trial.list_creates("AcmeDevice")["sw1"] == {"vlan": "Users", "trunk": "Users Voice"}
+    assert "track_renames" not in trial.read()
+    assert "Nothing is new." in init(trial, "--update")
+    assert "Nothing is new." in init(trial, "--update", devices="Name,VLAN,Trunk\nsw1,,\n")
+
+
+@pytest.mark.parametrize(
+    ("vlans", "reason"),
+    [
+        (f"{VLANS}3,1,Guests\n", "VID in vlans, which has blank or repeated values"),
+        (f"{VLANS}3,TBD,Guests\n", "VID in vlans, which has blank or repeated values"),
+        ("id,VID,Name\n7,2,Users\n", "neither the key nor the id"),
+        ("Old,New,Name\n1,2,Users\n2,1,Voice\n", "matches both Old in vlans and New in vlans"),
+        ("Name\nUsers\n", "none of its values is the name"),
+    ],
+)
+def test_link_that_cannot_resolve_is_omitted_with_the_reason(trial: Trial, vlans: str, reason: str) -> None:
+    assert reason in init(trial, vlans=vlans, devices=DEVICES)
+    assert trial.list_creates("AcmeDevice") == {"sw1": {}, "sw2": {}}
+    assert "id_column" not in trial.read()
+
+
+def test_link_to_an_existing_object_stays_a_link_by_key(trial: Trial, sandbox: RunningSandbox) -> None:
+    sandbox.store.create("AcmeVlan", {"name": "Guests"})
+    init(trial, vlans=VLANS, devices="Name,VLAN\nsw1,Guests\n")
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"vlan": "Guests"}}
+
+
+def test_update_gives_an_existing_entry_no_row_ids(trial: Trial) -> None:
+    init(trial, vlans=VLANS)
+    assert "not the id_column of the existing entry" in init(trial, "--update", devices=DEVICES)
+    assert trial.list_creates("AcmeDevice") == {"sw1": {}, "sw2": {}}
+
+    edited = trial.read().replace("mapping: vlans\n", "mapping: vlans\n    id_column: VID\n")
+    (trial.folder / "config.yml").write_text(edited)
+    init(trial, "--update")
+    assert trial.list_creates("AcmeDevice")["sw1"] == {"vlan": "Users"}
