@@ -21,7 +21,7 @@ from producers.config.markers import Markers, fold_cell
 from producers.config.paths import ExactDecimal
 from producers.planner.extract.cells import convert_value
 from producers.planner.extract.mapping import FieldMapping, Translation
-from producers.scaffold.catalog import Column, Templates, load_vocabulary
+from producers.scaffold.catalog import Column, Templates, load_vocabulary, stem
 from producers.scaffold.draft import (
     MAX_EXCEPTIONS,
     DraftEntry,
@@ -64,6 +64,13 @@ class Candidate:
     def can_stay_empty(self) -> bool:
         """Whether null leaves the attribute empty. If it has a default, null becomes that, which is a wrong value."""
         return self.attribute.optional and self.attribute.default is None
+
+    @property
+    def replaces_default(self) -> bool:
+        """Whether a file's column has the attribute's own name, and new objects would get a default without it."""
+        has_own_name = stem(self.attribute.name) in stem(self.column.name)
+        creates = self.inventory.has_files and not self.entry.is_update_only
+        return has_own_name and creates and self.attribute.default is not None
 
     def start_field(self, value: Expression, *comments: str) -> Field:
         """Return the attribute's field with a converted value, and what the reader of the file should know about it."""
@@ -138,7 +145,7 @@ def _translate_choices(candidate: Candidate, value: Expression) -> Field:
 
     # If they share no value, and the column is none of the source's own choices, they probably only share their name.
     is_source_choice = candidate.column.choices is not None and not candidate.column.repeats
-    adds_choices = candidate.can_add_choices and (is_source_choice or bool(exact))
+    adds_choices = candidate.can_add_choices and (is_source_choice or bool(exact) or candidate.replaces_default)
     for field_name, key, result in candidate.entry.table.translations:
         if field_name == candidate.attribute.name and result in choices.values():
             exact |= {item: result for item in source_values if fold_cell(item) == fold_cell(key) and item not in exact}
@@ -180,10 +187,8 @@ def build_strict_choice_field(candidate: Candidate) -> Field:
     """
     value, choices = Expression.from_column(candidate.column), _index_choices(candidate)
     translation = _match_choices(_list_source_values(candidate, value), choices, synonyms={})
-    seen = Translation(translation)
-    for choice in choices.values():
-        if isinstance(choice, str) and choice not in seen:
-            translation[choice.capitalize()] = choice
+    if not translation:  # No cell shows how the file spells a choice, so accept any case.
+        translation = {choice.capitalize(): choice for choice in choices.values() if isinstance(choice, str)}
     return replace(candidate.start_field(value), values=_list_values(candidate, translation))
 
 

@@ -322,7 +322,7 @@ def _is_choice(attribute: Attribute) -> bool:
 
 def _is_about_choice(candidate: Candidate) -> bool:
     """Return whether a column has the attribute's own name or a familiar word. A ``State`` of Ohio is no status."""
-    if stem(candidate.attribute.name) in stem(candidate.column.name):
+    if candidate.replaces_default:
         return True
     try:
         build_field(candidate)

@@ -359,6 +359,14 @@ def test_unknown_word_is_a_problem_instead_of_the_default(trial: Trial, known: s
     assert {fields["status"] for fields in trial.list_creates("AcmeDevice").values()} == {"planned"}
 
 
+def test_add_makes_choices_of_a_status_without_any_known_word(trial: Trial) -> None:
+    trial.serve_kinds(kind("Device", dropdown("status", "active", default_value="active")))
+    assert "--add Status" in " ".join(init(trial, "devices.csv", "Name,Status\nsw1,Lager\n").split())
+    trial.run("init", "--update", "--add", "Status")
+    trial.load_extension()
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"status": "lager"}}
+
+
 def test_state_of_a_postal_address_is_no_status(trial: Trial) -> None:
     trial.serve_kinds(kind("Site", dropdown("status", "active", default_value="active")))
     init(trial, "sites.csv", "Name,State\nAkron,Ohio\n")
