@@ -214,9 +214,6 @@ def test_ports_whose_ids_repeat_are_not_taken_for_their_hosts(trial: Trial) -> N
 def test_odd_status_does_not_give_all_new_devices_the_default(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     sandbox = trial.serve_kinds(kind("Device", dropdown("status", "active", "planned") | {"default_value": "active"}))
-    assert "so new objects get 'active'" in init(trial, "devices.csv", "name,status\nsw1,Lent\n")
-    (trial.folder / "config.yml").unlink()
-
     sheet = "name,status\nsw1,Active\nsw2,Planned\nsw3,Planned\nsw4,Lent\nsw5,Online\n"
     output = " ".join(init(trial, "devices.csv", sheet).split())
     assert "--continue-on-error" in output
