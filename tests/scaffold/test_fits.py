@@ -354,7 +354,7 @@ def test_unknown_word_is_a_problem_instead_of_the_default(trial: Trial, known: s
 
     assert ("1 of 3 objects" if known else "0 of 2 objects") in output
     assert '`values: {"In Service": CHOICE}`' in " ".join(output.split())
-    (trial.folder / "config.yml").write_text(trial.read().replace("values: {A", "values: {In Service: planned, A"))
+    (trial.folder / "config.yml").write_text(trial.read().replace("values: {", "values: {In Service: planned, "))
     assert "Nothing is new." in trial.run("init", "--update")
     assert {fields["status"] for fields in trial.list_creates("AcmeDevice").values()} == {"planned"}
 
