@@ -38,7 +38,7 @@ from ledger.events.run_state import RunState
 from ledger.lifecycle.run import Run, derive_status
 from ledger.ownership.link_ends import LinkEnds
 from ledger.plan.canonical import canonical_json_text
-from ledger.plan.coverage import SourceEdit
+from ledger.plan.coverage import SourceEdit, merge_source_edits
 from ledger.plan.describe import escape_name
 from ledger.store.changes import ChangeKey, LoggedRun, Selection
 from ledger.store.feed import DecidingAttempt
@@ -95,6 +95,9 @@ class ObjectChange(View):
         default={},
         description="For each relationship in `after`, the field at its other end, by the kind of the peer.",
     )
+    source_edits: list[SourceEdit] = Field(
+        default=[], description="Who changed the row in the source, according to the source."
+    )
 
 
 class FeedMessage(View):
@@ -136,7 +139,6 @@ class OperationMessage(ObjectChange, FeedMessage):
     error_message: str | None = Field(
         default=None, description="The text of that error with Infrahub's reason, in which secrets are masked."
     )
-    source_edits: list[SourceEdit] = Field(description="Who changed the row in the source, according to the source.")
     cascade: list[ObjectChange] = Field(default=[], description="The other objects that a delete removed or unlinked.")
     merge: RecordedMerge | None = Field(description="The merge that brought the write here from another branch.")
     part: Part | None = Field(default=None, description="Set if the values are spread over several messages.")
@@ -285,10 +287,12 @@ def _build_operation(
         target = _describe_object(own_changes, ends)
     else:
         kind = escape_name(attempt.kind)  # Nothing limits the kind of a delete that was only recorded.
-        target = ObjectChange(kind=kind, name=attempt.name, node_id=attempt.node_id, action=attempt.action)
+        # The history has no row for an attempt that wrote nothing.
+        edits = json.loads(attempt.coverage or "{}").get("source_edits", [])
+        target = ObjectChange(
+            kind=kind, name=attempt.name, node_id=attempt.node_id, action=attempt.action, source_edits=edits
+        )
 
-    # The history has no row for an attempt that wrote nothing.
-    source_edits = changes[0].source_edits if changes else json.loads(attempt.coverage or "{}").get("source_edits", [])
     subject = f"{merge.branch if merge else binding.branch}/{attempt.run_id}/{attempt.operation_id}"
     merge_position = merge.position if merge else None
     return OperationMessage(
@@ -304,7 +308,6 @@ def _build_operation(
         effect=attempt.effect,
         error=attempt.error,
         error_message=attempt.message and attempt.message[:_MAX_REASON_LENGTH],
-        source_edits=source_edits,
         cascade=[_describe_object(object_changes, ends) for object_changes in cascade.values()],
         merge=merge,
     )
@@ -339,6 +342,7 @@ def _describe_object(changes: Sequence[FieldChange], ends: LinkEnds) -> ObjectCh
         unchecked_fields=unchecked_fields,
         peer_ids=peer_ids,
         reverse_fields=reverse_fields,
+        source_edits=merge_source_edits(change.source_edits for change in changes),
     )
 
 

@@ -33,7 +33,7 @@ from ledger.lifecycle.held_changes import HeldChange
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.claims import rename_keys
-from ledger.plan.coverage import DELETION, EditAuthor, SourceEdit
+from ledger.plan.coverage import DELETION, EditAuthor, SourceEdit, merge_source_edits
 from ledger.plan.describe import SENSITIVE, mask_value
 from ledger.plan.ids import TargetId
 from ledger.plan.masking import Maskable, mask_result
@@ -490,6 +490,7 @@ def _build_entry(
     if grant and resumption and (grant.actor, grant.reason) == (resumption.actor, resumption.reason):
         resumption = None  # An approval queues its run with a resume command of its own.
 
+    planned_edits = (row.coverage or {}).get("source_edits", [])
     is_about_other = row.node_id not in (None, node.node_id)
     return HistoryEntry(
         position=merge.position if merge else row.position,
@@ -516,7 +517,7 @@ def _build_entry(
         resumption=resumption,
         cause=Cause.model_validate(row) if is_about_other else None,
         found_name=writes[0].found_name if writes else None,
-        source_edits=writes[0].source_edits if writes else (row.coverage or {}).get("source_edits", []),
+        source_edits=merge_source_edits(write.source_edits for write in writes) if writes else planned_edits,
         is_mapping_changed=row.plan_checksum in remapped_plans,
         changes={write.field: ValueChange.model_validate(write) for write in writes} or _list_planned_changes(row),
     )

@@ -43,7 +43,7 @@ from ledger.lifecycle.approval_rules import get_exempt_kinds
 from ledger.lifecycle.policy_comparison import list_weaker_settings
 from ledger.lifecycle.run import Run
 from ledger.plan.claims import ClaimChange
-from ledger.plan.coverage import describe_source_edits
+from ledger.plan.coverage import describe_source_edits, merge_source_edits
 from ledger.plan.describe import format_value
 from ledger.plan.holds import Hold
 from ledger.plan.masking import mask_result
@@ -226,7 +226,8 @@ class Summary:
             self.unknown_writes.append(first)
         if first.approver is not None:
             self.approved[first.action] += 1
-            authors = [Principal(name=edit.user) for edit in first.source_edits]
+            edits = merge_source_edits(change.source_edits for change in write)
+            authors = [Principal(name=edit.user) for edit in edits]
             if any(first.approver.is_same_person(author) for author in authors):
                 self.approved_by_author[first.logged_run].add(first)
         elif first.action == "delete":
@@ -496,7 +497,7 @@ def _create_environment() -> Environment:
     )
     environment.filters |= {"value": partial(format_value, limit=None), "count": format_count}
     environment.globals.update(label_equal_values=label_equal_values, setting_titles=_SETTING_TITLES)
-    environment.globals.update(describe_source_edits=describe_source_edits)
+    environment.globals.update(describe_source_edits=describe_source_edits, merge_source_edits=merge_source_edits)
     environment.globals.update(describe_setting=_describe_setting, effect_labels=EFFECT_LABELS)
     return environment
 

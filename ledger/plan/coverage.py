@@ -186,6 +186,9 @@ class SourceEdit(StrictModel):
         return _quote_text(self.message) if self.message else ""
 
 
+_SourceEdits = Annotated[list[SourceEdit], Field(max_length=MAX_SOURCE_EDITS)]
+
+
 def _quote_text(text: str) -> str:
     return escape_text(json.dumps(text, ensure_ascii=False))
 
@@ -193,6 +196,14 @@ def _quote_text(text: str) -> str:
 def select_source_edits(edits: Iterable[SourceEdit], field: str | None) -> list[SourceEdit]:
     """Return those edits of an operation that concern one field, or all of them if ``field`` is None."""
     return [edit for edit in edits if field is None or not edit.fields or field in edit.fields]
+
+
+def merge_source_edits(edits_of_fields: Iterable[Sequence[SourceEdit]]) -> list[SourceEdit]:
+    """Return the distinct edits behind the fields of one write. They differ if it unlinks several deleted peers."""
+    merged: list[SourceEdit] = []
+    for edits in edits_of_fields:
+        merged += [edit for edit in edits if edit not in merged]
+    return sorted(merged, key=lambda edit: edit.time)
 
 
 def describe_source_edits(source: str, edits: Iterable[SourceEdit], field: str | None = None) -> str:
@@ -230,6 +241,8 @@ class CoverageLine(StrictModel):
         undone_edits: The manual edits that the write undoes: fields, or the deletion of the object.
         edit_authors: Who made those edits, by field, as far as Infrahub told the planner.
         source_edits: The latest entries of the source's change log that led to this change, oldest first.
+        cascade_edits: The same for each other object that a delete removes, by node id. The list is empty if its author
+            is not known. Plans up to version 0.9.0 have none, and their ``source_edits`` stand for the whole cascade.
         is_branch_agnostic: The plan is not for the default branch, but this write takes effect on all branches.
         conflicts: The values that differ from those of their owners.
         shared_with: The other sources that map the object of an update.
@@ -262,7 +275,8 @@ class CoverageLine(StrictModel):
     protected: dict[str, list[str]] = Field(default_factory=dict)
     undone_edits: list[str] = Field(default_factory=list)
     edit_authors: dict[str, EditAuthor] = Field(default_factory=dict)
-    source_edits: list[SourceEdit] = Field(default_factory=list, max_length=MAX_SOURCE_EDITS)
+    source_edits: _SourceEdits = Field(default_factory=list)
+    cascade_edits: dict[NodeIdText, _SourceEdits] = Field(default_factory=dict)
     is_branch_agnostic: bool = False
     conflicts: list[FieldConflict] = Field(default_factory=list)
     shared_with: list[str] = Field(default_factory=list)
@@ -370,6 +384,8 @@ class CoverageLine(StrictModel):
             record["edit_authors"] = {name: dict(author) for name, author in self.edit_authors.items()}
         if self.source_edits:
             record["source_edits"] = [edit.model_dump() for edit in self.source_edits]
+        if self.cascade_edits:
+            record |= self.model_dump(include={"cascade_edits"})
         if self.conflicts:
             record["conflicts"] = [conflict.model_dump(exclude_defaults=True) for conflict in self.conflicts]
         return record

@@ -205,6 +205,7 @@ def _mark_skipped(line: CoverageLine, reason: str, disposition: Disposition) -> 
         "undone_edits": [],
         "edit_authors": {},
         "source_edits": [],
+        "cascade_edits": {},
         "conflicts": [conflict for conflict in line.conflicts if conflict.is_lost],  # A skipped change wins nothing.
     }
     return line.model_copy(update=values)

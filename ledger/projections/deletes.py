@@ -16,13 +16,15 @@ from __future__ import annotations
 import json
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
+from operator import itemgetter
 
 from ledger.ownership.link_ends import LinkEnds
 from ledger.plan.canonical import canonical_json_text
+from ledger.plan.coverage import MAX_SOURCE_EDITS
 from ledger.plan.model import RemovedObject, get_node_id
 from ledger.plan.records import get_removed_fields, list_references
 from ledger.projections.names import Name, NodeIndex
-from ledger.projections.outcomes import FieldWriteRow, OldValue, Outcome
+from ledger.projections.outcomes import FieldWriteRow, OldValue, Outcome, encode_source_edits
 from ledger.projections.page import Transaction
 
 _NULL = "null"
@@ -130,7 +132,9 @@ def _build_removal_rows(
             old_values[last.field] = OldValue(last.new, is_checked=True, peer_ids=last.peer_ids)
         elif last.new != _NULL:
             old_values.setdefault(last.field, OldValue())  # It may be null or a default, which the plan leaves out.
-    return [outcome.build_row(item.id, field, old=old, new=_NULL) for field, old in old_values.items()]
+    source_edits = _encode_authors(outcome, [item.id])
+    rows = [outcome.build_row(item.id, field, old=old, new=_NULL) for field, old in old_values.items()]
+    return [row._replace(source_edits=source_edits) for row in rows]
 
 
 def _build_unlink_row(outcome: Outcome, last: FieldWriteRow, removed: Collection[str]) -> FieldWriteRow:
@@ -142,4 +146,22 @@ def _build_unlink_row(outcome: Outcome, last: FieldWriteRow, removed: Collection
     # The ledger wrote the old value, and the writer saw the link that is lost.
     old = OldValue(last.new, is_checked=True, peer_ids=peer_ids)
     row = outcome.build_row(last.node_id, last.field, old=old, new=canonical_json_text(remaining))
-    return row._replace(action="unlink", peer_ids=[peer_ids[index] for index in kept])
+    source_edits = _encode_authors(outcome, [node_id for node_id in removed if node_id in peer_ids])
+    return row._replace(action="unlink", peer_ids=[peer_ids[index] for index in kept], source_edits=source_edits)
+
+
+def _encode_authors(outcome: Outcome, deleted_ids: Iterable[str]) -> str | None:
+    """Return who has deleted some objects of a cascade in the source, as JSON text, or None if that is not known."""
+    coverage = outcome.coverage or {}
+    if "cascade_edits" not in coverage:
+        # A plan up to version 0.9.0 has one list for its whole cascade, and must fold as it always did.
+        return encode_source_edits(coverage)
+
+    edits = []
+    for node_id in sorted(deleted_ids):
+        if node_id == outcome.operation.target:
+            edits += coverage.get("source_edits", [])
+        else:
+            edits += coverage["cascade_edits"].get(node_id, [])
+    edits.sort(key=itemgetter("time"))
+    return canonical_json_text(edits[-MAX_SOURCE_EDITS:]) if edits else None

@@ -37,7 +37,7 @@ class FieldWriteRow(NamedTuple):
         is_old_checked: False if ``old`` is not known, or is only the plan's statement.
         edit_author: Who had set ``old`` by hand according to the plan, as JSON text.
         found_name: The name that the freshness check read, if the plan has another.
-        source_edits: The ``source_edits`` of the operation's coverage line, as JSON text, or None if it has none.
+        source_edits: The entries of the source's change log that led to the write, as JSON text, or None.
         old_peer_ids: The node ids of the peers in ``old``, in any order, or None if the plan has none.
     """
 
@@ -144,7 +144,6 @@ class Outcome:
             edit_author=old.author,
             old_peer_ids=old.peer_ids,
             found_name=None if found is None else format_name(found),
-            source_edits=encode_source_edits(self.coverage),
         )
 
 

@@ -86,6 +86,9 @@ class ObjectChange(BaseModel):
     cascade: list[str] = Field(description="The other objects that a delete removes.")
     cascade_summary: str = Field(description="Their numbers by kind, such as `48 InterfacePhysical`.")
     provider: str | None = Field(default=None, description="The type of the source, such as `netbox`.")
+    cascade_edits: list[list[SourceEdit]] = Field(
+        default_factory=list, description="Who deleted each object of `cascade` in the source, in the same order."
+    )
     source_edits: list[SourceEdit] = Field(
         default_factory=list, description="Who changed the row in the source, according to the source. Oldest first."
     )
@@ -169,7 +172,9 @@ class ChangeList:
         # In a held plan, a write without a cause of its own is there because it needs another one.
         is_dependant = self._is_held and is_write and resource.hold is None
         # The line of a claim without a write is made up for display, and has neither edits nor providers.
-        edited_line = resource.line if resource.line and resource.line.source_edits else None
+        line = resource.line
+        edited_line = line if line and (line.source_edits or line.cascade_edits) else None
+        cascade_edits = edited_line.cascade_edits if edited_line else {}
         return ObjectChange(
             action=_get_action(resource),
             kind=resource.kind,
@@ -190,6 +195,7 @@ class ChangeList:
             cascade_summary=format_kinds(resource.cascade[1:]),
             provider=edited_line.providers.source if edited_line else None,
             source_edits=edited_line.source_edits if edited_line else [],
+            cascade_edits=[cascade_edits.get(item.id, []) for item in resource.cascade[1:]],
         )
 
 
@@ -229,7 +235,8 @@ def _contains_words(resource: Resource, words: Sequence[set[str]]) -> bool:
         parts += [change.field, change.mask_values()]
     parts += [[item.kind, mask_fields(item.values | item.identity)] for item in resource.cascade]
     if resource.line is not None:
-        parts += [[edit.user, edit.message] for edit in resource.line.source_edits]
+        for edits in (resource.line.source_edits, *resource.line.cascade_edits.values()):
+            parts += [[edit.user, edit.message] for edit in edits]
     parts += [label_cause(cause, keeps_object=keeps_object) for cause, keeps_object in list_causes(resource)]
     # The values in these descriptions are JSON already.
     conflicts = [describe_conflict(resource, conflict) for conflict in resource.conflicts]

@@ -105,10 +105,14 @@ def _print_write(printer: Printer, resource: Resource) -> None:
     _print_source_edits(printer, resource, indent=4)
 
 
-def _print_source_edits(printer: Printer, resource: Resource, *, indent: int) -> None:
+def _print_source_edits(printer: Printer, resource: Resource, *, indent: int, member: RemovedObject | None = None) -> None:
+    """Print who changed a resource in the source, or who deleted a ``member`` of its cascade."""
     line = resource.line
-    if line is not None and line.source_edits:
-        printer.add_line(Text(describe_source_edits(line.providers.source, line.source_edits), style="italic"), indent)
+    if line is None:
+        return
+    edits = line.source_edits if member is None else line.cascade_edits.get(member.id)
+    if edits:
+        printer.add_line(Text(describe_source_edits(line.providers.source, edits), style="italic"), indent)
 
 
 def print_deletes(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
@@ -381,6 +385,7 @@ def _print_delete(
         if with_ids:
             text.append(f"  id {escape_name(item.id)}", style="dim")
         printer.add_line(text.append("  by cascade", style="italic"), indent + 2)
+        _print_source_edits(printer, resource, indent=indent + 6, member=item)
         is_nameless = NODE_ID in item.identity and item.kind not in DERIVED_KINDS
         _print_removed_fields(printer, item, indent + 6, with_values=detail or is_nameless)
 

@@ -107,7 +107,7 @@ NETBOX_LOG = LogApi(
     min_version=(4, 1),
     edit_params={
         "fields": "id,time,changed_object_type,changed_object_id,"
-        "user_name,message,action,prechange_data,postchange_data"
+        "user_name,message,request_id,action,prechange_data,postchange_data"
     },
     has_old_values=True,
 )

@@ -47,12 +47,16 @@ class RowKey(NamedTuple):
 
 
 class RowEdit(NamedTuple):
-    """One change of a row. ``action`` is ``create``, ``update`` or ``delete``, and ``user`` may be empty."""
+    """One change of a row. ``action`` is ``create``, ``update`` or ``delete``, and ``user`` may be empty.
+
+    All changes that one request to the source has made share their ``request_id``.
+    """
 
     user: str
     time: datetime
     message: str
     action: str
+    request_id: str | None = None
 
 
 class RowVersion(NamedTuple):
@@ -131,6 +135,7 @@ class LogEntry(BaseModel):
     time: AwareDatetime
     user_name: str
     message: str | None = None
+    request_id: str | None = None
     action: str = Field(validation_alias=AliasPath("action", "value"))
     changed_object_type: str | None
     changed_object_id: int | str
@@ -161,7 +166,7 @@ def list_versions(entries: Iterable[LogEntry]) -> dict[RowKey, list[RowVersion]]
             before = _convert_fields(entry.prechange_data)
             if not versions or versions[-1].columns != before:  # A row can also change without an entry.
                 versions.append(RowVersion(before, None))
-        edit = RowEdit(entry.user_name, entry.time.astimezone(UTC), entry.message or "", entry.action)
+        edit = RowEdit(entry.user_name, entry.time.astimezone(UTC), entry.message or "", entry.action, entry.request_id)
         after = _convert_fields(entry.result)
         if not after:  # Nothing shows what this entry has changed, or the next one.
             versions.clear()

@@ -11,6 +11,9 @@ The update's coverage line gets bob's entry. That of ada precedes the read behin
 counts, and not the write: while a plan waits for an approver, people go on editing. To choose among the later entries,
 ``row_history`` applies the mapping to the versions of the row that they show.
 
+Each object in the cascade of a delete is looked up by its own row. If ben deletes a port and cleo then deletes its
+switch, the plan has a single delete, which names ben for that port and cleo for the switch.
+
 This runs after triage, so the entries cannot influence what is applied, held or skipped.
 """
 
@@ -33,6 +36,7 @@ from ledger.plan.changes import Change
 from ledger.plan.coverage import MAX_MESSAGE_LENGTH, MAX_SOURCE_EDITS, SourceEdit, select_source_edits
 from ledger.plan.describe import escape_name
 from ledger.plan.ids import TargetId
+from ledger.plan.model import RemovedObject
 from ledger.plan.values import is_blank, normal_form
 from producers.config.paths import ABSENT, get_path_value
 from producers.config.transforms import apply_transforms
@@ -64,16 +68,19 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class _Origin:
-    """The row behind a change. A delete has no record."""
+    """The row behind a change, or behind the object ``member_id`` of its cascade. A delete has no record."""
 
     change: Change
     row: RowKey
     entry: EntryMapping
     record: SourceRecord | None = None
+    member_id: str | None = None
 
     @property
     def node_key(self) -> str:
         """The node id or, for a create, the object key, under which an earlier object may have been written."""
+        if self.member_id is not None:
+            return self.member_id
         operation = self.change.merge_operations()
         return operation.destination_id or object_key(operation.kind, operation.identity).hex()
 
@@ -125,6 +132,7 @@ class _AuthorFinder:
         self._get_read_ids = cache(self._collect_read_ids)
         self._get_server_filters = cache(source.list_value_filters)
         self._found: dict[TargetId, list[SourceEdit]] = {}
+        self._found_in_cascades: dict[str, list[SourceEdit]] = {}  # By node id.
         self._judged_times: set[str] = set()  # Those of the entries that the log still has.
 
     # Which row is behind a change?
@@ -133,10 +141,11 @@ class _AuthorFinder:
         origins = []
         for part in self._decided.parts:
             for change in part.content.writes:
-                origin = self._find_former_row(change) if change.action == "delete" else self._find_row(change)
-                if origin is not None:
-                    origins.append(origin)
-        return origins
+                if change.action == "delete":
+                    origins += [self._find_former_row(change, removed) for removed in change.cascade]
+                else:
+                    origins.append(self._find_row(change))
+        return [origin for origin in origins if origin is not None]
 
     def _find_row(self, change: Change) -> _Origin | None:
         record = self._decided.records.get(change.target)
@@ -149,16 +158,17 @@ class _AuthorFinder:
             return None
         return _Origin(change, RowKey(self._source.get_type(entry.endpoint), str(row_id)), entry, record)
 
-    def _find_former_row(self, change: Change) -> _Origin | None:
-        """Return the row of a delete, whose id only the source's last claim still has."""
-        claim = self._context.claims.get_last_claim(change.target)
-        mapped = self._context.mapping.kinds.get(change.kind)
+    def _find_former_row(self, change: Change, removed: RemovedObject) -> _Origin | None:
+        """Return the row of an object that a delete removes. Only the source's last claim still has the row's id."""
+        claim = self._context.claims.get_last_claim(removed.id)
+        mapped = self._context.mapping.kinds.get(removed.kind)
         if claim is None or mapped is None or claim.issuer != self._context.sync.issuer:
             return None
         for entry in mapped.entries:
             has_server_ids = not entry.for_each and entry.id_paths == (("id",),)
             if has_server_ids and entry.row_set in claim.rows:
-                return _Origin(change, RowKey(self._source.get_type(entry.endpoint), claim.rows[entry.row_set]), entry)
+                row = RowKey(self._source.get_type(entry.endpoint), claim.rows[entry.row_set])
+                return _Origin(change, row, entry, member_id=None if removed.id == change.target else removed.id)
         return None
 
     # Which entries have led to it?
@@ -168,18 +178,34 @@ class _AuthorFinder:
             if origin.change.action == "update" and origin.record is not None:
                 self._updated_nodes.add(origin.change.target)
                 self._updated_rows[origin.row.id].append(origin.record)
+        deletes = []
         for origin, versions, current in self._read_histories(origins, read_times):
-            start = read_times[origin.node_key]
-            self._found[origin.change.target] = self._explain(origin, _drop_earlier(versions, start), current)
+            recent = _drop_earlier(versions, read_times[origin.node_key])
+            if origin.record is None:
+                deletes.append((origin, self._explain_delete(origin, recent, current)))
+            else:
+                self._found[origin.change.target] = self._explain_write(origin, origin.record, recent, current)
             self._judged_times.update(_format_time(edit.time) for _, edit in versions if edit is not None)
+        self._credit_deletes(deletes)
         self._keep_expired_entries()
         self._credit_unlinks()
 
         parts = []
         for part in self._decided.parts:
-            changes = [_mark_change(change, self._found.get(change.target, ())) for change in part.content.changes]
+            changes = [self._mark_change(change) for change in part.content.changes]
             parts.append(replace(part, content=replace(part.content, changes=changes)))
         return parts
+
+    def _mark_change(self, change: Change) -> Change:
+        source_edits = _select_latest(self._found.get(change.target, ()))
+        cascade_edits = {}
+        for member in change.cascade[1:]:
+            cascade_edits[member.id] = _select_latest(self._found_in_cascades.get(member.id, ()))
+        has_authors = bool(source_edits) or any(cascade_edits.values())
+        if change.line is None or not has_authors:
+            return change
+        line = change.line.model_copy(update={"source_edits": source_edits, "cascade_edits": cascade_edits})
+        return replace(change, line=line)
 
     def _read_histories(
         self, origins: Sequence[_Origin], read_times: Mapping[str, datetime]
@@ -215,9 +241,9 @@ class _AuthorFinder:
                 rows[endpoint, str(row["id"])] = row
         return rows
 
-    def _explain(self, origin: _Origin, versions: Sequence[RowVersion], current: Row | None) -> list[SourceEdit]:
-        if origin.record is None:
-            return _build_edits(dict.fromkeys(self._explain_delete(origin, versions, current), ()))
+    def _explain_write(
+        self, origin: _Origin, record: SourceRecord, versions: Sequence[RowVersion], current: Row | None
+    ) -> list[SourceEdit]:
         change = origin.change
         is_create = change.action == "create"
         is_restore = is_create and change.line is not None and bool(change.line.undone_edits)
@@ -234,7 +260,7 @@ class _AuthorFinder:
             admissions = history.find_authors(passes_filters, True, has_changed=not (creation or has_other_cause))
             admissions |= self._explain_server_filters(origin, versions, is_selected=True)
 
-        values = _FieldValues(self._context, self._decided.matches, change, origin.record)
+        values = _FieldValues(self._context, self._decided.matches, change, record)
         written = [mapped for mapped in origin.entry.fields if is_create or mapped.name in change.observed]
         fields_by_edit: dict[RowEdit, list[str]] = defaultdict(list)
         for mapped in written:
@@ -262,9 +288,32 @@ class _AuthorFinder:
         passes_filters = partial(self._passes_filters, origin)
         return history.find_authors(passes_filters, False, True, has_changed=not self._may_have_other_cause(origin))
 
+    def _credit_deletes(self, deletes: Sequence[tuple[_Origin, set[RowEdit]]]) -> None:
+        """Give each deleted object the authors of its own entries.
+
+        NetBox logs the message of a delete only for the object that the user has selected. An object of the same
+        cascade gets that message too, if the same request has deleted it.
+        """
+        messages: dict[tuple[TargetId, str | None], set[str]] = defaultdict(set)
+        for origin, edits in deletes:
+            for edit in edits:
+                if edit.request_id and edit.message:
+                    messages[origin.change.target, edit.request_id].add(edit.message)
+
+        for origin, edits in deletes:
+            completed = []
+            for edit in edits:
+                of_request = list(messages[origin.change.target, edit.request_id])
+                completed.append(edit._replace(message=of_request[0]) if len(of_request) == 1 else edit)
+            source_edits = _build_edits(dict.fromkeys(completed, ()))
+            if origin.member_id is None:
+                self._found[origin.change.target] = source_edits
+            else:
+                self._found_in_cascades[origin.member_id] = source_edits
+
     def _may_have_other_cause(self, origin: _Origin) -> bool:
         """Return whether the mapping, or one of the row's old or new peers, has changed as well."""
-        old_peer_ids = self._context.claims.get_baseline(origin.change.target).list_peers()
+        old_peer_ids = self._context.claims.get_baseline(origin.member_id or origin.change.target).list_peers()
         if self._is_mapping_changed or not self._updated_nodes.isdisjoint(old_peer_ids):
             return True
         if origin.record is None:
@@ -301,35 +350,46 @@ class _AuthorFinder:
         """Give each change the authors from its request, which can outlast the log's entries and then be replaced."""
         requested = {}
         for held in self._context.ledger.decisions.list_pending_changes():
-            if held.change.line is not None and held.change.line.source_edits:
-                requested[held.change.fingerprint] = held.change.line.source_edits
+            line = held.change.line
+            if line is not None and (line.source_edits or line.cascade_edits):
+                requested[held.change.fingerprint] = line
         if not requested:
             return
 
         for part in self._decided.parts:
             for change in part.content.writes:
-                found = self._found.get(change.target, [])
-                kept = []
-                for edit in requested.get(change.fingerprint, ()):
-                    if edit.time in self._judged_times:
-                        continue
-                    unexplained = [name for name in edit.fields if not select_source_edits(found, name)]
-                    if unexplained or not found:
-                        kept.append(edit.model_copy(update={"fields": unexplained}))
-                self._found[change.target] = [*kept, *found]
+                line = requested.get(change.fingerprint)
+                if line is None:
+                    continue
+                self._found[change.target] = self._add_expired(self._found.get(change.target, []), line.source_edits)
+                for member_id, edits in line.cascade_edits.items():
+                    found = self._found_in_cascades.get(member_id, [])
+                    self._found_in_cascades[member_id] = self._add_expired(found, edits)
+
+    def _add_expired(self, found: Sequence[SourceEdit], requested: Iterable[SourceEdit]) -> list[SourceEdit]:
+        kept = []
+        for edit in requested:
+            if edit.time in self._judged_times:
+                continue
+            unexplained = [name for name in edit.fields if not select_source_edits(found, name)]
+            if unexplained or not found:
+                kept.append(edit.model_copy(update={"fields": unexplained}))
+        return [*kept, *found]
 
     def _credit_unlinks(self) -> None:
-        """Give an unlink the authors of the delete that it follows, unless the entries of its own row explain it."""
-        deleted_by: dict[str, TargetId] = {}
+        """Give an unlink the authors of its peer's delete, unless the entries of its own row explain it."""
+        deleted_by: dict[str, list[SourceEdit]] = {}
         for part in self._decided.parts:
             for change in part.content.changes:
                 for member in change.cascade:
-                    if member.id == change.target or member.id not in deleted_by:
-                        deleted_by[member.id] = change.target
+                    if member.id == change.target:
+                        deleted_by[member.id] = self._found.get(change.target, [])
+                    else:
+                        deleted_by.setdefault(member.id, self._found_in_cascades.get(member.id, []))
         causes: dict[tuple[TargetId, str], list[SourceEdit]] = defaultdict(list)
         for unlink in self._decided.unlinks:
             if unlink.peer.id in deleted_by:
-                causes[TargetId(unlink.node.id), unlink.field] += self._found.get(deleted_by[unlink.peer.id], ())
+                causes[TargetId(unlink.node.id), unlink.field] += deleted_by[unlink.peer.id]
 
         for (target, name), inherited in causes.items():
             own = self._found.get(target, [])
@@ -507,12 +567,9 @@ def _withdraw_field(edits: Iterable[SourceEdit], name: str, *, since: str) -> li
     return kept
 
 
-def _mark_change(change: Change, edits: Sequence[SourceEdit]) -> Change:
-    if not edits or change.line is None:
-        return change
+def _select_latest(edits: Iterable[SourceEdit]) -> list[SourceEdit]:
     distinct: dict[tuple[str, str], SourceEdit] = {}
     for edit in edits:  # One delete can unlink several fields.
         same = distinct.get((edit.time, edit.user), edit)
         distinct[edit.time, edit.user] = edit.model_copy(update={"fields": sorted({*same.fields, *edit.fields})})
-    latest = [distinct[key] for key in sorted(distinct)[-MAX_SOURCE_EDITS:]]
-    return replace(change, line=change.line.model_copy(update={"source_edits": latest}))
+    return [distinct[key] for key in sorted(distinct)[-MAX_SOURCE_EDITS:]]
