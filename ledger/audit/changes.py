@@ -19,11 +19,13 @@ from typing import Any, Self
 from pydantic import Field
 
 from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
+from ledger.audit.choices import find_choices_of_writes, list_chosen_writes
 from ledger.audit.components import find_components
 from ledger.audit.history import ValueChange
 from ledger.audit.links import list_link_changes
 from ledger.audit.lookup import Notify, find_nodes, require_known_kind
 from ledger.audit.reasons import build_reason_pattern
+from ledger.audit.signoff import Signoff
 from ledger.core.errors import NotFoundError, TamperingError, UsageError
 from ledger.core.models import Position
 from ledger.core.principal import Principal
@@ -38,7 +40,7 @@ from ledger.plan.describe import SENSITIVE, format_value, has_peers, mask_fields
 from ledger.plan.masking import Maskable
 from ledger.plan.records import asserted_fields
 from ledger.plan.selectors import Identity, ObjectSelector, parse_selector
-from ledger.store.changes import WHOLE_LOG, ChangeKey, LoggedRun, Period, Selection
+from ledger.store.changes import WHOLE_LOG, ChangeKey, LoggedRun, Period, Selection, WrittenField
 from ledger.store.history import Action, Node, RecordedMerge
 from ledger.store.ledger import Ledger
 from ledger.store.runs import RunFilter
@@ -52,9 +54,11 @@ class ChangeFilter:
 
     Attributes:
         start, end: The first and the last position or time.
-        actor: The name of a run's committer, approver or releaser, proven or claimed, or of a user of its source.
+        actor: The name of a run's committer, approver or releaser, proven or claimed, of a user of its source,
+            or of the person who chose a value in a conflict.
         selector: The object, which includes its components.
-        reason: Whole words in the reason of a run or of its approval, or in a source's message, from ``parse_reason``.
+        reason: Whole words in the reason of a run, of its approval or of a choice, or in a source's message,
+            from ``parse_reason``.
     """
 
     start: Bound | None = None
@@ -87,6 +91,7 @@ class FieldChange(Maskable):
     is_old_known: bool
     is_old_checked: bool = Field(description="False if `old` is not known, or is only the committer's statement.")
     edit_author: EditAuthor | None = Field(default=None, description="Who set `old` by hand, according to the plan.")
+    choice: Signoff | None = Field(default=None, description="Who resolved a conflict in favour of `new`, and why.")
     source_edits: list[SourceEdit] = Field(
         default_factory=list, description="Who changed the row in the source, according to the source. Oldest first."
     )
@@ -179,7 +184,7 @@ async def resolve_filter(
         )
         if nodes:
             selection = await select_nodes(ledger, selection, nodes)
-        selections.append(selection)
+        selections.append(replace(selection, chosen_writes=await list_chosen_writes(ledger, selection)))
     return selections
 
 
@@ -243,10 +248,13 @@ async def list_changes(
     }
     remapped = await ledger.changes.find_plans_with_changed_mapping({run.plan_checksum for run in runs.values()})
     origins = {logged: _describe_origin(run, selection.binding, remapped) for logged, run in runs.items()}
+    written = [WrittenField.from_row(row) for row in rows if row["action"] in ("create", "update")]
+    choices = await find_choices_of_writes(ledger, selection.binding.id, written)
     changes = []
     for row in rows:
         origin = origins[LoggedRun(row["log_id"], row["run_id"])]
-        changes.append(FieldChange(**_decode_row(row), **origin, merge=merges.get(row["position"])))
+        choice = choices.get(WrittenField.from_row(row)) if choices else None
+        changes.append(FieldChange(**_decode_row(row), **origin, merge=merges.get(row["position"]), choice=choice))
     return changes
 
 
@@ -314,6 +322,7 @@ CSV_COLUMNS = (
     "proposal_url", "merged_branch", "merged_by", "merged_at", "written_at", "node_id", "url", "branch", "position",
     "old_checked", "found_name", "stated_edited_by", "stated_edited_at",
     "source_edited_by", "source_edited_at", "source_message", "mapping_changed", "approval_reason",
+    "chooser", "chooser_proof", "chosen_at", "choice_reason",
 )
 # fmt: on
 _FORMULA = re.compile(r"""[ "]*[-+=@－＋＝＠]""")
@@ -342,8 +351,12 @@ def _list_cells(change: FieldChange) -> list[Any]:
         cells["source_edited_by"] = " | ".join(edit.format_user() for edit in edits)
         cells["source_edited_at"] = " | ".join(edit.time for edit in edits)
         cells["source_message"] = " | ".join(edit.format_message() for edit in edits)
-    for role in ("committer", "approver", "releaser"):
-        if principal := cells[role]:
+    if choice := change.choice:
+        cells["chooser"] = choice.principal
+        cells["chosen_at"] = choice.at
+        cells["choice_reason"] = choice.reason
+    for role in ("committer", "approver", "releaser", "chooser"):
+        if principal := cells.get(role):
             cells[role] = principal.name
             cells[f"{role}_proof"] = principal.proof
     if merge := change.merge:

@@ -29,6 +29,7 @@ from pydantic import Field, WithJsonSchema
 
 from ledger.audit.changes import PAGE_SIZE, FieldChange, build_missing_row_error, list_changes
 from ledger.audit.links import list_peer_kinds, read_link_ends
+from ledger.audit.signoff import Signoff
 from ledger.core.models import Position, View
 from ledger.core.principal import Principal
 from ledger.database.log import BindingRow
@@ -138,6 +139,9 @@ class OperationMessage(ObjectChange, FeedMessage):
     error: str | None = Field(description="The code of the error, if Infrahub did not confirm the write.")
     error_message: str | None = Field(
         default=None, description="The text of that error with Infrahub's reason, in which secrets are masked."
+    )
+    choices: dict[str, Signoff] = Field(
+        default={}, description="Who resolved a conflict in favour of the written value, and why, by field."
     )
     cascade: list[ObjectChange] = Field(default=[], description="The other objects that a delete removed or unlinked.")
     merge: RecordedMerge | None = Field(description="The merge that brought the write here from another branch.")
@@ -308,9 +312,19 @@ def _build_operation(
         effect=attempt.effect,
         error=attempt.error,
         error_message=attempt.message and attempt.message[:_MAX_REASON_LENGTH],
+        choices=_collect_choices(own_changes),
         cascade=[_describe_object(object_changes, ends) for object_changes in cascade.values()],
         merge=merge,
     )
+
+
+def _collect_choices(changes: Sequence[FieldChange]) -> dict[str, Signoff]:
+    choices = {}
+    for change in changes:
+        if change.field is not None and change.choice is not None:
+            reason = change.choice.reason[:_MAX_REASON_LENGTH]
+            choices[change.field] = change.choice.model_copy(update={"reason": reason})
+    return choices
 
 
 def _describe_object(changes: Sequence[FieldChange], ends: LinkEnds) -> ObjectChange:
@@ -357,6 +371,8 @@ def _get_old_value(change: FieldChange, ends: LinkEnds) -> Any:
 def split_message(message: OperationMessage, max_bytes: int) -> list[OperationMessage]:
     """Spread the values of an operation over messages of at most ``max_bytes``. Each has all of the other fields."""
     emptied: dict[str, Any] = {"before": None, "after": None, "unchecked_fields": [], "peer_ids": {}, "cascade": []}
+    if message.choices:  # Each has a reason, so together they can be long too.
+        emptied["choices"] = {}
     text = json.dumps(message.model_dump(mode="json", include=set(emptied)), separators=(",", ":"))
     digest = hashlib.sha256(text.encode()).hexdigest()
 

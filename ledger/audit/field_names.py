@@ -13,7 +13,6 @@ from dataclasses import dataclass
 
 from ledger.events.catalog import SchemaRecorded
 from ledger.ownership.field_history import FieldHistory
-from ledger.store.history import FieldWrite
 from ledger.store.ledger import Ledger
 
 
@@ -24,11 +23,10 @@ class FieldNames:
     history: FieldHistory
     renames: Mapping[str, Mapping[int, SchemaRecorded]]
 
-    def find_present_name(self, kind: str, write: FieldWrite) -> str | None:
-        """Return the name of a written field, or None if it was removed and another field was given its name."""
-        name = write.field
+    def find_present_name(self, kind: str, name: str, named_at: int) -> str | None:
+        """Return the name of the field that had a name at a position, or None if another field has replaced it."""
         for position, record in self.renames.get(kind, {}).items():
-            if position < write.position:
+            if position < named_at:
                 continue
             if name in record.renamed:
                 name = record.renamed[name]

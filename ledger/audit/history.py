@@ -1,7 +1,8 @@
 """The past of one object: every attempt to write it, and the origin of each of its values.
 
 The command line, the Python API, the HTTP API and the dashboard all use these models. They come from the ledger alone,
-so a change that was made directly at the destination appears only if a person has chosen to keep it.
+so a change that was made directly at the destination appears only if a person has chosen to keep it, or if its source
+has made the same change.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from typing import Any, Literal, Self
 
 from pydantic import Field
 
+from ledger.audit.choices import find_choices_of_writes, read_chosen_values
 from ledger.audit.claims import (
     FieldClaim,
     OwnerReason,
@@ -24,14 +26,16 @@ from ledger.audit.claims import (
     read_claimed_nodes,
 )
 from ledger.audit.field_names import read_field_names
+from ledger.audit.found_values import FoundValue, read_found_values
 from ledger.audit.links import ReverseWrite, list_link_changes
+from ledger.audit.signoff import Signoff
 from ledger.audit.state import ObjectState, find_outcomes_by_name, get_state, read_node_names
 from ledger.core.models import Position, View
 from ledger.core.principal import Principal, read_principal
 from ledger.events.catalog import Effect
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.ownership.rules import ObjectOwnership
-from ledger.plan.canonical import canonical_operation_id
+from ledger.plan.canonical import canonical_operation_id, same_bytes
 from ledger.plan.claims import rename_keys
 from ledger.plan.coverage import DELETION, EditAuthor, SourceEdit, merge_source_edits
 from ledger.plan.describe import SENSITIVE, mask_value
@@ -39,6 +43,7 @@ from ledger.plan.ids import TargetId
 from ledger.plan.masking import Maskable, mask_result
 from ledger.plan.model import NODE_ID
 from ledger.plan.records import asserted_fields, observed_values
+from ledger.store.changes import LoggedRun, WrittenField
 from ledger.store.history import (
     END_OF_LOG,
     Action,
@@ -63,20 +68,12 @@ class ValueChange(View):
     is_old_known: bool = Field(description="False for a create, and for a plan that recorded no previous values.")
     is_old_checked: bool = Field(description="False if `old` is not known, or is only the committer's statement.")
     edit_author: EditAuthor | None = Field(default=None, description="Who set `old` by hand, according to the plan.")
+    choice: Signoff | None = Field(default=None, description="Who resolved a conflict in favour of `new`, and why.")
     peer_ids: list[str | None] | None = Field(default=None, description="The node ID of each peer in `new`.")
     link: Literal["added", "removed"] | None = Field(
         default=None,
         description="Set if the link was written from its other end. `new` or `old` is then that peer alone.",
     )
-
-
-class Signoff(View):
-    """A decision about a run: its approval, acceptance or resumption, or the choice to keep an edit."""
-
-    principal: Principal
-    actor: str = Field(description="The name of `principal`.")
-    reason: str
-    at: datetime
 
 
 class Cause(View):
@@ -144,12 +141,22 @@ class History(View):
     node: Node
     former_names: list[str] = Field(description="The other names that the object has had, oldest first.")
     entries: list[HistoryEntry]
+    found: list[FoundValue] = Field(
+        default_factory=list,
+        description="The values that were changed in both Infrahub and their source, so that no run wrote them."
+        " Newest first.",
+    )
     has_more: bool = Field(description="Whether there are earlier entries. Pass the last position as `before`.")
     components: list[History] = Field(
         default_factory=list,
         description="The attempts to write its ports and other components, at any depth, while they belonged to it."
         " A page of a history has none.",
     )
+
+    def list_timeline(self) -> list[HistoryEntry | FoundValue]:
+        """Return the attempts and the found values together, newest first."""
+        items: list[HistoryEntry | FoundValue] = [*self.found, *self.entries]
+        return sorted(items, key=lambda item: item.position, reverse=True)
 
 
 class KeptEdit(View):
@@ -176,12 +183,21 @@ class FieldBlame(Maskable):
     claims: list[FieldClaim] = Field(default=[], description="What each source last said, starting with the owner.")
     last_change: HistoryEntry | None = Field(description="Null if no write of the field is confirmed.")
     in_doubt: list[HistoryEntry] = Field(description="The later attempts with an unknown outcome, newest first.")
+    found: FoundValue | None = Field(
+        default=None, description="What a run has found in Infrahub since `last_change`. It is newer than `value`."
+    )
     kept_edit: KeptEdit | None = Field(default=None, description="The edit that has replaced `value` in Infrahub.")
     former_name: str | None = Field(None, description="The name under which it was last written, if renamed since.")
     is_removed: bool = Field(False, description="Whether a later run found that the schema no longer has the field.")
     inherited_from: int | None = Field(
         default=None, description="On a branch: the default branch's binding, if `last_change` is from there."
     )
+
+    @property
+    def choice(self) -> Signoff | None:
+        """The resolution of a conflict that has led to ``last_change``."""
+        change = self.last_change.changes.get(self.former_name or self.field) if self.last_change else None
+        return change.choice if change else None
 
     def mask(self) -> Self:
         """Return a copy with secrets masked."""
@@ -221,11 +237,17 @@ async def get_history(ledger: Ledger, node: Node, *, before: int | None = None, 
     positions = await _list_positions(ledger, node, link_changes, before, lookahead)
     names = await ledger.history.list_node_names(node.binding_id, [node.key])
     entries = await _load_entries(ledger, node, positions[:limit], link_changes)
+    has_more = limit is not None and len(positions) > limit
+
+    # A page reaches back to its oldest entry, where the next page begins.
+    page = range(min(positions[:limit]) if has_more else 0, END_OF_LOG if before is None else before)
+    found = await read_found_values(ledger, node.binding_id, [node.key])
     return History(
         node=node,
         former_names=_list_former_names(node, names),
         entries=list(entries.values()),
-        has_more=limit is not None and len(positions) > limit,
+        found=[item for item in reversed(found[node.key].changes) if item.position in page],
+        has_more=has_more,
     )
 
 
@@ -249,10 +271,16 @@ async def list_histories(ledger: Ledger, binding_id: int, nodes: Sequence[Node])
             names[name.node_id].append(name)
         entries = await _load_entries_by_node(ledger, binding_id, batch, positions, link_changes)
         present_names = await read_node_names(ledger, binding_id, keys, END_OF_LOG)
+        found = await read_found_values(ledger, binding_id, keys)
         for node in map(present_names.rename_node, batch):
-            former_names = _list_former_names(node, names[node.key])
-            own_entries = list(entries[node.key].values())
-            histories.append(History(node=node, former_names=former_names, entries=own_entries, has_more=False))
+            history = History(
+                node=node,
+                former_names=_list_former_names(node, names[node.key]),
+                entries=list(entries[node.key].values()),
+                found=list(reversed(found[node.key].changes)),
+                has_more=False,
+            )
+            histories.append(history)
     return histories
 
 
@@ -282,16 +310,20 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     field_names = await read_field_names(ledger, node.binding_id, at)
     inherited = await _find_inherited_fields(ledger, node, at)
     entries = await _load_entries(ledger, node, _list_state_positions(state), state.reverse_writes)
+    found = (await read_found_values(ledger, node.binding_id, [node.key], at))[node.key].current
 
     fields = []
-    for name in sorted({*state.writes, *state.in_doubt, *inherited, *owned.owners, *_list_shared_lists(owned)}):
+    for name in sorted({*state.writes, *state.in_doubt, *inherited, *found, *owned.owners, *_list_shared_lists(owned)}):
         last, owner = state.writes.get(name), owned.owners.get(name)
         doubts = [
             _describe_doubt(entries[write.order], write, name) for write in reversed(state.in_doubt.get(name, []))
         ]
         if last is None and name in inherited:
-            fields.append(inherited[name].model_copy(update={"owner": owner, "in_doubt": doubts}))
+            on_branch = {"owner": owner, "in_doubt": doubts, "found": found.get(name, inherited[name].found)}
+            fields.append(inherited[name].model_copy(update=on_branch))
             continue
+        # An unconfirmed create has no node id, so a later run seems to have found its values.
+        is_create_in_doubt = any(entry.action == "create" for entry in doubts)
         fields.append(
             FieldBlame(
                 field=name,
@@ -300,6 +332,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
                 owner=owner,
                 last_change=entries[last.order] if last else None,
                 in_doubt=doubts,
+                found=None if is_create_in_doubt else found.get(name),
                 former_name=last.field if last and last.field != name else None,
                 is_removed=field_names.is_removed(node.kind, name),
             )
@@ -378,9 +411,14 @@ async def _add_claims(
     taken_fields = (
         await ledger.ownership.find_taken_fields(node.binding_id, node.key, at) if len(owned.claims) > 1 else set()
     )
+    chosen_values = await read_chosen_values(ledger, node.binding_id, node.key, at) if owned.choices else {}
     completed = []
     for item in fields:
         claims = describe_claims(owned, item.field, precedence, nodes)
+        choice = owned.choices.get(item.field)
+        if choice is not None and not same_bytes(choice.value, chosen_values.get(item.field)):
+            # The choice is still in force, but the person has never seen the value that its source has now.
+            claims = [claim.model_copy(update={"chooser": None}) for claim in claims]
         reason = explain_owner(owned, item.field, precedence, taken_fields)
         completed.append(item.model_copy(update={"claims": claims, "owner_reason": reason}))
     return completed
@@ -474,7 +512,24 @@ async def _load_entries_by_node(
             if order in rows:
                 its_merge = merges.get(order.position)
                 entries[node.key][order] = _build_entry(node, rows[order], own_writes[order], its_merge, remapped)
+    await _add_choices(ledger, binding_id, entries)
     return entries
+
+
+async def _add_choices(ledger: Ledger, binding_id: int, entries: Mapping[str, Mapping[Order, HistoryEntry]]) -> None:
+    """Set ``choice`` in the changes of some new entries, which are given by node."""
+    entries_by_write = defaultdict(list)  # A run can make several attempts.
+    for node_key, own_entries in entries.items():
+        for entry in own_entries.values():
+            if entry.action not in ("create", "update"):
+                continue
+            run = LoggedRun(entry.merge.branch_binding_id if entry.merge else binding_id, entry.run_id)
+            for field, change in entry.changes.items():
+                entries_by_write[WrittenField(run, node_key, field, tuple(change.peer_ids or ()))].append(entry)
+
+    for write, choice in (await find_choices_of_writes(ledger, binding_id, entries_by_write.keys())).items():
+        for entry in entries_by_write[write]:
+            entry.changes[write.field] = entry.changes[write.field].model_copy(update={"choice": choice})
 
 
 def _build_entry(

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
+from ledger.audit.found_values import read_found_values
 from ledger.core.errors import NotFoundError
 from ledger.core.text import with_close_match
 from ledger.plan.canonical import object_key
@@ -88,7 +89,24 @@ async def search_values(
         if not found:
             break
         secret_fields |= found  # Ask again without them, because they may have crowded out other fields.
-    return _keep_first_per_node(matches)[:limit]
+    return await _apply_found_values(ledger, _keep_first_per_node(matches)[:limit], text)
+
+
+async def _apply_found_values(ledger: Ledger, matches: Sequence[ValueMatch], text: str) -> list[ValueMatch]:
+    """Correct ``is_former``, which goes by the last write, where a run has found another value in Infrahub since."""
+    node_ids = defaultdict(list)
+    for match in matches:
+        node_ids[match.node.binding_id].append(match.node.key)
+    histories = {binding_id: await read_found_values(ledger, binding_id, ids) for binding_id, ids in node_ids.items()}
+
+    corrected = []
+    for match in matches:
+        found = histories[match.node.binding_id][match.node.key].current.get(match.field)
+        is_former = match.is_former
+        if found is not None:
+            is_former = found.value is None or str(found.value).lower() != text.lower()
+        corrected.append(match._replace(is_former=is_former))
+    return sorted(corrected, key=lambda match: (match.node.is_deleted, match.is_former))
 
 
 async def get_node(ledger: Ledger, binding_id: int, key: str) -> Node:

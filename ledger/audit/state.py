@@ -416,7 +416,7 @@ def _add_write(state: ObjectState, write: FieldWrite, field_names: FieldNames) -
     if write.action == "unlink":
         name = _find_unlinked_field(state, write)
     else:
-        name = field_names.find_present_name(state.node.kind, write)
+        name = field_names.find_present_name(state.node.kind, write.field, write.position)
     if name is None:
         return
     if write.confirmed:

@@ -19,9 +19,11 @@ from ledger.app.reports.history import HistoryReader
 from ledger.audit.bounds import parse_bound
 from ledger.audit.changes import ChangeFilter, FieldChange, label_equal_values, stream_csv
 from ledger.audit.claims import UNCONFIRMED_ADVICE, UnconfirmedValue, label_claim
+from ledger.audit.found_values import FoundValue
 from ledger.audit.history import Blame, FieldBlame, History, HistoryEntry, KeptEdit, ValueChange
 from ledger.audit.lookup import AmbiguousNameError
 from ledger.audit.reasons import parse_reason
+from ledger.audit.signoff import Signoff
 from ledger.cli.exports import ExportOptions, check_export_options
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (
@@ -52,7 +54,7 @@ from ledger.lifecycle.run import label_outcome
 from ledger.plan.coverage import describe_source_edits
 from ledger.plan.describe import format_object, format_pair, format_value, quote_object
 from ledger.store.changes import LoggedRun
-from ledger.store.history import Node
+from ledger.store.history import END_OF_LOG, Node, Order
 
 Result = TypeVar("Result", History, Blame)
 
@@ -77,6 +79,7 @@ OPTIONAL_COLUMNS = ("in_doubt", "approver", "merged_at")
 SPARE_COLUMNS = ("merged_at", "position", "source", "run_id")
 """Columns that ``blame`` drops on a narrow terminal. Actor, time and reason are always shown."""
 FOLDED_COLUMNS = ("component", "field", "value", "changes", "reason", "in_doubt", "outcome")
+_FOUND = "found in Infrahub"
 _NO_CHANGES = "No run has written anything that this selects."
 
 
@@ -102,13 +105,15 @@ def _build_filter(
         typer.Option(
             "--actor",
             metavar="NAME",
-            help="Only what this name committed, approved, accepted, or edited in the source.",
+            help="Only what this name committed, approved, accepted, chose in a conflict, or edited in the source.",
         ),
     ] = None,
     reason: Annotated[
         str | None,
         typer.Option(
-            "--reason", metavar="TEXT", help="Only what has this ticket in a run, an approval or a source's message."
+            "--reason",
+            metavar="TEXT",
+            help="Only what has this ticket in a run, an approval, a choice or a source's message.",
         ),
     ] = None,
 ) -> ChangeFilter:
@@ -292,12 +297,13 @@ def _print_origin(change: FieldChange) -> None:
 
 
 def _describe_change(change: FieldChange) -> dict[str, Any]:
+    authors = _format_choice(change.choice) + _format_source_edits(change, change.field)
     return {
         "time": format_time(change.time),
         "action": change.action if change.confirmed else f"{change.action} (in doubt)",
         "kind": change.kind,
         "name": change.name + _format_found_name(change),
-        "changes": _format_change(change.field or "all fields", change) + _format_source_edits(change, change.field),
+        "changes": _format_change(change.field or "all fields", change) + authors,
     }
 
 
@@ -376,23 +382,24 @@ def _print_history(item: History) -> None:
 
 
 def _print_attempts(histories: Sequence[History], columns: Sequence[str]) -> list[HistoryEntry]:
-    """Print the entries of some objects, and return those that are shown.
+    """Print the entries and the found values of some objects, and return the entries that are shown.
 
     A pipe gets one table. A terminal gets the latest, under a heading for each run, because a row would be too wide.
     """
     attempts = []
     for item in histories:
-        attempts += [(entry, item.node) for entry in item.entries]
-    attempts.sort(key=lambda attempt: (attempt[0].position, attempt[0].branch_position))
+        attempts += [(entry, item.node) for entry in reversed(item.list_timeline())]
+    attempts.sort(key=lambda attempt: _get_order(attempt[0]))
     if not get_stdout().isatty():
         rows = [_describe_attempt(entry, node) for entry, node in attempts]
         if rows:
             print_long_table(rows, _add_optional_columns(rows, columns))
-        return [entry for entry, _ in attempts]
+        return [entry for entry, _ in attempts if isinstance(entry, HistoryEntry)]
 
     latest = attempts[::-1][:TERMINAL_ROWS]
     table_columns = [column for column in columns if column in ATTEMPT_COLUMNS]
-    for run_id, group in groupby(latest, lambda attempt: attempt[0].run_id):
+    # Found values get their own heading, because the heading of a write names its committer.
+    for (run_id, _), group in groupby(latest, lambda attempt: (attempt[0].run_id, type(attempt[0]))):
         own = list(group)
         print_line("")
         print_line(f"Run {run_id}", "bold")
@@ -401,10 +408,18 @@ def _print_attempts(histories: Sequence[History], columns: Sequence[str]) -> lis
         print_table(rows, table_columns, spare=("position",), folded=FOLDED_COLUMNS)
     if len(latest) < len(attempts):
         _print_how_to_see_all(f"{len(latest)} of {len(attempts):,} attempts")
-    return [entry for entry, _ in latest]
+    return [entry for entry, _ in latest if isinstance(entry, HistoryEntry)]
 
 
-def _describe_attempt(entry: HistoryEntry, node: Node) -> dict[str, Any]:
+def _get_order(entry: HistoryEntry | FoundValue) -> Order:
+    """Return the place of an entry. The values that a merge has found follow its writes."""
+    return Order(entry.position, END_OF_LOG if isinstance(entry, FoundValue) else entry.branch_position)
+
+
+def _describe_attempt(entry: HistoryEntry | FoundValue, node: Node) -> dict[str, Any]:
+    if isinstance(entry, FoundValue):
+        changes = f"{entry.field}: {format_value(entry.value)}"
+        return _describe_finding_run(entry) | {"outcome": _FOUND, "component": node.name, "changes": changes}
     return _describe_entry(entry) | {"component": node.name, "changes": _format_changes(entry)}
 
 
@@ -431,7 +446,7 @@ def _print_blame(item: Blame) -> None:
             f" (event {delete.position:,}). It was left alone.",
             "yellow",
         )
-    last_changes = [*(field.last_change for field in item.fields), item.deletion]
+    last_changes = [*(field.last_change for field in item.fields if not field.found), item.deletion]
     entries = [entry for entry in last_changes if entry]
     _print_changed_mappings(entries)
     _print_approvals(entries)
@@ -467,7 +482,7 @@ def _print_fields(fields: Sequence[FieldBlame]) -> None:
 
     by_origin = defaultdict(list)
     for field, row in zip(fields, rows, strict=True):
-        by_origin[_describe_origin(field.last_change)].append(row)
+        by_origin[_describe_origin(field.found or field.last_change)].append(row)
     for origin, group in sorted(by_origin.items()):
         doubts = ["in_doubt"] if any(row["in_doubt"] for row in group) else []
         print_line("")
@@ -475,9 +490,11 @@ def _print_fields(fields: Sequence[FieldBlame]) -> None:
         print_table(group, ["field", "value", "owner", *doubts], folded=FOLDED_COLUMNS)
 
 
-def _describe_origin(entry: HistoryEntry | None) -> str:
+def _describe_origin(entry: HistoryEntry | FoundValue | None) -> str:
     if entry is None:
         return "No confirmed write"
+    if isinstance(entry, FoundValue):
+        return f"{format_time(entry.recorded_at)}, found by a sync of {entry.source}, author unknown"
     origin = f"{format_time(entry.recorded_at)}, by {entry.committer} for {entry.source}"
     return f"{origin}: {entry.reason}" if entry.reason else origin
 
@@ -558,6 +575,15 @@ def _describe_entry(entry: HistoryEntry) -> dict[str, Any]:
     }
 
 
+def _describe_finding_run(found: FoundValue) -> dict[str, Any]:
+    return {
+        "position": found.position,
+        "recorded_at": format_time(found.recorded_at),
+        "source": found.source,
+        "run_id": found.run_id,
+    }
+
+
 def _describe_outcome(entry: HistoryEntry) -> str:
     if entry.effect is not None:
         return f"{label_outcome(entry.outcome)} ({EFFECT_LABELS[entry.effect]})"
@@ -567,9 +593,12 @@ def _describe_outcome(entry: HistoryEntry) -> str:
 def _describe_field(field: FieldBlame) -> dict[str, Any]:
     doubts = [f"{entry.position:,}: {format_value(entry.changes[field.field].new)}" for entry in field.in_doubt]
     row = {"field": field.field, "value": "(not written)", "owner": field.owner, "in_doubt": ", ".join(doubts) or None}
-    if field.last_change:
+    if field.found:
+        row |= _describe_finding_run(field.found) | {"value": f"{format_value(field.found.value)} ({_FOUND})"}
+    elif field.last_change:
         edits = _format_source_edits(field.last_change, field.former_name or field.field)
-        row |= _describe_entry(field.last_change) | {"value": format_value(field.value) + edits}
+        value = format_value(field.value) + _format_choice(field.choice) + edits
+        row |= _describe_entry(field.last_change) | {"value": value}
     if field.kept_edit:
         row["value"] = f"{row['value']} (edited since)"
     if field.is_removed:
@@ -582,7 +611,8 @@ def _describe_field(field: FieldBlame) -> dict[str, Any]:
 def _format_changes(entry: HistoryEntry) -> str | None:
     texts = []
     for name, change in entry.changes.items():
-        texts.append(_format_link(name, change, entry) if change.link else _format_change(name, change))
+        text = _format_link(name, change, entry) if change.link else _format_change(name, change)
+        texts.append(text + _format_choice(change.choice))
     changes = ", ".join(texts)
     return changes + _format_found_name(entry) + _format_source_edits(entry) if changes else entry.error
 
@@ -600,6 +630,10 @@ def _format_link(name: str, change: ValueChange, entry: HistoryEntry) -> str:
 def _format_source_edits(write: HistoryEntry | FieldChange, field: str | None = None) -> str:
     statement = describe_source_edits(write.source, write.source_edits, field)
     return f" ({statement})" if statement else ""
+
+
+def _format_choice(choice: Signoff | None) -> str:
+    return f" (chosen by {choice.principal}: {format_value(choice.reason)})" if choice else ""
 
 
 def _format_found_name(write: HistoryEntry | FieldChange) -> str:

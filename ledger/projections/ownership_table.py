@@ -47,13 +47,7 @@ class StoredOwnership(EncodedObjects):
         return stored
 
     def __getitem__(self, node_id: str) -> ObjectOwnership:
-        try:
-            return ObjectOwnership.model_validate_json(self.documents[node_id])
-        except ValidationError:
-            raise TamperingError(
-                f"The row of node {node_id} in ledger.ownership is malformed.",
-                next_action="find out who changed it, then run `apply-ledger rebuild`",
-            ) from None  # The validation error would quote stored values.
+        return parse_ownership(node_id, self.documents[node_id])
 
     def __contains__(self, node_id: object) -> bool:
         return node_id in self.documents
@@ -63,6 +57,17 @@ class StoredOwnership(EncodedObjects):
 
     def __len__(self) -> int:
         return len(self.documents)
+
+
+def parse_ownership(node_id: str, document: str) -> ObjectOwnership:
+    """Decode a row of the table from JSON. Raise ``TamperingError`` if it is malformed."""
+    try:
+        return ObjectOwnership.model_validate_json(document)
+    except ValidationError:
+        raise TamperingError(
+            f"The row of node {node_id} in ledger.ownership is malformed.",
+            next_action="find out who changed it, then run `apply-ledger rebuild`",
+        ) from None  # The validation error would quote stored values.
 
 
 async def read_nodes(

@@ -110,10 +110,9 @@ def _build_resource(resource: Resource) -> dict[str, Any]:
         record["branch_agnostic"] = True
     if resource.cascade:
         record["cascade"] = [_build_removed_object(item) for item in resource.cascade]
-    if resource.line is not None and resource.line.source_edits:
-        record["source_edits"] = [edit.model_dump() for edit in resource.line.source_edits]
-    if resource.line is not None and resource.line.cascade_edits:
-        record |= resource.line.model_dump(include={"cascade_edits"})
+    if resource.line is not None:
+        authors = resource.line.model_dump(include={"source_edits", "cascade_edits"})
+        record |= {key: edits for key, edits in authors.items() if edits}
     if resource.disposition:
         record["disposition"] = resource.disposition
     if resource.blocker:

@@ -105,7 +105,9 @@ def _print_write(printer: Printer, resource: Resource) -> None:
     _print_source_edits(printer, resource, indent=4)
 
 
-def _print_source_edits(printer: Printer, resource: Resource, *, indent: int, member: RemovedObject | None = None) -> None:
+def _print_source_edits(
+    printer: Printer, resource: Resource, *, indent: int, member: RemovedObject | None = None
+) -> None:
     """Print who changed a resource in the source, or who deleted a ``member`` of its cascade."""
     line = resource.line
     if line is None:

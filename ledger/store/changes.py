@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import NamedTuple
+from typing import Literal, NamedTuple, Self
 
 from ledger.core.principal import Principal
-from ledger.database.connections import Record, Session
+from ledger.database.connections import Record, Session, build_record
 from ledger.database.log import BindingRow
-from ledger.events.catalog import Effect
+from ledger.events.catalog import ConflictResolved, Effect
+from ledger.plan.claims import ClaimChange
 from ledger.store.history import END_OF_LOG
 
 
@@ -41,6 +43,7 @@ class Selection:
         reason_pattern: A regular expression for the reason of a run or of its approval, or for a source's message.
         node_periods: The periods to which some of the selected objects are limited, by node id.
         is_name_shared: Whether several objects are selected, because a name has passed from one to another.
+        chosen_writes: The writes that ``actor`` and ``reason_pattern`` can also select by a conflict's resolution.
     """
 
     binding: BindingRow
@@ -54,6 +57,7 @@ class Selection:
     reason_pattern: str | None = None
     node_periods: Mapping[str, Sequence[Period]] = field(default_factory=dict)
     is_name_shared: bool = False
+    chosen_writes: Sequence[ChosenWrite] = ()
 
     def includes_reason(self, *reasons: str | None) -> bool:
         """Return whether something is selected for which these reasons were given."""
@@ -81,6 +85,37 @@ class LoggedRun(NamedTuple):
 
     log_id: int
     run_id: str
+
+
+class WrittenField(NamedTuple):
+    """A field that a run has written, with the node ids of its new peers."""
+
+    run: LoggedRun
+    node_id: str
+    field: str
+    peer_ids: tuple[str | None, ...]
+
+    @classmethod
+    def from_row(cls, row: Record) -> Self:
+        """Return the field of a row of ``field_write`` that also has its ``log_id``."""
+        return cls(LoggedRun(row["log_id"], row["run_id"]), row["node_id"], row["field"], tuple(row["peer_ids"] or ()))
+
+
+class ChosenWrite(NamedTuple):
+    """A written field, with the person who has chosen its value and their reason."""
+
+    write: WrittenField
+    actor: str
+    reason: str
+
+
+class Resolution(NamedTuple):
+    """A ``conflict.resolved`` event in the log of the binding ``log_id``."""
+
+    log_id: int
+    position: int
+    recorded_at: datetime
+    body: ConflictResolved
 
 
 class FailedAttempt(NamedTuple):
@@ -129,9 +164,36 @@ class ChangeQueries:
                 node_ids.append(node_id)
                 firsts.append(period.first)
                 lasts.append(period.last)
+        choices = []
+        for write, actor, reason in selection.chosen_writes:
+            place = {**write.run._asdict(), "node_id": write.node_id, "field": write.field}
+            choices.append({**place, "actor": actor, "reason": reason})
         filters = (selection.source, selection.kind, selection.node_keys, selection.actor)
-        options = (limit, newest_first, selection.reason_pattern, node_ids, firsts, lasts)
+        options = (limit, newest_first, selection.reason_pattern, node_ids, firsts, lasts, json.dumps(choices))
         return await self._session.fetch_all("field_changes", selection.binding.id, *key, end, *filters, *options)
+
+    async def list_writes_around(self, selection: Selection, node_ids: Collection[str]) -> list[WrittenField]:
+        """Return the fields that were set in a selection's period, and that belong to some nodes or link to them."""
+        period = (selection.after, selection.until)
+        rows = await self._session.fetch_by_peers("writes_around_nodes", selection.binding.id, node_ids, *period)
+        return [WrittenField.from_row(row) for row in rows]
+
+    async def list_resolutions(self, log_ids: Collection[int]) -> list[Resolution]:
+        """Return the decisions about conflicts in the logs of some bindings, oldest first."""
+        rows = await self._session.fetch_all("resolutions", list(log_ids))
+        return [build_record(Resolution, row, body=ConflictResolved.model_validate_json(row["body"])) for row in rows]
+
+    async def read_run_starts(self, runs: Sequence[LoggedRun]) -> dict[LoggedRun, int]:
+        """Return the position at which each of some runs has started."""
+        log_ids, run_ids = [run.log_id for run in runs], [run.run_id for run in runs]
+        rows = await self._session.fetch_all("starts_of_runs", log_ids, run_ids)
+        return {LoggedRun(log_id, run_id): position for log_id, run_id, position in rows}
+
+    async def read_claims_with(self, run: LoggedRun, key: Literal["agreed", "chosen"]) -> dict[str, ClaimChange]:
+        """Return those claims of a run's plan that have a key, by node id."""
+        rows = await self._session.fetch_all("claims_containing", *run, f'"{key}":[')
+        claims = [ClaimChange.model_validate_json(row["line"]) for row in rows]
+        return {claim.node: claim for claim in claims}
 
     async def list_started_runs(self, binding_id: int, after: int, until: int) -> list[LoggedRun]:
         """Return the runs that started, resumed or were merged after one position and up to another."""
@@ -169,7 +231,7 @@ class ChangeQueries:
         return [row["source"] for row in await self._session.fetch_all("run_sources")]
 
     async def list_run_people(self) -> list[str]:
-        """Return the names of all who have committed, approved or released a run, sorted."""
+        """Return the names of all who have committed, approved or released a run, or resolved a conflict, sorted."""
         return [row["name"] for row in await self._session.fetch_all("run_people")]
 
     async def list_source_users(self) -> list[str]:

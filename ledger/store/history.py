@@ -450,6 +450,11 @@ class HistoryQueries:
         rows = await self._session.fetch_all("latest_writes", binding_id, list(node_ids), until, list(renamed_at))
         return [parse_write(row) for row in rows]
 
+    async def list_attribute_writes(self, binding_id: int, node_ids: Collection[str], until: int) -> list[FieldWrite]:
+        """Return the writes to the attributes of some nodes, oldest first, without deletes, old values and authors."""
+        rows = await self._session.fetch_all("attribute_writes", binding_id, list(set(node_ids)), until)
+        return [FieldWrite(**{**row, "new": _decode(row["new"])}) for row in rows]
+
     async def list_written_links(self, binding_id: int, run_id: str) -> list[FieldWrite]:
         """Return a run's writes to relationships, oldest first."""
         return [parse_write(row) for row in await self._session.fetch_all("written_links", binding_id, run_id)]

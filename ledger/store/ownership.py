@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
-from ledger.database.connections import Session
+from ledger.database.connections import Session, build_record
 from ledger.events.catalog import ConflictResolved, Precedence, SchemaRecorded
 from ledger.infrahub.nodes import iter_batches
 from ledger.lifecycle.transfers import RecordedTransfer, TransferHistory
@@ -25,7 +25,13 @@ from ledger.plan.claims import Claim
 from ledger.plan.manifest import DriftPolicies
 from ledger.projections.branches import Base, read_base
 from ledger.projections.claims import OWNERSHIP_KINDS
-from ledger.projections.ownership_table import StoredOwnership, read_field_history, read_nodes, read_precedence
+from ledger.projections.ownership_table import (
+    StoredOwnership,
+    parse_ownership,
+    read_field_history,
+    read_nodes,
+    read_precedence,
+)
 from ledger.projections.progress import list_attempt_ends
 from ledger.projections.projector import Projector
 
@@ -75,6 +81,25 @@ class RunOwnership(NamedTuple):
     before: Mapping[str, ObjectOwnership]
     after: Mapping[str, ObjectOwnership]
     changed: set[str]
+
+
+class EndedRun(NamedTuple):
+    """A run whose attempt has ended in the log of the binding ``log_id``."""
+
+    log_id: int
+    run_id: str
+    source: str
+    ended_at: datetime
+    is_mapping_changed: bool
+
+
+class OwnershipVersion(NamedTuple):
+    """The claims, owners and baselines of a node from a position on, and the run that has set them, if any."""
+
+    node_id: str
+    position: int
+    owned: ObjectOwnership
+    run: EndedRun | None
 
 
 class Release(NamedTuple):
@@ -322,6 +347,15 @@ class OwnershipQueries:
     async def read_precedence(self, binding_id: int, position: int | None = None) -> Precedence:
         """Return the precedence that was in force at a position, or else the last recorded one."""
         return await read_precedence(self._session, binding_id, position)
+
+    async def list_versions(self, binding_id: int, node_ids: Collection[str], until: int) -> list[OwnershipVersion]:
+        """Return the versions of some nodes up to a position, oldest first, without those that a branch inherits."""
+        versions = []
+        for row in await self._session.fetch_all("ownership_versions", binding_id, list(set(node_ids)), until):
+            owned = parse_ownership(row["node_id"], row["document"])
+            run = None if row["run_id"] is None else build_record(EndedRun, row)
+            versions.append(OwnershipVersion(row["node_id"], row["position"], owned, run))
+        return versions
 
     async def read_at(self, binding_id: int, position: int, node_ids: Collection[str]) -> Mapping[str, ObjectOwnership]:
         """Return the ownership that some nodes had after the event at a position."""

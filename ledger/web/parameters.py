@@ -82,12 +82,12 @@ class AttemptParameters(BaseModel):
     actor: str | None = Field(
         default=None,
         max_length=1024,
-        description="Who committed, approved or accepted the run, or made the edit in the source.",
+        description="Who committed, approved or accepted the run, chose the value, or made the edit in the source.",
     )
     reason: str | None = Field(
         default=None,
         max_length=1024,
-        description="Whole words, in any case, in the reason of the run or of its approval, or in a source's message.",
+        description="Whole words, in any case, in the reason of a run, approval or choice, or in a source's message.",
         examples=["CHG-1234"],
     )
 

@@ -5,7 +5,8 @@
 -- position $6 or, if $12 is true, newest first and end just after it. The fields of a write are in order either way.
 --
 -- Each filter may be null: the source $7, the kind $8, the node keys $9, the person $10 and the pattern of a reason
--- $13. The nodes $14 are selected only in their periods, from $15 to $16.
+-- $13. The nodes $14 are selected only in their periods, from $15 to $16. The JSON array $17 has the written fields
+-- that follow from a choice, with its person and its reason.
 --
 -- A merged write has the position of its merge. Its run and its operation are in the rows of its branch, `log_id`.
 with logged_run as not materialized (
@@ -17,6 +18,12 @@ with logged_run as not materialized (
     select log_id, run_id from logged_run where $10::text in (actor, approved_by, released_by)
 ), run_with_reason as (
     select log_id, run_id from logged_run where reason ~ $13::text or approval_reason ~ $13
+), selected_choice as (
+    select log_id, run_id, node_id, field
+    from json_to_recordset($17::text::json)
+         as choice (log_id bigint, run_id text, node_id text, field text, actor text, reason text)
+    where ($10 is null or actor = $10 or (log_id, run_id) in (select * from run_of_person))
+      and ($13 is null or reason ~ $13 or (log_id, run_id) in (select * from run_with_reason))
 ), selected_write as not materialized (
     select w.position, w.branch_position, w.node_id as node_key, w.field, w.node_id, log.id as log_id, w.run_id,
            w.recorded_at, w.action, w.old, w.new, w.peer_ids, w.confirmed, w.is_old_checked, w.edit_author, w.found_name,
@@ -38,11 +45,13 @@ with logged_run as not materialized (
           -- With a reason too, another user's message does not count.
           select from jsonb_array_elements(w.source_edits) edit
           where edit ->> 'user' = $10 and coalesce(edit -> 'fields' ? w.field, true)
-            and ($13 is null or edit ->> 'message' ~ $13 or (log.id, w.run_id) in (select * from run_with_reason))))
+            and ($13 is null or edit ->> 'message' ~ $13 or (log.id, w.run_id) in (select * from run_with_reason)))
+          or (log.id, w.run_id, w.node_id, w.field) in (select * from selected_choice))
       and ($13 is null or (log.id, w.run_id) in (select * from run_with_reason) or exists (
           -- One write can join the edits of several tickets. An edit without fields is about the whole object.
           select from jsonb_array_elements(w.source_edits) edit
-          where edit ->> 'message' ~ $13 and coalesce(edit -> 'fields' ? w.field, true)))
+          where edit ->> 'message' ~ $13 and coalesce(edit -> 'fields' ? w.field, true))
+          or (log.id, w.run_id, w.node_id, w.field) in (select * from selected_choice))
       -- A write that was sent again, although its effect had been seen, is no second change.
       and (log.id, coalesce(nullif(w.branch_position, 0), w.position)) not in (
           select binding_id, position from ledger.operation where is_repeat)
@@ -166,5 +175,42 @@ from (
 order by name;
 
 -- name: run_people
-select distinct name from ledger.run, unnest(array[actor, approved_by, released_by]) as name
-where name is not null order by name;
+select name from ledger.run, unnest(array[actor, approved_by, released_by]) as name where name is not null
+union
+select e.body::json ->> 'actor' collate "default"
+from ledger.binding b
+cross join lateral (select body from ledger.event where binding_id = b.id and kind = 'conflict.resolved' offset 0) e
+order by name;
+
+-- name: resolutions
+-- The decisions about conflicts in the logs $1, oldest first. Only their times can order those of different logs.
+select binding_id as log_id, position, recorded_at, body from ledger.event
+where binding_id = any ($1::bigint[]) and kind = 'conflict.resolved'
+-- The maximum keeps each log in order, even if the clock was set back.
+order by max(recorded_at) over (partition by binding_id order by position), binding_id, position;
+
+-- name: starts_of_runs
+-- The positions at which the runs $2 have started in the logs $1.
+select log_id, run_id, started.position from unnest($1::bigint[], $2::text[]) as wanted (log_id, run_id)
+cross join lateral (
+    select position from ledger.event
+    where binding_id = wanted.log_id and run_id = wanted.run_id and kind = 'run.started'
+    order by position limit 1
+) started;
+
+-- name: claims_containing
+-- The claims of run $2 in the log $1 whose lines contain the text $3. Most plans have none, and are not split.
+select line
+from ledger.artifact a
+join ledger.plan p on p.checksum = a.plan_checksum
+cross join string_to_table(p.claims, E'\n') as line
+where (a.binding_id, a.run_id) = ($1, $2) and strpos(p.claims, $3) > 0 and strpos(line, $3) > 0;
+
+-- name: writes_around_nodes
+-- The fields that binding $1 has written at positions ($3, $4], and that belong to the nodes $2 or link to them.
+select case w.branch_position when 0 then $1::bigint else (
+           select branch_binding_id from ledger.merge where binding_id = $1 and position = w.position) end as log_id,
+       run_id, node_id, field, peer_ids
+from ledger.field_write w
+where binding_id = $1 and (node_id = any ($2::text[]) or peer_ids && $2)
+  and position > $3 and position <= $4 and action in ('create', 'update');

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import csv
 import hashlib
 import json
 from collections.abc import AsyncIterator, Iterator
@@ -20,6 +21,7 @@ from ledger.app.tokens import Role, create_token
 from ledger.core.errors import ForbiddenError
 from tests.support.harness.cli import CONFIGURATION, TOKEN, CommandLine, reviewed
 from tests.support.harness.installation import NAME, Installation
+from tests.support.ledgers.feed import read_operations
 from tests.support.plans.sandbox_schema import attribute, kind
 from tests.support.servers.sandbox import RunningSandbox
 from tests.support.web.api import BASE, Served, listening, served
@@ -63,6 +65,14 @@ def resolve(site: Installation, source: str, *arguments: str, code: int = 0) -> 
     return site.cli.expect(code, "resolve", *arguments, "--use", source, "--reason", "CHG-7", "--actor", "ada", "--yes")
 
 
+def list_history(site: Installation, *options: str) -> list[tuple[str, ...]]:
+    """Return the object, the new value, the chooser and their reason for each selected field."""
+    result = site.cli.run("history", *options, "--output", "csv")
+    assert result.returncode == 0, result.stderr
+    rows = csv.DictReader(result.stdout.splitlines())
+    return [(row["name"], row["new"], row["chooser"], row["choice_reason"]) for row in rows]
+
+
 async def get_states(site: Installation) -> dict[str, str]:
     return {status.source: status.state for status in await list_syncs(site.context) if status.last_check}
 
@@ -96,6 +106,37 @@ async def test_each_object_gets_the_chosen_value_and_both_syncs_are_in_sync(site
     assert site.read() == {"a": "right", "b": "wrong"}
     assert await get_states(site) == {"sheet": "in_sync", "tags": "in_sync"}
     assert "owner, chosen by ada (unverified)" in site.cli.expect(0, "blame", "a")
+
+
+async def test_only_the_chosen_write_names_the_person_and_is_found_by_the_ticket(
+    site: Installation, server: Served
+) -> None:
+    resolve(site, "tags", "a")
+    resolve(site, "sheet", "b")  # Infrahub already has this value.
+    write(site, "tags", "right", community="not chosen")
+    site.cli.sync("--actor", "bob", "--reason", "NIGHTLY")
+
+    chosen = [("a", '"right"', "ada", "CHG-7")]
+    statement = '"right" (chosen by ada (unverified): "CHG-7")'
+    for options in ("--reason chg-7", "--actor ada", "--actor ada --reason NIGHTLY", "--actor bob --reason CHG-7"):
+        assert list_history(site, *options.split()) == chosen
+        assert statement in site.cli.expect(0, "history", "a", *options.split())
+    assert list_history(site, "--actor", "ada", "--reason", "CHG-8") == []
+    assert site.cli.read(0, "history", "b", "--actor", "ada")[0]["entries"] == []
+    assert statement in site.cli.expect(0, "history")
+    assert statement in site.cli.expect(0, "blame", "a")
+    assert "chosen by ada" in site.cli.expect(0, "blame", "b")
+    async with visitor(server, Role.AUDITOR) as user:
+        assert (await user.get(f"/bindings/1/objects/{site.find('a')}")).text.count("CHG-7") == 2
+        assert "CHG-7" in (await user.get("/history?actor=ada")).text
+    [message] = [message for message in await read_operations(site.context) if message.choices]
+    assert (message.actor, list(message.choices)) == ("bob", ["description"])
+
+    write(site, "tags", "never seen")
+    await sync(site, "tags")
+    assert site.read()["a"] == "never seen"
+    assert list_history(site, "--actor", "ada") == chosen
+    assert "chosen by" not in site.cli.expect(0, "blame", "a")
 
 
 @pytest.mark.parametrize("chosen", ["tags", "sheet"])
@@ -132,6 +173,7 @@ async def test_choice_outlasts_a_rename_transfers_and_a_rebuild_and_is_in_an_exp
     report = site.cli.expect(0, "history", "--export", "evidence", "--output", "html")
     section = report.partition('<section id="resolved">')[2].partition("</section>")[0]
     assert section.count("<td>description</td><td>tags</td><td>ada (unverified)</td><td>CHG-7</td>") == 2
+    assert report.count("Chosen by <bdi>ada (unverified)</bdi>") == 2
 
 
 async def test_chosen_name_renames_the_object(site: Installation) -> None:
@@ -157,6 +199,8 @@ async def test_chosen_values_are_proposed_and_a_changed_mind_withdraws_one(site:
     proposals.merge(proposals.items[-1].id)
     for source in ("sheet", "tags"):
         assert (await sync(site, source, policy=PROPOSE)).plan.conflicts == {"overruled": 1}
+    assert list_history(site, "--branch", "main", "--reason", "CHG-7") == [("a", '"right"', "ada", "CHG-7")]
+    assert "chosen by ada" in site.cli.expect(0, "history", "a", "--branch", "main")
     assert site.read() == {"a": "right", "b": "wrong"}
     assert await get_states(site) == {"sheet": "in_sync", "tags": "in_sync"}
 

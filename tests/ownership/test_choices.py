@@ -11,6 +11,7 @@ import pytest
 from ledger.app.admin.resolve import SelectedValue, resolve_conflicts
 from ledger.app.context import Context
 from ledger.app.settings import Settings
+from ledger.audit.changes import ChangeFilter, list_changes, resolve_filter
 from ledger.core.errors import ConflictError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal
@@ -31,13 +32,23 @@ def host(**fields: Any) -> Inventory:
     return {"Host": {"h": fields}}
 
 
-async def choose(lab: Lab, source: str, field: str = "note", name: str = "h") -> None:
+async def choose(lab: Lab, source: str, field: str = "note", name: str = "h", *, actor: str = "ada") -> None:
     selected = SelectedValue(node_id=lab.find(name).id, field=field, source=source)
     async with lab.pipeline.open_ledger() as ledger:
         row = await ledger.bindings.get(lab.pipeline.binding)
         assert row is not None
-        context = Context(Settings(), ledger=ledger).acting_as("ada")
+        context = Context(Settings(), ledger=ledger).acting_as(actor)
         await resolve_conflicts(context, row, [selected], shown_at=row.head_position, reason="checked")
+
+
+async def list_choosers(lab: Lab, reason: str | None = None) -> list[tuple[str, str | None, str]]:
+    """Return the object, the field and the person of each write that the history shows with a choice."""
+    async with lab.pipeline.open_ledger() as ledger:
+        row = await ledger.bindings.get(lab.pipeline.binding)
+        assert row is not None
+        [selection] = await resolve_filter(ledger, [row], ChangeFilter(reason=reason))
+        changes = await list_changes(ledger, selection)
+    return [(change.name, change.field, change.choice.actor) for change in changes if change.choice]
 
 
 async def disagree(lab: Lab, sources: str = "ab") -> None:
@@ -115,6 +126,10 @@ async def test_link_is_chosen_on_its_single_end_whichever_row_sets_it(lab: Lab) 
     assert (await lab.sync("b", listing)).conflicts == {"overruled": 1}
     assert lab.get_peers("h", "place") == {"a"}
 
+    await choose(lab, "b", "place", actor="bob")
+    await lab.sync("b", listing)
+    assert await list_choosers(lab, reason="checked") == [("h", "place", "ada"), ("b", "hosts", "bob")]
+
 
 async def test_link_that_is_disputed_on_both_ends_waits_for_both_choices(lab: Lab) -> None:
     crossed: Inventory = {"Host": {"h": {"twin": "j"}, "j": {"twin": "h"}}}
@@ -135,6 +150,7 @@ async def test_choice_follows_a_renamed_field(tmp_path: Path) -> None:
         change_schema(lab, community="1")
         assert (await lab.sync("b", host(community="b"))).conflicts == {"chosen": 1}
         assert (await lab.plan("a", host(community="a"))).conflicts == {"overruled": 1}
+        assert await list_choosers(lab) == [("h", "community", "ada")]
 
 
 async def test_writer_refuses_a_plan_that_invents_a_choice(lab: Lab) -> None:
@@ -164,6 +180,22 @@ async def test_choice_has_no_effect_if_a_run_changes_its_values_just_before_it_i
             lab.pipeline.binding_id, ConflictResolved(choices=[chosen], shown_at=shown_at, actor="ada", reason="x")
         )
     assert (await lab.plan("b", host(note="unseen"))).conflicts == {"open": 1}
+
+
+async def test_write_is_credited_to_the_last_effective_choice_before_it(lab: Lab) -> None:
+    await disagree(lab)
+    await choose(lab, "b", actor="replaced")
+    await choose(lab, "b", actor="grace")
+    chosen = ChosenValue(kind="LabHost", node_id=lab.find("h").id, field="note", source="b")
+    async with lab.pipeline.open_ledger() as ledger:
+        stale = ConflictResolved(choices=[chosen], shown_at=1, actor="stale", reason="x")
+        await ledger.ownership.record_choices(lab.pipeline.binding_id, stale)
+    await lab.sync("b", host(note="b"))
+    await choose(lab, "b", actor="afterwards")
+    lab.edit("h", note="by hand")
+    await lab.sync("b", host(note="b"))
+
+    assert await list_choosers(lab) == [("h", "note", "grace")]
 
 
 async def test_choice_gets_around_neither_scope_nor_precedence_nor_authentication(lab: Lab) -> None:

@@ -243,6 +243,18 @@ async def test_object_that_a_person_created_before_the_resume_is_adopted(lab: La
     assert await list_reverting_actions(lab, run.run_id) == []
 
 
+@pytest.mark.parametrize(("action", "name"), [("update", "a"), ("create", "c")])
+async def test_value_of_a_write_in_doubt_is_not_shown_as_found(lab: Lab, action: str, name: str) -> None:
+    await interrupt(lab, AFTER[action], LOST_RESPONSE)
+    with mock.patch("consumers.writer.run.check_writes"):
+        await lab.sync("cmdb", AFTER[action])
+
+    async with lab.pipeline.open_ledger() as ledger:
+        [node] = await ledger.history.list_nodes([lab.pipeline.binding_id], [lab.find(name).id])
+        note = (await get_blame(ledger, node)).get_field("note")
+        assert (len(note.in_doubt), note.found, (await get_history(ledger, node)).found) == (1, None, [])
+
+
 async def test_object_of_an_unclear_create_is_adopted(lab: Lab) -> None:
     run_id = await interrupt(lab, AFTER["create"], LOST_REQUEST)
     lab.pipeline.add("LabHost", name="c", note="new")

@@ -28,6 +28,7 @@ from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
 from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, list_changes, resolve_filter
 from ledger.audit.components import find_components
 from ledger.audit.evidence import get_export_end
+from ledger.audit.found_values import FoundValue
 from ledger.audit.history import Blame, History, HistoryEntry, get_blame, get_history, list_histories
 from ledger.audit.lookup import find_nodes, require_known_kind
 from ledger.audit.report import stream_report
@@ -159,9 +160,11 @@ class SelectedHistory:
         for component, history in zip(components, others, strict=True):
             entries = _select_entries(selection, history)
             entries = [entry for entry in entries if component.includes(entry.position)]
-            if entries:
-                parts.append(history.model_copy(update={"entries": entries}))
-        return own.model_copy(update={"entries": _select_entries(selection, own), "components": parts})
+            found = [item for item in _select_found_values(selection, history) if component.includes(item.position)]
+            if entries or found:
+                parts.append(history.model_copy(update={"entries": entries, "found": found}))
+        entries, found = _select_entries(selection, own), _select_found_values(selection, own)
+        return own.model_copy(update={"entries": entries, "found": found, "components": parts})
 
     def get_selection(self, binding_id: int) -> Selection:
         """Return what is selected in one of the bindings."""
@@ -174,8 +177,20 @@ def _select_entries(selection: Selection, history: History) -> list[HistoryEntry
     return [entry for entry in history.entries if _is_selected(selection, entry)]
 
 
+def _select_found_values(selection: Selection, history: History) -> list[FoundValue]:
+    # Whoever ran the sync has not set these values, so neither a person nor a ticket selects them.
+    asks_for_author = selection.actor is not None or selection.reason_pattern is not None
+    if asks_for_author or selection.kind not in (None, history.node.kind):
+        return []
+    return [item for item in history.found if _has_period_and_source(selection, item)]
+
+
+def _has_period_and_source(selection: Selection, item: HistoryEntry | FoundValue) -> bool:
+    return selection.after < item.position <= selection.until and selection.source in (None, item.source)
+
+
 def _is_selected(selection: Selection, entry: HistoryEntry) -> bool:
-    if not selection.after < entry.position <= selection.until or selection.source not in (None, entry.source):
+    if not _has_period_and_source(selection, entry):
         return False
     signoffs = [signoff for signoff in (entry.approval, entry.release) if signoff]
     run_has_actor = selection.includes_run(entry.source, entry.committer, *(signoff.principal for signoff in signoffs))
@@ -183,14 +198,16 @@ def _is_selected(selection: Selection, entry: HistoryEntry) -> bool:
     if run_has_actor and run_has_reason:
         return True
 
-    # What the run lacks must come from a single edit, so that one user is not found by another's ticket.
+    # What the run lacks must come from a single edit or choice, so that one user is not found by another's ticket.
+    statements = [(change.choice.actor, change.choice.reason) for change in entry.changes.values() if change.choice]
     fields: list[str | None] = list(entry.changes)
     for field in fields or [None]:
-        for edit in select_source_edits(entry.source_edits, field):
-            has_actor = run_has_actor or edit.user == selection.actor
-            has_reason = run_has_reason or selection.includes_reason(edit.message)
-            if has_actor and has_reason:
-                return True
+        statements += [(edit.user, edit.message) for edit in select_source_edits(entry.source_edits, field)]
+    for person, reason in statements:
+        has_actor = run_has_actor or person == selection.actor
+        has_reason = run_has_reason or selection.includes_reason(reason)
+        if has_actor and has_reason:
+            return True
     return False
 
 

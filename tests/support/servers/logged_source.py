@@ -22,6 +22,7 @@ Row = dict[str, Any]
 _LINKS = {
     "cable": "dcim.cables",
     "device": "dcim.devices",
+    "interface": "dcim.interfaces",
     "location": "dcim.locations",
     "parent": "dcim.locations",
     "rack": "dcim.racks",
@@ -42,6 +43,7 @@ class LoggedServer(RestServer):
     Attributes:
         log: The entries, oldest first.
         user, message: What the next entries say. Nautobot has no message.
+        request_id: The request of the next entries, if a test needs one.
         may_view_log: False makes requests for the log fail with 403.
         constraints: By endpoint, the filter that the token's permission adds to every request.
     """
@@ -53,6 +55,7 @@ class LoggedServer(RestServer):
         self.log: list[Row] = []
         self.user = "admin"
         self.message = ""
+        self.request_id: str | None = None
         self.may_view_log = True
         self.constraints: dict[str, Row] = {}
         self.now = datetime(2026, 1, 1, tzinfo=UTC)
@@ -91,7 +94,9 @@ class LoggedServer(RestServer):
     def delete(self, endpoint: str, *rows: Row) -> None:
         for row in rows:
             if endpoint == "dcim.devices":
+                message, self.message = self.message, ""  # NetBox logs it only for the selected object.
                 self.delete("dcim.interfaces", *self.read("dcim.interfaces", device=row["id"]))
+                self.message = message
             before = self._serialize(endpoint, row["id"])
             del self._tables[endpoint][row["id"]]
             self.add_entry(endpoint, row["id"], "delete", before)
@@ -113,6 +118,7 @@ class LoggedServer(RestServer):
         entry = {"id": self._create_id("log"), "time": self.now.isoformat(), "changed_object_id": row_id}
         entry["changed_object_type"] = endpoint.replace("-", "").removesuffix("s")
         entry |= {"user_name": self.user, "action": {"value": action, "label": f"{action.title()}d"}}
+        entry["request_id"] = self.request_id
         after = self._serialize(endpoint, row_id)
         if self._is_netbox:
             entry |= {"message": self.message, "prechange_data": before or {}, "postchange_data": after}

@@ -1,0 +1,19 @@
+"""A person's decision, as the history shows it."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from pydantic import Field
+
+from ledger.core.models import View
+from ledger.core.principal import Principal
+
+
+class Signoff(View):
+    """A decision: to approve, accept or resume a run, to keep an edit, or to resolve a conflict."""
+
+    principal: Principal
+    actor: str = Field(description="The name of `principal`.")
+    reason: str
+    at: datetime

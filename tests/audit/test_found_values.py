@@ -1,0 +1,179 @@
+"""A value that was changed in both Infrahub and its source is shown as found, without an author."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ledger import Policy
+from ledger.app.tokens import Role
+from ledger.audit.history import Blame, History, get_blame, get_history
+from ledger.audit.lookup import get_node
+from ledger.plan.describe import SENSITIVE
+from tests.ownership.test_renamed_fields import build_schema, change_schema
+from tests.support.harness.lab import Inventory, Lab
+from tests.support.harness.network import Network, cli, net
+from tests.support.harness.pipeline import Pipeline
+from tests.support.servers.sandbox import RunningSandbox
+from tests.support.web.api import BASE, served
+from tests.support.web.visitors import visitor
+
+__all__ = ["cli", "net"]
+pytestmark = pytest.mark.slow
+
+
+def host(**fields: Any) -> Inventory:
+    return {"Host": {"h": fields}}
+
+
+async def correct_on_both_sides(lab: Lab, **fields: Any) -> None:
+    lab.edit("h", **fields)
+    assert not (await lab.sync("sheet", host(**fields))).counts["update"]
+
+
+async def read_history(lab: Lab, **page: int) -> History:
+    async with lab.pipeline.open_ledger() as ledger:
+        return await get_history(ledger, await get_node(ledger, lab.pipeline.binding_id, lab.find("h").id), **page)
+
+
+async def read_blame(lab: Lab, at: int | None = None) -> Blame:
+    async with lab.pipeline.open_ledger() as ledger:
+        return await get_blame(ledger, await get_node(ledger, lab.pipeline.binding_id, lab.find("h").id), at=at)
+
+
+def list_found(history: History) -> list[tuple[str, Any]]:
+    return [(item.field, item.value) for item in history.found]
+
+
+def get_found(blame: Blame) -> dict[str, Any]:
+    return {item.field: item.found.value for item in blame.fields if item.found}
+
+
+def edit(net: Network, node: str, **fields: Any) -> None:
+    net.cli.sandbox.store.update(net.find(node), fields, branch="main")
+
+
+@pytest.mark.parametrize(("old", "new"), [("old", "new"), (None, "new"), ("old", None)])
+async def test_value_is_found_until_the_next_write(lab: Lab, old: str | None, new: str | None) -> None:
+    await lab.sync("sheet", host(note=old))
+    await correct_on_both_sides(lab, note=new)
+    await lab.sync("sheet", host(note="written"))
+
+    history = await read_history(lab)
+    assert (list_found(history), len(history.entries)) == ([("note", new)], 2)
+    position = history.found[0].position
+    found_by_time = [get_found(await read_blame(lab, at)) for at in (position - 1, position, None)]
+    assert found_by_time == [{}, {"note": new}, {}]
+    assert (await read_blame(lab, position)).get_field("note").value == old
+
+
+async def test_each_found_value_is_on_one_page_even_if_it_was_written_before(lab: Lab) -> None:
+    await lab.sync("sheet", host(note="a"))
+    await correct_on_both_sides(lab, note="b")
+    await correct_on_both_sides(lab, note="a")
+    await lab.sync("sheet", host(note="c"))
+    await correct_on_both_sides(lab, note="d")
+
+    first = await read_history(lab, limit=1)
+    second = await read_history(lab, limit=1, before=first.entries[-1].position)
+    assert (list_found(first), list_found(second)) == ([("note", "d")], [("note", "a"), ("note", "b")])
+
+
+async def test_lost_conflicts_written_blanks_and_missing_rows_find_nothing(lab: Lab) -> None:
+    await lab.sync("sheet", host(note="a", mtu=1, community="c"))
+    await lab.sync("rival", host(note="b"))
+    await lab.sync("sheet", host(mtu=None, community="c"))
+    await lab.sync("sheet", {"Host": {}}, allow_rowcount_drop=True)
+    await lab.sync("sheet", host(community="c"))
+
+    assert (list_found(await read_history(lab)), get_found(await read_blame(lab))) == ([], {})
+
+
+async def test_adopted_values_are_in_blame_but_are_not_changes(lab: Lab) -> None:
+    lab.pipeline.add("LabHost", name="h", note="a", mtu=1)
+    first = await lab.sync("sheet", host(note="a"))
+    await lab.sync("sheet", host(note="a", mtu=1), mapping_version=first.manifest.mapping_version)
+    await correct_on_both_sides(lab, note="b", mtu=1)
+
+    assert list_found(await read_history(lab)) == [("note", "b")]
+    assert get_found(await read_blame(lab)) == {"name": "h", "note": "b", "mtu": 1}
+
+
+@pytest.mark.rules("G12")
+@pytest.mark.parametrize(
+    ("old", "new", "shown"), [("note", "mtu", "b"), ("note", "community", SENSITIVE), ("community", "note", SENSITIVE)]
+)
+async def test_found_value_follows_its_field_and_is_masked_by_either_name(
+    tmp_path: Path, old: str, new: str, shown: str
+) -> None:
+    with RunningSandbox(build_schema(**{old: "1"}), token="rename-token") as sandbox:
+        lab = Lab(Pipeline(tmp_path, sandbox, "main"))
+        await lab.sync("sheet", host(**{old: "a"}))
+        await correct_on_both_sides(lab, **{old: "b"})
+        change_schema(lab, **{new: "1"})
+        await lab.sync("second", host())
+
+        assert list_found(await read_history(lab)) == [(new, shown)]
+        assert get_found(await read_blame(lab)) == {new: shown}
+
+
+@pytest.mark.parametrize("field", ["name", "note"])
+async def test_value_that_a_kept_edit_keeps_out_is_never_found(net: Network, field: str) -> None:
+    net.config["on_drift"] = "hold"
+    node_id = net.find("sw3")
+    edit(net, "sw3", **{field: "mine"})
+    net.rows["sw3"][field] = "theirs"
+    await net.reject(await net.sync())
+    await net.sync()
+    [blame] = await net.app.blame(node_id)
+    assert get_found(blame) == {}
+
+    net.rows["sw3"][field] = "mine"
+    await net.sync()
+    [history] = await net.app.history(node_id)
+    assert list_found(history) == [(field, "mine")]
+
+
+async def test_value_that_a_proposal_has_found_arrives_with_its_merge(net: Network) -> None:
+    edit(net, "sw3", note="both")
+    net.rows["sw3"] |= {"note": "both", "name": "core3"}
+    proposed = await net.app.sync(net.write(), policy=Policy(deliver="proposed_change"))
+    proposals = net.cli.sandbox.store.proposed_changes
+    [on_branch] = await net.app.blame("LabDevice", "core3", branch=proposals.items[-1].source_branch)
+    assert get_found(on_branch) == {"note": "both"}
+
+    proposals.merge(proposals.items[-1].id)
+    [history] = await net.app.history("LabDevice", "core3", branch="main")
+    assert list_found(history) == [("note", "both")]
+    assert (history.found[0].run_id, history.found[0].position) == (proposed.plan.run_id, history.entries[0].position)
+
+
+async def test_found_value_is_shown_for_its_object_and_is_not_a_write(
+    net: Network, private_dsns: dict[str, str]
+) -> None:
+    net.rows["sw3"]["note"] = "before-fix"
+    await net.sync()
+    edit(net, "sw3", note="after-fix")
+    net.rows["sw3"]["note"] = "after-fix"
+    net.cli.sync("--config-file", str(net.write()), "--actor", "bystander", "--reason", "CHG-1")
+    net.cli.expect(0, "export", "evidence")
+
+    path = f"/bindings/1/objects/{net.find('sw3')}"
+    texts = [net.cli.expect(0, command, "LabDevice", "sw3") for command in ("blame", "history")]
+    texts.append(net.cli.expect(0, "history", "LabDevice", "sw3", "--export", "evidence"))
+    async with served(private_dsns) as site, visitor(site, Role.AUDITOR) as user, site.client(Role.AUDITOR) as client:
+        texts.append((await user.get(path)).text)
+        remote = History.model_validate_json((await client.get(f"{BASE}{path}/history?all=true")).text)
+    assert list_found(remote) == [("note", "after-fix")]
+    for text in texts:
+        assert ("after-fix" in text, "found in Infrahub" in text, "bystander" in text) == (True, True, False)
+    assert "'after-fix' is the note" in net.cli.run("blame", "after-fix").stderr
+    assert "'before-fix' was the note" in net.cli.run("blame", "before-fix").stderr
+
+    for option in (("--actor", "bystander"), ("--reason", "CHG-1"), ("--to", str(remote.found[0].position - 1))):
+        assert "after-fix" not in net.cli.expect(0, "history", "LabDevice", "sw3", *option)
+    assert "after-fix" not in json.dumps([net.cli.read(0, "history"), net.cli.read(0, "replay", "--state")])
+    assert "run.applied" not in net.cli.expect(0, "replay", "--object", net.find("sw3"), "--output", "json")
