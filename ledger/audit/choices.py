@@ -43,7 +43,7 @@ async def find_choices_of_writes(
     if not candidates:
         return {}
 
-    decisions = {}
+    decisions: dict[WrittenField, Signoff] = {}
     for run, start in (await ledger.changes.read_run_starts(list(candidates))).items():
         decisions |= await _find_choices_of_run(ledger, run, start, candidates[run], resolutions)
     return decisions

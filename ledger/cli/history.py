@@ -431,7 +431,7 @@ def _print_blame(item: Blame) -> None:
     _print_fields(item.fields)
     for field in item.fields:
         if field.kept_edit:
-            _, value = format_pair(field.value, field.kept_edit.value)
+            _, value = format_pair((field.found or field).value, field.kept_edit.value)
             _print_kept_edit(f"{field.field} was changed to {value} in Infrahub", field.kept_edit)
     if item.kept_deletion:
         _print_kept_edit("This object was deleted in Infrahub", item.kept_deletion)

@@ -276,7 +276,7 @@ class CoverageLine(StrictModel):
     undone_edits: list[str] = Field(default_factory=list)
     edit_authors: dict[str, EditAuthor] = Field(default_factory=dict)
     source_edits: _SourceEdits = Field(default_factory=list)
-    cascade_edits: dict[NodeIdText, _SourceEdits] = Field(default_factory=dict)
+    cascade_edits: dict[str, _SourceEdits] = Field(default_factory=dict)
     is_branch_agnostic: bool = False
     conflicts: list[FieldConflict] = Field(default_factory=list)
     shared_with: list[str] = Field(default_factory=list)

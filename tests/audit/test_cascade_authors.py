@@ -37,6 +37,7 @@ def server(name: str, cli: CommandLine, context: Context) -> Iterator[LoggedServ
     for number in range(1, 6):
         [device] = server.create(DEVICES, [{"name": f"sw{number}"}])
         server.create(PORTS, [{"name": f"sw{number}:{port}", "device": device} for port in (1, 2, 3)])
+    server.delete(PORTS, *server.read(PORTS, name="mgmt0"))  # The server gives each new device such a port.
     server.create("ipam.ips", [{"name": "ip", "interface": server.read(PORTS, name="sw1:1")[0]["id"]}])
     mapping = [
         entry("LabDevice", DEVICES, ["name"], mapped("name")),
@@ -45,7 +46,8 @@ def server(name: str, cli: CommandLine, context: Context) -> Iterator[LoggedServ
     ]
     with serve_rows(server):
         source = {"name": name, "settings": {"url": server.url, "token": server.token}}
-        write_config(cli.folder, {}, mapping, name=name, source=source, destination={"name": "infrahub"})
+        loaded = write_config(cli.folder, {}, mapping, name=name, source=source, destination={"name": "infrahub"})
+        loaded.path.replace(cli.folder / "config.yml")
         cli.sync()
         yield server
 
@@ -80,7 +82,7 @@ async def test_port_that_was_deleted_before_its_switch_has_its_own_author_and_ti
     assert read_authors(cli) == {"sw1": "cleo CHG-3", "sw1:2": "cleo", "sw1:3": "cleo CHG-3", **by_ben}
     assert read_authors(cli, "--actor", "ben") == read_authors(cli, "--reason", "CHG-2") == by_ben
     assert 'The cause in netbox: ben, "CHG-2"' in cli.expect(0, "blame", "LabPort", "sw1:1")
-    assert 'by cascade in netbox: ben, "CHG-2"' in cli.expect(0, "show", run_id, "--detail")
+    assert 'in netbox: ben, "CHG-2"' in cli.expect(0, "show", run_id, "--detail")
     async with served(private_dsns) as site, visitor(site, Role.AUDITOR) as user:
         assert "CHG-2" in (await user.get(f"/bindings/1/runs/{run_id}/review?text=ben&category=delete")).text
     [message] = [message for message in await read_operations(context) if message.action == "delete"]

@@ -176,4 +176,4 @@ async def test_found_value_is_shown_for_its_object_and_is_not_a_write(
     for option in (("--actor", "bystander"), ("--reason", "CHG-1"), ("--to", str(remote.found[0].position - 1))):
         assert "after-fix" not in net.cli.expect(0, "history", "LabDevice", "sw3", *option)
     assert "after-fix" not in json.dumps([net.cli.read(0, "history"), net.cli.read(0, "replay", "--state")])
-    assert "run.applied" not in net.cli.expect(0, "replay", "--object", net.find("sw3"), "--output", "json")
+    assert "run.applied" not in net.cli.expect(0, "replay", "--identity", net.find("sw3"), "--output", "json")

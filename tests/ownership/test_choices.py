@@ -127,7 +127,7 @@ async def test_link_is_chosen_on_its_single_end_whichever_row_sets_it(lab: Lab) 
     assert lab.get_peers("h", "place") == {"a"}
 
     await choose(lab, "b", "place", actor="bob")
-    await lab.sync("b", listing)
+    await lab.sync("b", listing | {"Campus": {"a": {"hosts": []}, "b": {"hosts": ["h"]}}})
     assert await list_choosers(lab, reason="checked") == [("h", "place", "ada"), ("b", "hosts", "bob")]
 
 

@@ -243,7 +243,7 @@ async def test_object_that_a_person_created_before_the_resume_is_adopted(lab: La
     assert await list_reverting_actions(lab, run.run_id) == []
 
 
-@pytest.mark.parametrize(("action", "name"), [("update", "a"), ("create", "c")])
+@pytest.mark.parametrize(("action", "name"), [("update", "b"), ("create", "c")])
 async def test_value_of_a_write_in_doubt_is_not_shown_as_found(lab: Lab, action: str, name: str) -> None:
     await interrupt(lab, AFTER[action], LOST_RESPONSE)
     with mock.patch("consumers.writer.run.check_writes"):
