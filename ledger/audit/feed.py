@@ -29,6 +29,7 @@ from pydantic import Field, WithJsonSchema
 
 from ledger.audit.changes import PAGE_SIZE, FieldChange, build_missing_row_error, list_changes
 from ledger.audit.links import list_peer_kinds, read_link_ends
+from ledger.audit.signoff import Signoff
 from ledger.core.models import Position, View
 from ledger.core.principal import Principal
 from ledger.database.log import BindingRow
@@ -38,7 +39,7 @@ from ledger.events.run_state import RunState
 from ledger.lifecycle.run import Run, derive_status
 from ledger.ownership.link_ends import LinkEnds
 from ledger.plan.canonical import canonical_json_text
-from ledger.plan.coverage import SourceEdit
+from ledger.plan.coverage import SourceEdit, merge_source_edits
 from ledger.plan.describe import escape_name
 from ledger.store.changes import ChangeKey, LoggedRun, Selection
 from ledger.store.feed import DecidingAttempt
@@ -95,6 +96,9 @@ class ObjectChange(View):
         default={},
         description="For each relationship in `after`, the field at its other end, by the kind of the peer.",
     )
+    source_edits: list[SourceEdit] = Field(
+        default=[], description="Who changed the row in the source, according to the source."
+    )
 
 
 class FeedMessage(View):
@@ -136,7 +140,9 @@ class OperationMessage(ObjectChange, FeedMessage):
     error_message: str | None = Field(
         default=None, description="The text of that error with Infrahub's reason, in which secrets are masked."
     )
-    source_edits: list[SourceEdit] = Field(description="Who changed the row in the source, according to the source.")
+    choices: dict[str, Signoff] = Field(
+        default={}, description="Who resolved a conflict in favour of the written value, and why, by field."
+    )
     cascade: list[ObjectChange] = Field(default=[], description="The other objects that a delete removed or unlinked.")
     merge: RecordedMerge | None = Field(description="The merge that brought the write here from another branch.")
     part: Part | None = Field(default=None, description="Set if the values are spread over several messages.")
@@ -285,10 +291,12 @@ def _build_operation(
         target = _describe_object(own_changes, ends)
     else:
         kind = escape_name(attempt.kind)  # Nothing limits the kind of a delete that was only recorded.
-        target = ObjectChange(kind=kind, name=attempt.name, node_id=attempt.node_id, action=attempt.action)
+        # The history has no row for an attempt that wrote nothing.
+        edits = json.loads(attempt.coverage or "{}").get("source_edits", [])
+        target = ObjectChange(
+            kind=kind, name=attempt.name, node_id=attempt.node_id, action=attempt.action, source_edits=edits
+        )
 
-    # The history has no row for an attempt that wrote nothing.
-    source_edits = changes[0].source_edits if changes else json.loads(attempt.coverage or "{}").get("source_edits", [])
     subject = f"{merge.branch if merge else binding.branch}/{attempt.run_id}/{attempt.operation_id}"
     merge_position = merge.position if merge else None
     return OperationMessage(
@@ -304,10 +312,19 @@ def _build_operation(
         effect=attempt.effect,
         error=attempt.error,
         error_message=attempt.message and attempt.message[:_MAX_REASON_LENGTH],
-        source_edits=source_edits,
+        choices=_collect_choices(own_changes),
         cascade=[_describe_object(object_changes, ends) for object_changes in cascade.values()],
         merge=merge,
     )
+
+
+def _collect_choices(changes: Sequence[FieldChange]) -> dict[str, Signoff]:
+    choices = {}
+    for change in changes:
+        if change.field is not None and change.choice is not None:
+            reason = change.choice.reason[:_MAX_REASON_LENGTH]
+            choices[change.field] = change.choice.model_copy(update={"reason": reason})
+    return choices
 
 
 def _describe_object(changes: Sequence[FieldChange], ends: LinkEnds) -> ObjectChange:
@@ -339,6 +356,7 @@ def _describe_object(changes: Sequence[FieldChange], ends: LinkEnds) -> ObjectCh
         unchecked_fields=unchecked_fields,
         peer_ids=peer_ids,
         reverse_fields=reverse_fields,
+        source_edits=merge_source_edits(change.source_edits for change in changes),
     )
 
 
@@ -353,6 +371,8 @@ def _get_old_value(change: FieldChange, ends: LinkEnds) -> Any:
 def split_message(message: OperationMessage, max_bytes: int) -> list[OperationMessage]:
     """Spread the values of an operation over messages of at most ``max_bytes``. Each has all of the other fields."""
     emptied: dict[str, Any] = {"before": None, "after": None, "unchecked_fields": [], "peer_ids": {}, "cascade": []}
+    if message.choices:  # Each has a reason, so together they can be long too.
+        emptied["choices"] = {}
     text = json.dumps(message.model_dump(mode="json", include=set(emptied)), separators=(",", ":"))
     digest = hashlib.sha256(text.encode()).hexdigest()
 
