@@ -182,6 +182,7 @@ class Table(_Data):
         namespace, generic: The namespace of a new kind, if not that of the endpoint, and a generic that it inherits.
         key: The columns, or fields of ``generic``, that identify an object of a new kind. The default is inferred.
         translations: The ``values`` in the file that is being updated, as the field, the key and the result.
+        placeholder_group: Whether the VLANs of a file may get a placeholder group, or keep one. See ``vlan_groups``.
     """
 
     name: str
@@ -199,6 +200,7 @@ class Table(_Data):
     generic: str = ""
     key: tuple[str, ...] = ()
     translations: tuple[tuple[str, str, str], ...] = ()
+    placeholder_group: Literal["refused", "allowed", "kept"] = "refused"
 
     @property
     def is_remainder(self) -> bool:

@@ -42,6 +42,7 @@ from producers.scaffold.markers import has_only_markers
 from producers.scaffold.naming import name_content_type, name_field_for_peer
 from producers.scaffold.schema import Schema, list_writable_relationships
 from producers.scaffold.sheets import Sheet, holds_plain_names
+from producers.scaffold.vlan_groups import allows_placeholder_group, list_group_kinds
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +87,7 @@ class LinkMapper:
 
     def __init__(self, schema: Schema, entries: Sequence[DraftEntry], *, by_name: bool, can_extend: bool) -> None:
         self._schema = schema
+        self._entries = entries
         self._by_name = by_name
         self._can_extend = can_extend
         self._mapped_kinds = {entry.kind.kind for entry in entries}
@@ -256,6 +258,8 @@ class LinkMapper:
 
     def _map_by_name(self, entry: DraftEntry, relationship: Relationship) -> list[DraftEntry]:
         """Map the columns that name a relationship's peers, and return the entries that make those without a file."""
+        if entry.table.placeholder_group == "kept" and list_group_kinds(self._schema, entry.kind, relationship):
+            return []
         self._map_own_column(entry, relationship)
         field = entry.fields.get(relationship.name)
         if relationship.cardinality == "many" or (field is not None and self._needs_no_sheet(entry, field)):
@@ -351,6 +355,14 @@ class LinkMapper:
             kinds = links[-1].kinds if links else {relationship.peer}
             if placeholders := self._deriver.derive_placeholder(entry, relationship, kinds):
                 link_to_placeholder(entry, relationship, placeholders[-1])
+                return placeholders
+
+        group_kinds = list_group_kinds(self._schema, entry.kind, relationship)
+        if group_kinds and allows_placeholder_group(entry, relationship, self._entries):
+            placeholders = self._deriver.derive_placeholder(entry, relationship, group_kinds)
+            if placeholders:
+                link_to_placeholder(entry, relationship, placeholders[-1])
+                entry.fields[relationship.name].is_made_up = True
                 return placeholders
 
         if relationship.name not in entry.fields:

@@ -33,7 +33,7 @@ from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import compile_mapping
 from producers.planner.extract.records import NodeRecord
 from producers.planner.report.mapping_warnings import advise_updating, list_columns
-from producers.scaffold import fits
+from producers.scaffold import fits, vlan_groups
 from producers.scaffold.addresses import add_mask
 from producers.scaffold.catalog import Table, list_nouns
 from producers.scaffold.draft import Constant, DraftEntry, has_data
@@ -181,7 +181,11 @@ async def build_scaffold(
     keyable = {kind for kind in keyless if not counts[kind]}
     existing = ExistingObjects(schema, reader, counts)
     tables, overrides = await asyncio.to_thread(_describe_tables, inventory, schema, choices)
-    found = await _recognise_files(ends, existing, tables, overrides, choices) if inventory.has_files else []
+    found: list[Pair] = []
+    if inventory.has_files:
+        known_entries = [*choices.written, *choices.edited]
+        tables = [vlan_groups.mark_table(table, schema, counts, known_entries) for table in tables]
+        found = await _recognise_files(ends, existing, tables, overrides, choices)
     draft, proposed = await asyncio.to_thread(_draft, ends, tables, found, overrides, keyable, choices)
     with_proposal = _extend(schema, proposed)
     drafted = draft.entries

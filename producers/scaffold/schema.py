@@ -11,7 +11,7 @@ from typing import Any
 from ledger.core.schema import Kind, Relationship, parse_schema
 from ledger.plan.keys import get_candidate_keys
 from producers.config.generated import BUILT_IN_KINDS
-from producers.scaffold.catalog import Column, load_vocabulary, stem
+from producers.scaffold.catalog import Column, find_synonyms, list_nouns, load_vocabulary, stem
 
 Document = Mapping[str, Any]
 
@@ -45,6 +45,10 @@ class Schema:
         name, namespace = definition["name"], definition["namespace"]
         built_in = [generic for generic in kind.inherit_from if generic.startswith("Builtin")]
         return set(map(stem, [name, namespace + name, name + namespace, definition.get("label") or name, *built_in]))
+
+    def is_called(self, kind: Kind, noun: str) -> bool:
+        """Return whether one of a kind's names is a noun, or a synonym of that noun."""
+        return not self.list_kind_names(kind).isdisjoint([*list_nouns(noun), *find_synonyms(noun)])
 
     def list_field_names(self, kind: Kind, name: str) -> set[str]:
         """Return the stems of a field's name and label, also without a unit as in ``length_cm`` or ``Height (U)``."""

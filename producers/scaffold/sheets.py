@@ -28,7 +28,7 @@ from ledger.plan.keys import get_candidate_keys
 from producers.config.generated import PLACEHOLDER_PREFIX
 from producers.config.model import FilterTable
 from producers.config.transforms import UNKNOWN_MARKERS
-from producers.scaffold.catalog import Column, Table, find_synonyms, list_nouns, load_vocabulary, stem
+from producers.scaffold.catalog import Column, Table, find_synonyms, load_vocabulary, stem
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, has_data, list_parts
 from producers.scaffold.markers import has_only_markers, list_filled_rows, list_real_markers
 from producers.scaffold.schema import Schema, list_writable_relationships
@@ -77,7 +77,7 @@ class Sheet:
         has_names = origin.has_values(relationship.name)
         if options:
             has_names = any(not origin.is_empty(option.columns[0]) for option in options)
-        # With a made-up part in its key, a row would be another object.
+        # With a made-up part in its key, a row would be another object. See ``vlan_groups`` for the exception.
         if not has_names and not relationship.optional and relationship.name not in origin.key_fields:
             options = self._list_placeholders(options[-1].kind if options else relationship.peer, [origin.kind])
         if not options:  # If it has a column, those names must exist in Infrahub.
@@ -113,7 +113,7 @@ class Sheet:
         if relationship.name == "parent" and owner is not self.origin.kind:  # That is the parent of the row's object.
             named = []
         if len(kinds) > 1:  # Of a generic, a name means the kind that is called so, or that a name alone identifies.
-            namesakes = [kind for kind in kinds if self._is_called(kind, relationship.name)]
+            namesakes = [kind for kind in kinds if self.schema.is_called(kind, relationship.name)]
             kinds = namesakes or [kind for kind in kinds if len(self._list_identifiers(kind)) == 1]
             return [(kinds[0], named[0])] if named and len(kinds) == 1 else []
         if not kinds:
@@ -122,7 +122,9 @@ class Sheet:
         (kind,) = kinds
         if named:
             return [(kind, named[0])]
-        if relationship.optional and not self._is_called(kind, relationship.name):  # A site is no ``backup_site``.
+        if relationship.optional and not self.schema.is_called(
+            kind, relationship.name
+        ):  # A site is no ``backup_site``.
             return []
         column = self._find_column(table, kind)
         if column is None and relationship.name == "location" and self._rank_place(kind) is None:
@@ -147,12 +149,12 @@ class Sheet:
                 return column
 
         vocabulary = load_vocabulary()
-        is_device = self._is_called(self.origin.kind, "device")
+        is_device = self.schema.is_called(self.origin.kind, "device")
         # Without a manufacturer beside it, a "Type" is more likely a class such as "switch".
         has_maker = any(stem("manufacturer") in column.list_names() for column in table.columns)
         synonyms = []
         for noun in vocabulary.kinds:
-            if self._is_called(kind, noun):
+            if self.schema.is_called(kind, noun):
                 last_word = noun.removeprefix("device ") if is_device and (has_maker or noun != "device type") else noun
                 synonyms += [noun, *vocabulary.kinds[noun], *vocabulary.loose_kinds.get(noun, ()), last_word]
         for synonym in synonyms:
@@ -163,13 +165,10 @@ class Sheet:
                     return column
         return None
 
-    def _is_called(self, kind: Kind, noun: str) -> bool:
-        return not self.schema.list_kind_names(kind).isdisjoint([*list_nouns(noun), *find_synonyms(noun)])
-
     def _rank_place(self, kind: Kind) -> int | None:
         """Return how wide a place is, from 1 for a rack, or None for any other kind."""
         ranks = enumerate(load_vocabulary().places, start=1)
-        return next((rank for rank, noun in ranks if self._is_called(kind, noun)), None)
+        return next((rank for rank, noun in ranks if self.schema.is_called(kind, noun)), None)
 
     # The entries of the peers
 
@@ -275,7 +274,7 @@ class Sheet:
             return False
         if self._rank_place(kind):
             return relationship.name in ("parent", "location", "site")
-        return self._is_called(kind, "device type") and stem(relationship.name) in find_synonyms("manufacturer")
+        return self.schema.is_called(kind, "device type") and stem(relationship.name) in find_synonyms("manufacturer")
 
     def _find_parent(self, entry: DraftEntry, relationship: Relationship, path: Sequence[Kind]) -> list[_Peers]:
         """Return a list with the peers that most of an entry's rows name, or an empty one."""
@@ -331,7 +330,7 @@ class Sheet:
     def _can_repeat(self, kind: Kind) -> bool:
         """Return whether one name with two parents means two objects. A site in two regions is a mistake."""
         is_narrow = (self._rank_place(kind) or 0) <= load_vocabulary().places.index("site")
-        return is_narrow and not self._is_called(kind, "site") and not self._is_called(kind, "device")
+        return is_narrow and not self.schema.is_called(kind, "site") and not self.schema.is_called(kind, "device")
 
     def _is_unique(self, kind: Kind, field: str) -> bool:
         for owner in filter(None, map(self.schema.parsed.kinds.get, (kind.kind, *kind.inherit_from))):
