@@ -174,6 +174,8 @@ class PlanHeader(StrictModel):
         source_fingerprints: The fingerprints of the settings that decide which rows the source returns.
         on_drift: The manual edits that the source protects. Once the run starts, this binds the other sources too.
         mapped_fields: The fields that the source sets on all its objects, by kind. One without a baseline is null.
+        row_set_attributes: The further attributes that it sets on the objects of one row set, by kind and row set.
+            Plans up to version 0.9.0 do not record them.
         mapping_version: The digest of the sync's ``schema_mapping``. Plans up to version 0.5.0 do not record it.
         is_mapping_changed: Whether the source's last applied plan has another one, or this plan takes over
             waiting changes from a plan of which that was true.
@@ -205,6 +207,7 @@ class PlanHeader(StrictModel):
     source_fingerprints: dict[str, str] | None = None
     on_drift: DriftPolicies | None = None
     mapped_fields: dict[str, list[str]] | None = None
+    row_set_attributes: dict[str, dict[str, list[str]]] | None = None
     mapping_version: Sha256Hex | None = None
     is_mapping_changed: bool = False
     source_log_time: Annotated[str, AfterValidator(_require_utc)] | None = None

@@ -36,7 +36,7 @@ from producers.planner.extract.source import SourceSide, load_source
 from producers.planner.match.missing_nodes import add_default_branch
 from producers.planner.match.row_ids import check_missing_ids
 from producers.planner.model import PlanningContext, SyncContext
-from producers.planner.ownership.drift import collect_drift_policies, collect_mapped_fields
+from producers.planner.ownership.drift import collect_drift_policies, collect_mapped_fields, collect_row_set_attributes
 from producers.planner.ownership.lineage import resolve_lineage
 from producers.planner.pipeline import decide_plan
 from producers.planner.report.mapping_warnings import (
@@ -198,6 +198,7 @@ async def _plan(
         prune_after=context.sync.prune_after,
         on_drift=collect_drift_policies(context) or None,
         mapped_fields=collect_mapped_fields(context) or None,
+        row_set_attributes=collect_row_set_attributes(context) or None,
         mapping_version=mapping_version,
         is_mapping_changed=is_mapping_changed,
         source_log_time=None if log_time is None else log_time.astimezone(UTC).isoformat(),

@@ -15,7 +15,7 @@ from ledger.plan import read_saved_plan
 from ledger.plan.errors import OwnershipConflictError
 from tests.support.harness.lab import BY_NAME, NAME, Inventory, Lab, is_settled
 from tests.support.harness.pipeline import open_branch
-from tests.support.plans.planning import operations
+from tests.support.plans.planning import entry, mapped, operations, write_config
 from tests.support.plans.sandbox_schema import attribute, kind
 from tests.support.servers.sandbox import RunningSandbox
 
@@ -111,6 +111,23 @@ async def test_entered_value_stays_until_the_source_supplies_one(lab: Lab) -> No
     run = await lab.sync("netbox", host(note="theirs"))
     assert (lab.find("h").read("note"), run.omissions.kept_edits) == ("theirs", 0)
     assert await lab.list_drift() == []
+
+
+async def test_drift_lists_an_entered_value_only_where_the_entry_of_the_object_maps_it(lab: Lab) -> None:
+    names = ("mapped", "unmapped", "seeded")
+    rows: dict[str, list[dict[str, Any]]] = {name: [{"id": name, "name": name, "note": None}] for name in names}
+    mapping = [
+        entry("LabHost", "mapped", ["name"], mapped("name"), mapped("note")),
+        entry("LabHost", "unmapped", ["name"], mapped("name")),
+        entry("LabHost", "seeded", ["name"], mapped("name"), mapped("note") | {"create_only": True}),
+    ]
+    loaded = write_config(lab.pipeline.folder, rows, mapping, name="netbox", track_renames=True)
+    await lab.apply(await lab.pipeline.plan_loaded(loaded, ownership=await lab.read_ownership()))
+    assert await lab.list_drift() == []
+
+    for name in rows:
+        lab.edit(name, note="mine")
+    assert await lab.list_drift() == [("mapped", "note")]
 
 
 async def test_value_that_is_entered_after_the_source_has_cleared_its_own_stays(lab: Lab) -> None:

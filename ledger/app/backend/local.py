@@ -245,6 +245,9 @@ class LocalBackend:
             return False
         if manifest.source_fingerprints != previous.source_fingerprints:  # The pass has confirmed new ones.
             return True
+        # Outdated attributes would cause false drift. Missing ones can wait, so an upgrade alone commits nothing.
+        if previous.row_set_attributes not in (None, manifest.row_set_attributes):
+            return True
         return manifest.mapped_fields != previous.mapped_fields or manifest.prune_after != previous.prune_after
 
     async def check_retry(self, binding: DestinationBinding, run_id: str) -> bool:

@@ -288,7 +288,8 @@ async def _read_objects(ledger: Ledger, binding_id: int, schema: DestinationSche
             kind = schema.node(owned.kind) or Kind(owned.kind)  # An unknown kind has no fields to compare.
             mapped: set[str] = set()
             for source in owned.claimants:
-                mapped.update(mapped_fields.get((source, owned.kind), ()))
+                for row_set in (None, *owned.claims[source].rows):
+                    mapped.update(mapped_fields.get((source, owned.kind, row_set), ()))
             baseline = _complete_baseline(kind, owned.get_baseline(), writes, mapped)
             objects[node_id] = _KnownObject(
                 id=node_id,
@@ -348,14 +349,18 @@ def _translate_node(node: Node, renames: KindRenames) -> Node:
 
 async def _read_mapped_fields(
     ledger: Ledger, binding_id: int, sources: Iterable[str], renames: KindRenames
-) -> dict[tuple[str, str], list[str]]:
-    """Return the fields that the last applied plans have mapped, by source and kind."""
-    fields = {}
+) -> dict[tuple[str, str, str | None], list[str]]:
+    """Return the fields that the last applied plans have mapped, by source, kind and row set (None for all rows)."""
+    fields: dict[tuple[str, str, str | None], list[str]] = {}
     for source in sources:
         manifest = await ledger.sources.get_baseline_manifest(binding_id, source)
-        if manifest is not None and manifest.mapped_fields:
-            for kind, names in manifest.mapped_fields.items():
-                fields[source, renames.translate(kind)] = names
+        if manifest is None:
+            continue
+        for kind, names in (manifest.mapped_fields or {}).items():
+            fields[source, renames.translate(kind), None] = names
+        for kind, names_by_row_set in (manifest.row_set_attributes or {}).items():
+            for row_set, names in names_by_row_set.items():
+                fields[source, renames.translate(kind), row_set] = names
     return fields
 
 

@@ -110,6 +110,26 @@ def collect_mapped_fields(context: PlanningContext) -> dict[str, list[str]]:
     return fields_by_kind
 
 
+def collect_row_set_attributes(context: PlanningContext) -> dict[str, dict[str, list[str]]]:
+    """Return the attributes that every row of a row set maps, but not every row of its kind, by kind and row set.
+
+    NetBox's VLAN groups have a description, for example, whereas the placeholder groups made from its VLANs have none.
+    """
+    if not context.sync.track_renames:  # Only the row id in a claim tells from which row set an object comes.
+        return {}
+    attributes: dict[str, dict[str, list[str]]] = {}
+    for kind, common_fields in collect_mapped_fields(context).items():
+        mapped = context.mapping.kinds[kind]
+        for row_set in sorted({entry.row_set for entry in mapped.entries}):
+            names = set(mapped.kind.attributes).difference(common_fields)
+            for entry in mapped.entries:
+                if entry.row_set == row_set:
+                    names &= {field.name for field in entry.fields if not field.create_only}
+            if names:
+                attributes.setdefault(kind, {})[row_set] = sorted(names)
+    return attributes
+
+
 def keep_edits(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> dict[ObjectId, DesiredObject]:
     """Return only those objects of which something is left alone, without those differences."""
     if not context.is_sync and not context.ledger.decisions.rejected:
