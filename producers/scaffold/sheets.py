@@ -122,10 +122,8 @@ class Sheet:
         (kind,) = kinds
         if named:
             return [(kind, named[0])]
-        if relationship.optional and not self.schema.is_called(
-            kind, relationship.name
-        ):  # A site is no ``backup_site``.
-            return []
+        if relationship.optional and not self.schema.is_called(kind, relationship.name):
+            return []  # A column of sites must not fill a ``backup_site``.
         column = self._find_column(table, kind)
         if column is None and relationship.name == "location" and self._rank_place(kind) is None:
             column = _find_site_column(table)
