@@ -43,7 +43,7 @@ def test_decisions_are_named_by_effect(cause: HoldCause, changes: PlannedChanges
 def test_title_counts_the_renames_that_it_does_not_name(names: list[str], title: str) -> None:
     hold = Hold(cause="reassigned_ids", reason="it looks like a rename", is_guess=True)
     changes = PlannedChanges(renamed=5, names={"renamed": names})
-    assert label_request(changes, [hold]) == (title, "rename", "do not rename")
+    assert label_request(changes, [hold]) == (title, "rename", "keep the names")
 
 
 @pytest.mark.parametrize(
