@@ -46,14 +46,7 @@ nodes:
       # Custom field (integer).
       - {name: power_budget, kind: Number, optional: true, label: power_budget}
       # Custom field (select).
-      - name: support_tier
-        kind: Dropdown
-        optional: true
-        label: support_tier
-        choices:
-          - {name: gold}
-          - {name: next-day}
-          - {name: silver}
+      - {name: support_tier, kind: Text, optional: true, label: support_tier}
     relationships:
       - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimlocation__tenant}
   - name: CircuitType
@@ -187,6 +180,7 @@ extensions:
       attributes:
         - {name: comments, kind: TextArea, optional: true}
       relationships:
+        - {name: cluster_type, peer: VirtualizationClusterType, kind: Attribute, cardinality: one, optional: true, identifier: clusterhosting__cluster_type}
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: clusterhosting__tenant}
     - kind: DcimCable
       attributes:
@@ -227,6 +221,8 @@ extensions:
             - {name: planned}
       relationships:
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuit__tenant}
+        # The kind's own circuit_type cannot hold all of the source's circuit_type.
+        - {name: nautobot_circuit_type, peer: CircuitsCircuitType, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuit__nautobot_circuit_type}
         - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcircuit__tags}
     - kind: DcimCircuitEndpoint
       attributes:
@@ -249,14 +245,7 @@ extensions:
         # Custom field (integer).
         - {name: power_budget, kind: Number, optional: true, label: power_budget}
         # Custom field (select).
-        - name: support_tier
-          kind: Dropdown
-          optional: true
-          label: support_tier
-          choices:
-            - {name: gold}
-            - {name: next-day}
-            - {name: silver}
+        - {name: support_tier, kind: Text, optional: true, label: support_tier}
         - {name: asset_tag, kind: Text, optional: true}
         - {name: comments, kind: TextArea, optional: true}
         # Adds choices to the existing ones.
@@ -390,14 +379,7 @@ extensions:
         # Custom field (integer).
         - {name: power_budget, kind: Number, optional: true, label: power_budget}
         # Custom field (select).
-        - name: support_tier
-          kind: Dropdown
-          optional: true
-          label: support_tier
-          choices:
-            - {name: gold}
-            - {name: next-day}
-            - {name: silver}
+        - {name: support_tier, kind: Text, optional: true, label: support_tier}
         - {name: latitude, kind: Text, optional: true}
         - {name: longitude, kind: Text, optional: true}
         - {name: comments, kind: TextArea, optional: true}

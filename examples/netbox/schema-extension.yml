@@ -130,6 +130,7 @@ extensions:
             - {name: offline}
             - {name: staging}
       relationships:
+        - {name: type, peer: VirtualizationClusterType, kind: Attribute, cardinality: one, optional: true, identifier: clusterhosting__type}
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: clusterhosting__tenant}
     - kind: DcimCable
       attributes:
@@ -171,6 +172,7 @@ extensions:
             - {name: planned}
       relationships:
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuit__tenant}
+        - {name: type, peer: CircuitsCircuitType, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuit__type}
         - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcircuit__tags}
     - kind: DcimCircuitEndpoint
       attributes:
@@ -194,13 +196,7 @@ extensions:
         # Custom field (integer).
         - {name: power_budget, kind: Number, optional: true}
         # Custom field (select).
-        - name: support_tier
-          kind: Dropdown
-          optional: true
-          choices:
-            - {name: gold}
-            - {name: silver}
-            - {name: next-day}
+        - {name: support_tier, kind: Text, optional: true}
         - {name: asset_tag, kind: Text, optional: true}
         - {name: comments, kind: TextArea, optional: true}
         # Adds choices to the existing ones.
@@ -229,6 +225,8 @@ extensions:
         # Custom field (object).
         - {name: backup_site, peer: LocationSite, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__backup_site}
         - {name: primary_ip4, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__primary_ip4}
+        # The kind's own role cannot hold all of the source's role.
+        - {name: device_role, peer: DcimDeviceRole, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__device_role}
         - {name: primary_ip6, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__primary_ip6}
         - {name: oob_ip, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__oob_ip}
     - kind: DcimDeviceType
@@ -391,13 +389,7 @@ extensions:
         # Custom field (integer).
         - {name: power_budget, kind: Number, optional: true}
         # Custom field (select).
-        - name: support_tier
-          kind: Dropdown
-          optional: true
-          choices:
-            - {name: gold}
-            - {name: silver}
-            - {name: next-day}
+        - {name: support_tier, kind: Text, optional: true}
         - {name: comments, kind: TextArea, optional: true}
         # Adds choices to the existing ones.
         - name: status
@@ -460,3 +452,5 @@ extensions:
         - {name: primary_ip4, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__primary_ip4}
         - {name: device, peer: DcimDevice, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__device}
         - {name: primary_ip6, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__primary_ip6}
+        # The kind's own role cannot hold all of the source's role.
+        - {name: device_role, peer: DcimDeviceRole, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__device_role}

@@ -20,7 +20,7 @@ from ledger.app.admin.doctor import CheckResult, check_installation
 from ledger.app.context import Context
 from ledger.app.init.advice import AdvisedError, propose_addition
 from ledger.app.init.naming import list_syncs
-from ledger.app.init.scaffold import InitOptions, InitResult, detect_format, write_scaffold
+from ledger.app.init.scaffold import InitOptions, InitResult, detect_format, list_other_spreadsheets, write_scaffold
 from ledger.app.init.update import UpdateResult, update_scaffold
 from ledger.app.planning.inputs import Source
 from ledger.app.planning.selection import SyncQuery, select_sync
@@ -160,6 +160,8 @@ def init(
     _print_report(result, options)
     _print_owned(result.owned)
     _print_custom_texts(result.scaffold.custom_texts)
+    if path is not None:
+        _suggest_folder(path, located.source)
     _print_next_steps(result, options)
     return ExitCode.DONE
 
@@ -459,6 +461,23 @@ def _print_made_up(values: Mapping[str, object]) -> None:
         print_line("Mandatory fields that the source lacks. New objects get these placeholders:", "bold")
     for field, value in values.items():
         print_line(f"  {field}: {value}")
+
+
+def _suggest_folder(path: Path, source: str) -> None:
+    others = list_other_spreadsheets(path)
+    if not others:
+        return
+    names = others[0].name
+    if len(others) > 1:
+        names += f" and {format_count(len(others) - 1, 'other spreadsheet')}"
+    command = shlex.join(["apply-ledger", "init", str(path.parent), "--source", source])
+    print_line(
+        escape_text(
+            f"The folder also has {names}. Related spreadsheets belong in one sync, so that retiring a device with "
+            f"its ports and addresses needs only one approval. To read all {source} files of the folder, remove the "
+            f"files that init created and run `{command}`."
+        )
+    )
 
 
 def _print_next_steps(result: InitResult, options: InitOptions) -> None:

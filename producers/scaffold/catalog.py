@@ -70,6 +70,18 @@ class Templates(_Data):
         return bool(self.current)
 
 
+class PlaceholderSite(_Data):
+    """The site that a placeholder stands for. See ``site_placeholders``.
+
+    Attributes:
+        link: The column that has the site.
+        names: For each current and then each former spelling of the placeholder, the same name from the site's row.
+    """
+
+    link: str
+    names: tuple[str, ...]
+
+
 class Column(_Data):
     """A value of a table's rows.
 
@@ -87,6 +99,7 @@ class Column(_Data):
         many: Whether it is a list.
         peer_type: The path of the type of a link's peer: in the row or, for a list, in each peer.
         placeholder: The name of a placeholder, for rows that lack this link.
+        placeholder_site: The site that this placeholder stands for, if any.
         as_text: Its value in an attribute of free text, if other sources spell it differently.
         needs_exact_field: Whether a link gets a field of its own from the start, unless one holds every possible peer.
         required: Whether rows without this link are rather left out than given a placeholder or keyed by their id.
@@ -117,6 +130,7 @@ class Column(_Data):
     many: bool = False
     peer_type: str = ""
     placeholder: Templates = Templates()
+    placeholder_site: PlaceholderSite | None = None
     as_text: Templates = Templates()
     needs_exact_field: bool = False
     required: bool = False

@@ -8,6 +8,7 @@ A NetBox has rear ports, for example, and a schema has devices and cables but no
 3. If the schema has a link only at the end where the source does not, :func:`propose_ends` declares the other one.
 4. :func:`propose_fields` adds a field for each column that still loses data, to new and existing kinds alike. An
    ordinary column that is empty today, such as ``asset_tag``, gets one too, so that its first value needs no person.
+   Neither does a new item in a list that users extend: a role gets a link, and a custom selection becomes text.
 5. The pipeline drafts again, and :func:`complete_extension` adds the choices that the entries turn out to need.
 
 Once the extension is loaded, every table has a kind and the first draft holds every column, so nothing is proposed.
@@ -21,6 +22,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from ledger.core.schema import OPPOSITE_DIRECTIONS, Kind, Relationship
+from producers.config.model import EntryTable
 from producers.config.secret_names import may_be_secret
 from producers.planner.extract.mapping import NAMESPACE_FIELD, NAMESPACE_KIND
 from producers.scaffold import naming
@@ -39,6 +41,7 @@ from producers.scaffold.inventory import Inventory
 from producers.scaffold.links import is_far_end
 from producers.scaffold.pairing import Pair
 from producers.scaffold.schema import SYSTEM_GENERICS, Schema, get_kind, is_built_in, list_writable_relationships
+from producers.sources.object_types import is_same_type
 
 Definition = dict[str, Any]
 """A kind, a generic or a field, in the format of a schema file."""
@@ -499,7 +502,8 @@ def propose_fields(
     entries: Sequence[DraftEntry],
     schema: Schema,
     *,
-    is_update: bool,
+    written: Sequence[EntryTable],
+    dropdowns: Container[tuple[str, str]],
     maps_empty_columns: bool,
 ) -> Extension:
     """Return a proposal with a field for each column that some entries do not hold in full.
@@ -507,7 +511,12 @@ def propose_fields(
     ``schema`` already has the proposal. The result also restates the relationships that must become optional. An update
     may see only some of the source's rows, so it needs a row without a peer for that. With ``maps_empty_columns``, the
     ordinary columns whose values would get lost in future get a field too.
+
+    For an update, ``written`` has the entries of the file, and ``dropdowns`` the kind and name of each dropdown in its
+    extension. Those fields stay as they are.
     """
+    is_update = bool(written)
+    written_fields = {(entry.name, field.name) for entry in written for field in entry.fields}
     proposal = _FieldProposal(proposed, entries, schema)
     homeless: list[tuple[DraftEntry, Column]] = []
     relaxed: dict[tuple[str, str], Addition] = {}
@@ -518,6 +527,8 @@ def propose_fields(
         if maps_empty_columns and inventory.read(entry.table.endpoint):
             expected = proposal.list_expected_columns(entry, inventory.catalog)
             columns += [column for column in expected if column not in columns]
+        unlinked = proposal.list_unlinked_columns(entry, written_fields)
+        columns += [column for column in unlinked if column not in columns]
         homeless += [(entry, column) for column in _drop_lone_units(entry.table, columns)]
         for field in entry.fields.values():
             if field.is_relaxed and (not is_update or _has_row_without_peer(entry, field)):
@@ -530,7 +541,7 @@ def propose_fields(
     # Where tables share a kind, the columns with values come first, so that those decide a field's name and type.
     for entry, column in sorted(homeless, key=lambda item: item[0].is_empty(item[1])):
         proposal.add_home(entry, column)
-    additions = [*proposed.additions, *proposal.list_homes(), *relaxed.values()]
+    additions = [*proposed.additions, *proposal.list_homes(dropdowns), *relaxed.values()]
     return Extension(list(proposal.nodes.values()), additions, proposal.generics)
 
 
@@ -587,7 +598,7 @@ class _FieldProposal:
         for column in entry.table.columns:
             if column.derived or entry.is_empty(column):
                 continue
-            if self.peers.get_kinds(column.peers):
+            if self._has_synced_peers(entry, column):
                 if self._find_lost_kinds(entry, column):
                     columns.append(column)
             elif not self._list_holders(entry, column) and column.fits_attribute:
@@ -598,7 +609,7 @@ class _FieldProposal:
         """Return the ordinary columns of which the entry's fields would lose the values that come later."""
         columns = []
         for column in entry.table.columns:
-            if column.derived or not self._has_known_type(column):
+            if column.derived or not self._has_known_type(entry, column):
                 continue
             is_specialist = not column.custom_type and catalog.is_specialist(entry.table.endpoint, column.name)
             if is_specialist or may_be_secret(column.name):
@@ -612,15 +623,40 @@ class _FieldProposal:
                 columns.append(column)
         return columns
 
-    def _has_known_type(self, column: Column) -> bool:
+    def list_unlinked_columns(self, entry: DraftEntry, written_fields: Container[tuple[str, str]]) -> list[Column]:
+        """Return the links that only dropdowns hold, although their peers are synced. A dropdown lacks the next role.
+
+        A dropdown among the ``written_fields``, by kind and name, gets no link afterwards.
+        """
+        columns = []
+        for column in entry.table.columns:
+            if column.derived or not self._has_synced_peers(entry, column):
+                continue
+            holders = [field.name for field in self._list_holders(entry, column)]
+            attributes = [entry.kind.attributes.get(name) for name in holders]
+            are_dropdowns = all(attribute is not None and attribute.choices is not None for attribute in attributes)
+            is_written = any((entry.kind.kind, name) in written_fields for name in holders)
+            if holders and are_dropdowns and not is_written:
+                columns.append(column)
+        return columns
+
+    def _has_synced_peers(self, entry: DraftEntry, link: Column) -> bool:
+        """Return whether a link's peers have a kind. Of Nautobot's roles, only those of devices do."""
+        for peers in self._entries:
+            if peers.table.endpoint not in link.peers:
+                continue
+            only_for = peers.table.where.contains if peers.table.where else ""
+            if not only_for or is_same_type(only_for, entry.table.endpoint):
+                return True
+        return False
+
+    def _has_known_type(self, entry: DraftEntry, column: Column) -> bool:
         """Return whether the right field for a column is clear without a value. JSON might also hold a secret."""
         if not column.peers:
             return column.type != "json"
         if column.is_polymorphic or len(column.peers) > 1:
             return False
-        # Of Nautobot's roles, only those of devices have a kind.
-        tables = [entry.table for entry in self._entries if entry.table.endpoint in column.peers]
-        return bool(tables) and not any(table.where and table.where.contains for table in tables)
+        return self._has_synced_peers(entry, column)
 
     def _list_holders(self, entry: DraftEntry, column: Column) -> list[Field]:
         """Return the fields that hold a column's values unharmed. The namespace of a VRF is not that VRF."""
@@ -643,7 +679,7 @@ class _FieldProposal:
     def add_home(self, entry: DraftEntry, column: Column) -> None:
         """Add the fields for a column, under the first of its names that is free."""
         kind = entry.kind.kind
-        if not self.peers.get_kinds(column.peers):
+        if not self._has_synced_peers(entry, column):
             for name in column.homes:
                 if not _has_field(entry.kind, name) and (kind, name) not in self._relationships:
                     self._attributes[kind, name].append(column)
@@ -659,11 +695,12 @@ class _FieldProposal:
                 if self._relationships.setdefault((kind, name), addition).definition["peer"] == peer:
                     break
 
-    def list_homes(self) -> list[Addition]:
-        """Return the fields that were added."""
+    def list_homes(self, dropdowns: Container[tuple[str, str]]) -> list[Addition]:
+        """Return the fields that were added. The ``dropdowns``, by kind and name, do not become text."""
         homes = []
         for (kind, name), columns in self._attributes.items():
-            homes.append(Addition(kind, _define_attribute(name, columns), _explain_home(name, columns[0]), True))
+            definition = _define_attribute(name, columns, was_dropdown=(kind, name) in dropdowns)
+            homes.append(Addition(kind, definition, _explain_home(name, columns[0]), True))
         return [*homes, *self._relationships.values()]
 
     def _list_relationships(self, entry: DraftEntry, link: Column) -> list[tuple[Sequence[str], str]]:
@@ -747,7 +784,7 @@ def _define_relationship(kind: str, name: str, link: Column, peer: str, schema: 
     return definition
 
 
-def _define_attribute(name: str, columns: Sequence[Column]) -> Definition:
+def _define_attribute(name: str, columns: Sequence[Column], *, was_dropdown: bool = False) -> Definition:
     """Return an optional attribute for a column that one or more tables have."""
     column = columns[0]
     kind = _ATTRIBUTE_KINDS.get(None if column.peers else column.type, "Text")
@@ -758,7 +795,8 @@ def _define_attribute(name: str, columns: Sequence[Column]) -> Definition:
         label = column.label or f"{naming.make_label(name)} ({column.unit})"
         definition["label"] = label[:MAX_NAME_LENGTH]
     is_closed = all(item.choices and not item.is_open_ended and not item.peers for item in columns)
-    if kind == "Text" and is_closed:
+    is_extended_by_users = any(item.custom_type for item in columns)
+    if kind == "Text" and is_closed and (was_dropdown or not is_extended_by_users):
         choices = dict.fromkeys(choice for item in columns for choice in item.choices or ())
         definition |= {"kind": "Dropdown", "choices": [{"name": choice} for choice in choices]}
     return definition

@@ -7,6 +7,7 @@
 5. ``entries``: Which column fills each field? It asks ``attributes``, ``links`` and, for a file, ``headings``, ``fits``
    and ``addresses``. ``peer_columns`` then checks the links between files.
 6. ``spellings`` and ``twins``: How are made-up names spelt? What happens to rows that have the same key?
+   ``site_placeholders`` then lets the placeholder of a site follow that site.
 7. ``render`` writes the files, and ``report`` tries them.
 """
 
@@ -57,6 +58,7 @@ from producers.scaffold.peer_columns import FileLinker
 from producers.scaffold.render import render_configuration, render_extension
 from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import SYSTEM_GENERICS, Schema, apply_extension, is_built_in, list_writable_relationships
+from producers.scaffold.site_placeholders import derive_from_sites
 from producers.scaffold.spellings import SpellingChooser
 from producers.scaffold.tables import describe_columns, describe_file, list_tables, record_columns
 from producers.scaffold.twins import prepare_for_twins
@@ -85,6 +87,7 @@ class Choices:
         mapped: The update-only entries of each endpoint that is mapped already. Without any, it stays ordinary.
         written: The entries of the file that is being updated, whose made-up names must stay as they are.
         edited: The same with the user's edits. A value that these translate to a choice needs no new one.
+        dropdowns: The kind and name of each dropdown in the extension that is being updated. None becomes text.
         added: The columns of files to map besides those that clearly fit, each with its field or an empty text.
             For a server, these are the endpoints that are only mapped on request.
         added_before: The same from earlier runs. These columns may be gone, and their fields removed.
@@ -97,6 +100,7 @@ class Choices:
     mapped: Mapping[str, Sequence[EntryTable]] = field(default_factory=dict)
     written: Sequence[EntryTable] = ()
     edited: Sequence[EntryTable] = ()
+    dropdowns: Set[tuple[str, str]] = frozenset()
     added: Mapping[str, str] = field(default_factory=dict)
     added_before: Mapping[str, str] = field(default_factory=dict)
     maps_empty_columns: bool = False
@@ -217,6 +221,8 @@ async def build_scaffold(
     if not inventory.has_files:  # Twins in a file are more likely a mistake, so the report shows them instead.
         await asyncio.to_thread(prepare_for_twins, draft.entries, mapping, chooser)
         await asyncio.to_thread(_spare_existing_values, draft.entries, destination, choices.written)
+        entries = await asyncio.to_thread(derive_from_sites, draft.entries, inventory, choices.written)
+        draft = replace(draft, entries=entries)
         extension = complete_extension(proposed, draft.entries, with_proposal)
 
     text = render_configuration(header, draft.entries)
@@ -467,7 +473,7 @@ def _draft(
         """Return the new kinds and keys that go with some pairs, the schema with them, and the pairs of all tables."""
         if not can_extend:
             return Extension(), schema, [*found, *pairs]
-        homeless = _list_homeless(inventory, tables, pairs, overrides)
+        homeless = _list_homeless(inventory, tables, pairs, overrides, is_update=bool(choices.written))
         proposed, kinds = propose_kinds(inventory, homeless, pairs, schema)
         proposed = propose_keys(proposed, pairs, schema, keyable, inventory.catalog.id_field)
         with_kinds = _extend(schema, proposed)
@@ -499,7 +505,8 @@ def _draft(
             proposed,
             entries,
             with_kinds,
-            is_update=bool(choices.written),
+            written=choices.written,
+            dropdowns=choices.dropdowns,
             maps_empty_columns=choices.maps_empty_columns,
         )
 
@@ -522,7 +529,7 @@ def _require_one_sort_of_entry(entries: Sequence[DraftEntry]) -> None:
 
 
 def _list_homeless(
-    inventory: Inventory, tables: Sequence[Table], pairs: Sequence[Pair], overrides: Overrides
+    inventory: Inventory, tables: Sequence[Table], pairs: Sequence[Pair], overrides: Overrides, *, is_update: bool
 ) -> list[Table]:
     """Return the tables that have rows but no kind. LAGs need none, as they go where the other interfaces go."""
     paired = {(pair.table.endpoint, pair.table.name) for pair in pairs}
@@ -533,7 +540,9 @@ def _list_homeless(
             continue
         joins_remainder = table.endpoint in has_remainder and not table.is_remainder and overrides.get(table) is None
         is_open = (table.endpoint, table.name) not in paired and not joins_remainder
-        if is_open and table.endpoint in inventory.counts and inventory.read_if_possible(table.endpoint):
+        # Nautobot's roles do not count as inventory. A new mapping syncs those of devices, so that it can link to them.
+        is_wanted = table.endpoint in inventory.counts or not is_update or overrides.get(table) == NEW_KIND
+        if is_open and is_wanted and inventory.read_if_possible(table.endpoint):
             homeless.append(table)
     return homeless
 

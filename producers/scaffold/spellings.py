@@ -83,7 +83,19 @@ class SpellingChooser:
         for written in self.written:
             if (written.name, written.mapping) == (entry.kind.kind, entry.table.endpoint):
                 texts.update(_list_expressions(written, field.name))
-        return next((spelling for spelling in spellings if spelling.value.text in texts), None)
+        for spelling in spellings:
+            if spelling.value.text in texts:
+                return spelling
+        return self._find_written_link(entry, spellings)
+
+    def _find_written_link(self, entry: DraftEntry, spellings: Sequence[Spelling]) -> Spelling | None:
+        """Return the spelling in the links to a placeholder, whose own entry may read the sites instead."""
+        texts = set()
+        for written in self.written:
+            if written.mapping == entry.table.endpoint:
+                for field in written.fields:
+                    texts.update(_list_expressions(written, field.name))
+        return next((spelling for spelling in spellings if spelling.link and spelling.link.text in texts), None)
 
 
 def _list_expressions(entry: EntryTable, field_name: str) -> list[str]:

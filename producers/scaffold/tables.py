@@ -115,7 +115,7 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
         if column is None or _holds_secret(name, column.type, values, table.endpoint):
             continue
         if not _is_reverse(inventory, table, column):
-            homes = _name_homes(column, catalog.prefix, values)
+            homes = column.homes or _name_homes(column, catalog.prefix, values)
             fields = (*column.fields, *name_prefixed_fields(name))
             columns.append(column.model_copy(update={"homes": homes, "fields": fields}))
 

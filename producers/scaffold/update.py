@@ -455,6 +455,18 @@ def find_malformed_list(definition: _Item) -> str | None:
     return None
 
 
+def list_dropdowns(extension: str) -> set[tuple[str, str]]:
+    """Return the kind and name of each dropdown in the text of a schema file, which may be empty."""
+    document = YamlFile(extension).root or {}
+    dropdowns = set()
+    for parent in (document, document.get("extensions") or {}):
+        for node in parent.get("nodes") or ():
+            for attribute in node.get("attributes") or ():
+                if attribute.get("kind") == "Dropdown":
+                    dropdowns.add((_get_name(node), _get_name(attribute)))
+    return dropdowns
+
+
 class _ExtensionMerge(_Merge):
     @cached_property
     def _complete_kinds(self) -> Container[str]:

@@ -388,7 +388,7 @@ def test_custom_fields_of_every_type_get_a_home(trial: Trial) -> None:
         "area": "Europe",
         "backups": "FRA",
     }
-    assert "name: silver" in trial.read("schema-extension.yml")
+    assert "Dropdown" not in trial.read("schema-extension.yml")
 
 
 def test_long_name_of_a_custom_field_is_shortened_for_infrahub(trial: Trial) -> None:

@@ -221,3 +221,16 @@ def test_device_type_is_named_by_its_model(trial: Trial, file_name: str, content
 
     assert list(trial.list_creates("DcimDeviceType")) == ["X100 PoE"]
     assert list_peers(trial, "DcimDevice", "device_type") == {"sw1": "X100 PoE"}
+
+
+@pytest.mark.parametrize(("other", "is_suggested"), [("ports.csv", True), ("~$devices.xlsx", False), ("a.txt", False)])
+def test_folder_is_suggested_if_it_has_other_spreadsheets(trial: Trial, other: str, is_suggested: bool) -> None:
+    trial.serve_kinds(kind("Device"))
+    folder = trial.folder / "inventory"
+    folder.mkdir()
+    for name in ("devices.csv", other):
+        (folder / name).write_text("Name\nsw1\n")
+
+    output = " ".join(trial.run("init", "inventory/devices.csv").split())
+
+    assert ("`apply-ledger init inventory --source csv`" in output) == is_suggested

@@ -204,6 +204,7 @@ def test_plan_names_each_next_step(trial: Trial, cli_database: Path) -> None:
     rows = start(trial)
     trial.load_extension()
     add_device(rows, "Firewall")
+    edit(trial, "      - {name: device_role, mapping: role, reference: DcimDeviceRole}\n", "")
     assert f"add the choice with {update}" in plan(3)
     trial.run(*UPDATE)
     assert load in plan(3)

@@ -126,6 +126,17 @@ def detect_format(path: Path) -> str:
     return formats.pop()
 
 
+def list_other_spreadsheets(path: Path) -> list[Path]:
+    """Return the CSV and Excel files beside a spreadsheet. Any other path, such as a folder, has none."""
+    if not _is_spreadsheet(path) or not os.access(path.parent, os.R_OK):
+        return []
+    return [other for other in list_folder(path.parent) if other.name != path.name and _is_spreadsheet(other)]
+
+
+def _is_spreadsheet(path: Path) -> bool:
+    return _FORMATS.get(get_suffix(path)) in ("csv", "xlsx") and path.is_file()
+
+
 async def write_scaffold(context: Context, options: InitOptions, report_progress: ProgressCallback) -> InitResult:
     """Read the source and the destination, and create the configuration, its schema extension and its lock.
 

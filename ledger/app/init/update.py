@@ -46,6 +46,7 @@ from producers.scaffold.schema import Schema
 from producers.scaffold.tables import list_tables
 from producers.scaffold.update import (
     find_malformed_list,
+    list_dropdowns,
     merge_configuration,
     merge_extension,
     remove_entries,
@@ -122,7 +123,8 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
     source_name, markers = loaded.config.source.name, _list_markers(loaded.config)
     async with open_both_ends(source, source_name, requested, markers, infrahub, owners, report_progress) as ends:
         lock = _forget_removed_tables(lock, ends.inventory, mapped, options)
-        scaffold, omissions = await _scaffold_again(ends, loaded.config, lock, options)
+        known_extension = _read_text(extension_file) or lock.extension
+        scaffold, omissions = await _scaffold_again(ends, loaded.config, known_extension, lock, options)
         generics = {name for kind in ends.schema.kinds for name in kind.inherit_from}
         empty = {endpoint for endpoint, count in ends.inventory.counts.items() if not count}
         retained = retain_known(lock.configuration, scaffold.configuration, scaffold.added_fields, generics, empty)
@@ -252,7 +254,7 @@ def _forget_removed_tables(
 
 
 async def _scaffold_again(
-    ends: Ends, config: SyncConfiguration, lock: InitLock, options: InitOptions
+    ends: Ends, config: SyncConfiguration, extension: str, lock: InitLock, options: InitOptions
 ) -> tuple[Scaffold, list[str]]:
     """Return what ``init`` would write today with the pairs that the file has, and what it has to leave out."""
     check_added(options.added, ends)
@@ -277,6 +279,7 @@ async def _scaffold_again(
         mapped=update_only,
         written=written.schema_mapping,
         edited=config.schema_mapping,
+        dropdowns=list_dropdowns(extension),
         added=options.added,
         added_before=lock.added,
         maps_empty_columns=lock.maps_empty_columns,

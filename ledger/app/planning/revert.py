@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -35,12 +37,16 @@ from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.plan.read import load_plan_artifact
 from ledger.store.ledger import Ledger
 from ledger.store.ownership import RunOwnership
+from producers.errors import SyncBusyError
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.result import Plan
 from producers.planner.run import open_run
 from producers.revert.model import StoredRun
 from producers.revert.ownership import OwnershipHistory, TransferredObjects
 from producers.revert.planning import make_revert_plan
+
+_SYNC_WAIT_SECONDS = 30.0
+_RETRY_SECONDS = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,11 +68,13 @@ class RevertedRun:
 async def plan_revert(context: Context, run: str, target: Target = Target()) -> Plan:
     """Save the plan that undoes a run. Whatever has changed since is skipped as a conflict.
 
-    A run on a branch that has been merged is undone on the default branch.
+    A run on a branch that has been merged is undone on the default branch. If the run's sync is busy, as it is right
+    after an approval, this waits for up to 30 seconds.
 
     Raises:
         NotFoundError, UsageError: The run was never committed, never started, or left nothing to undo.
         UnavailableError: The run is queued or in progress.
+        SyncBusyError: Another process is still planning the run's source.
     """
     ledger = await context.get_existing_ledger()
     run_id = parse_run_id(run)
@@ -85,7 +93,7 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
     ):
         with context.reporter.progress("objects") as report:
             request = PlanRequest(reader, context.settings.cache_dir, progress=report, default_reader=default_reader)
-            plan = await save_revert_plan(ledger, reverted, request, configuration=configuration)
+            plan = await _save_when_idle(context, reverted, request, configuration)
         for warning in plan.warnings:
             context.reporter.warning(warning)
         await _report_paused_syncs(context, plan, reverted.in_effect_on)
@@ -121,6 +129,33 @@ def _find_configuration(context: Context, run: str, target: Target) -> str | Non
     """Return the file of the reverted run's sync. The new plan records it, because it may declare the destination."""
     path = target.config_file or find_plan_origin(context.settings.cache_dir, run).config_file
     return str(Path.cwd() / path) if path is not None and path.exists() else None
+
+
+async def _save_when_idle(
+    context: Context, reverted: RevertedRun, request: PlanRequest, configuration: str | None
+) -> Plan:
+    """Save the plan once the sync is idle. Each attempt reads the ledger again, because the sync may have written."""
+    ledger = await context.get_ledger()
+    deadline = time.monotonic() + _SYNC_WAIT_SECONDS
+    is_announced = False
+    while time.monotonic() < deadline:
+        if not await _is_worker_applying(ledger, reverted):
+            with suppress(SyncBusyError):
+                return await save_revert_plan(ledger, reverted, request, configuration=configuration)
+        if not is_announced:
+            context.reporter.info(f"Waiting up to {_SYNC_WAIT_SECONDS:.0f} seconds for the running sync to finish.")
+            is_announced = True
+        await asyncio.sleep(_RETRY_SECONDS)
+    return await save_revert_plan(ledger, reverted, request, configuration=configuration)
+
+
+async def _is_worker_applying(ledger: Ledger, reverted: RevertedRun) -> bool:
+    """Return whether a worker has yet to finish a run of the same source, which would make the revert stale."""
+    binding = reverted.in_effect_on
+    artifact = await ledger.plans.get_artifact(reverted.written_to.id, reverted.run_id)
+    if artifact is None or not await ledger.workers.is_served(binding):
+        return False
+    return bool(await ledger.inbox.list_queued_runs(binding.id, artifact.source))
 
 
 async def save_revert_plan(

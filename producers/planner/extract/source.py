@@ -21,6 +21,7 @@ from producers.errors import PlanRefusedError
 from producers.planner.extract.column_warnings import ColumnCheck, warn_about_patterns
 from producers.planner.extract.exclusions import Exclusions
 from producers.planner.extract.filtering import EntryFilters
+from producers.planner.extract.linked_choices import clear_missing_choices
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping
 from producers.planner.extract.record_builder import RecordBuilder
 from producers.planner.extract.records import LinkPool, MissingList, SourceRecord
@@ -44,6 +45,7 @@ class SourceSide:
         unreadable_rows: For each row that cannot be read, a record that has only the error and is not planned.
         columns: What the selected rows have shown of their columns, by entry index.
         absent_columns: A warning for each list or filtered column that no row has.
+        cleared_choices: A warning for each dropdown that is left empty, because only a link can hold its value.
         incomplete_read: Why rows may be missing although the read succeeded, as a clause. Deletes are then held.
         endpoint_ids: The column ``id`` of each row of an endpoint, in order. The source's change log knows it by that.
     """
@@ -58,13 +60,14 @@ class SourceSide:
     unreadable_rows: list[SourceRecord]
     columns: dict[int, ColumnCheck]
     absent_columns: list[str]
+    cleared_choices: list[str]
     incomplete_read: str | None
     endpoint_ids: dict[str, list[Any]]
 
     def collect_warnings(self, mapping: CompiledMapping) -> list[str]:
         """Return warnings about doubtful columns, values that block a merge, and an incomplete read."""
         warnings = [text for check in self.columns.values() for text in check.warn_about_absent_fields()]
-        warnings += [*self.absent_columns, *self.warn_about_secrets(mapping)]
+        warnings += [*self.absent_columns, *self.cleared_choices, *self.warn_about_secrets(mapping)]
         for index in sorted(self.columns):
             warnings += self.columns[index].warn_about_cleared()
         warnings += warn_about_patterns(mapping, self.records)
@@ -143,6 +146,7 @@ def load_source(
     records = [record for record in records if record not in dependants]
     missing_lists = [missing for missing in missing_lists if not exclusions.exclude_list(missing)]
     snapshots.add_source_records(records)
+    cleared_choices = clear_missing_choices(mapping, records)
     return SourceSide(
         records=records,
         exclusions=exclusions,
@@ -154,6 +158,7 @@ def load_source(
         unreadable_rows=list(unreadable.values()),
         columns=columns,
         absent_columns=[*absent_lists, *filter_warnings],
+        cleared_choices=cleared_choices,
         incomplete_read=getattr(source, "incomplete_read", None),  # A source knows this only after the read.
         endpoint_ids=reader.endpoint_ids,
     )

@@ -123,7 +123,7 @@ tables:
     columns:
       {name, serial, asset_tag, status, platform, rack: {peers: [dcim.racks], fields: [location]}, location,
        primary_ip, tenant, tags, device_type: {peers: [dcim.device-types], fields: [model, type]},
-       role: {peers: [extras.roles], choices: [], fields: [device_role, function]},
+       role: {peers: [extras.roles], choices: [], fields: [function], homes: [role, device_role, nautobot_role]},
        position: {quantity: rack position, unit: U, is_usual_unit: true, fields: [rack_position, rack_unit]},
        face: {choices: [front, rear]}, virtual_chassis: {peers: [dcim.virtual-chassis]}}
 
@@ -148,7 +148,9 @@ tables:
                     placeholder: {current: [
                       "'site-' ~ locations | map(attribute='name') | min if locations else 'global'",
                       "'site-' ~ locations | map(attribute='name') | min | lower | replace(' ', '-')
-                       if locations else 'global'"]}},
+                       if locations else 'global'"]},
+                    placeholder_site: {link: locations,
+                                       names: ["'site-' ~ name", "'site-' ~ name | lower | replace(' ', '-')"]}},
        locations: {<<: *locations, fields: [site, scope, vlan_group, l2domain, vlan_domain, domain]}}
 
   - name: lag interface

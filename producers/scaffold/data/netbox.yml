@@ -192,7 +192,8 @@ tables:
        status: {choices: [active, reserved, deprecated]}, role: &ipam_role {peers: [ipam.roles], choices: []},
        group: {peers: [ipam.vlan-groups], fields: [vlan_group, l2domain, vlan_domain, domain],
                placeholder: {current: ["'site-' ~ site.name if site else 'global'"],
-                             former: ["'site-' ~ site.slug if site else 'global'"]}},
+                             former: ["'site-' ~ site.slug if site else 'global'"]},
+               placeholder_site: {link: site, names: ["'site-' ~ name", "'site-' ~ slug"]}},
        site: {peers: [dcim.sites], fields: [location, vlan_group, l2domain, vlan_domain, domain]}}
 
   - name: lag interface

@@ -1,0 +1,30 @@
+# Written by `apply-ledger init`. It adds what the source has and the schema lacks, and removes nothing.
+# Load it before the first sync, with `infrahubctl schema load FILE --wait 60`, and keep it with your schema.
+version: "1.0"
+
+nodes:
+  - name: DeviceRole
+    namespace: Dcim
+    label: Device role
+    display_label: name__value
+    order_by: [name__value]
+    human_friendly_id: [name__value]
+    uniqueness_constraints: [[name__value]]
+    include_in_menu: true
+    generate_profile: false
+    attributes:
+      - {name: name, kind: Text, optional: false, unique: true}
+
+extensions:
+  nodes:
+    - kind: AcmeDevice
+      attributes:
+        # Custom field (select).
+        - name: tier
+          kind: Dropdown
+          optional: true
+          choices:
+            - {name: gold}
+    - kind: AcmeVLAN
+      relationships:
+        - {name: site, peer: AcmeSite, kind: Attribute, cardinality: one, optional: true, identifier: acmevlan__site}
