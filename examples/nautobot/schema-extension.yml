@@ -49,6 +49,19 @@ nodes:
       - {name: support_tier, kind: Text, optional: true, label: support_tier}
     relationships:
       - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimlocation__tenant}
+  - name: DeviceRole
+    namespace: Dcim
+    label: Device role
+    display_label: name__value
+    order_by: [name__value]
+    human_friendly_id: [name__value]
+    uniqueness_constraints: [[name__value]]
+    include_in_menu: true
+    generate_profile: false
+    attributes:
+      - {name: name, kind: Text, optional: false, unique: true}
+      - {name: color, kind: Text, optional: true}
+      - {name: description, kind: Text, optional: true}
   - name: CircuitType
     namespace: Circuits
     label: Circuit type
@@ -273,6 +286,8 @@ extensions:
         - {name: nautobot_location, peer: LocationGeneric, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__nautobot_location}
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__tenant}
         - {name: primary_ip4, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__primary_ip4}
+        # The kind's own role cannot hold all of the source's role.
+        - {name: device_role, peer: DcimDeviceRole, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__device_role}
         - {name: primary_ip6, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__primary_ip6}
     - kind: DcimDeviceType
       attributes:

@@ -242,8 +242,10 @@ def build_report(
     left_out: dict[str, dict[str, int]] = defaultdict(Counter)
     for name, rows in sorted(_collect_rows(inventory, mapping, [*records, *sync.unreadable_rows]).items()):
         unselected = reasons.get(name) or _explain_unselected(config, inventory, name, extracted.exclusions)
+        # Nautobot's other roles are not lost if only those of devices are mapped. They arrive as choices or text.
+        is_inventory = inventory.has_files or inventory.catalog.is_inventory(name)
         for item in rows:
-            if _is_without_object(item, computed):
+            if _is_without_object(item, computed) or not (is_inventory or item.records):
                 continue
             main_records = [counter.get_main_record(record) for record in _list_own_records(item)]
             reason = _explain_absence(item, main_records, computed, unselected)

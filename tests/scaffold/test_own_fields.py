@@ -126,9 +126,10 @@ def test_values_that_the_schema_holds_today_get_no_second_field(trial: Trial) ->
 
     assert "8 of 8 values" in trial.run("init")
     # An IPv6 address would take the schema's own field, so the IPv4 one has its own from the start.
+    # The dropdown would lack the next role, so that gets a link.
     (device,) = yaml.safe_load(trial.read("schema-extension.yml"))["extensions"]["nodes"]
     assert "attributes" not in device
-    assert [link["name"] for link in device["relationships"]] == ["primary_ip4"]
+    assert [link["name"] for link in device["relationships"]] == ["primary_ip4", "device_role"]
 
 
 @pytest.mark.parametrize(("megabytes", "expected"), [(4096, {"memory_gb": 4}), (256, {"memory": 256})])

@@ -53,7 +53,7 @@ def read_nodes(schema: Mapping[str, Any], query: Callable[[str], Any]) -> dict[s
 
 
 def read_row_ids(database: Path, url: str) -> dict[str, list[RowKey]]:
-    """Return the rows of each node that a source claims at the Infrahub ``url``. A placeholder has none."""
+    """Return the rows of each node that a source claims at the Infrahub ``url``. Most placeholders have none."""
 
     async def fetch() -> list[Any]:
         connection = await asyncpg.connect((await EmbeddedPostgres(database).ensure_running()).admin)

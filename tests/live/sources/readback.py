@@ -226,6 +226,8 @@ def _find_column(attribute: Row, pairs: Sequence[Pair]) -> tuple[str, set[RowKey
     for column in sorted({column for record, _ in pairs for column in record.columns}):
         present = [(record, node) for record, node in pairs if record.columns.get(column) not in (None, "", [])]
         agreeing = {record.key for record, node in present if _agrees(record, column, node.values[name])}
+        if column == name == "name":
+            agreeing |= {record.key for record, node in present if _is_group_of_site(record, node)}
         is_namesake = column.removeprefix("custom_fields.").lstrip("_") == name
         is_related = _have_related_names(column, name)
         if is_related and attribute["kind"] == "Dropdown":
@@ -239,6 +241,12 @@ def _find_column(attribute: Row, pairs: Sequence[Pair]) -> tuple[str, set[RowKey
         if is_candidate and not is_label and score > best_score:
             best, best_score = (column, agreeing), score
     return best
+
+
+def _is_group_of_site(record: Record, node: Node) -> bool:
+    """Return whether a node is the placeholder for the VLANs of a site, and is named after that site."""
+    is_site = record.endpoint in ("dcim.sites", "dcim.locations")
+    return is_site and node.kind == "IpamVLANGroup" and node.values["name"] == f"site-{record.columns['name']}"
 
 
 def _have_related_names(column: str, attribute: str) -> bool:
