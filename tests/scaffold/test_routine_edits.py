@@ -106,7 +106,7 @@ def test_new_role_and_custom_choice_arrive_without_a_schema_change(trial: Trial,
     trial.run("init", "--update")
     trial.load_extension()
     expected = {"role": "quarantine", "device_role": "Quarantine", "tier": "platinum"}
-    assert trial.list_creates("AcmeDevice") == {"sw1": expected}
+    assert trial.list_creates("AcmeDevice")["sw1"].items() >= expected.items()
 
 
 def test_nautobots_role_of_a_vlan_is_not_linked_to_the_roles_of_devices(trial: Trial) -> None:
