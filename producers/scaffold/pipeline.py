@@ -87,7 +87,7 @@ class Choices:
         mapped: The update-only entries of each endpoint that is mapped already. Without any, it stays ordinary.
         written: The entries of the file that is being updated, whose made-up names must stay as they are.
         edited: The same with the user's edits. A value that these translate to a choice needs no new one.
-        dropdowns: The kind and name of each dropdown in the extension that is being updated. None becomes text.
+        dropdowns: The kind and name of each dropdown in the extension that is being updated. These stay dropdowns.
         added: The columns of files to map besides those that clearly fit, each with its field or an empty text.
             For a server, these are the endpoints that are only mapped on request.
         added_before: The same from earlier runs. These columns may be gone, and their fields removed.
