@@ -46,16 +46,22 @@ nodes:
       # Custom field (integer).
       - {name: power_budget, kind: Number, optional: true, label: power_budget}
       # Custom field (select).
-      - name: support_tier
-        kind: Dropdown
-        optional: true
-        label: support_tier
-        choices:
-          - {name: gold}
-          - {name: next-day}
-          - {name: silver}
+      - {name: support_tier, kind: Text, optional: true, label: support_tier}
     relationships:
       - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimlocation__tenant}
+  - name: DeviceRole
+    namespace: Dcim
+    label: Device role
+    display_label: name__value
+    order_by: [name__value]
+    human_friendly_id: [name__value]
+    uniqueness_constraints: [[name__value]]
+    include_in_menu: true
+    generate_profile: false
+    attributes:
+      - {name: name, kind: Text, optional: false, unique: true}
+      - {name: color, kind: Text, optional: true}
+      - {name: description, kind: Text, optional: true}
   - name: CircuitType
     namespace: Circuits
     label: Circuit type
@@ -187,6 +193,7 @@ extensions:
       attributes:
         - {name: comments, kind: TextArea, optional: true}
       relationships:
+        - {name: cluster_type, peer: VirtualizationClusterType, kind: Attribute, cardinality: one, optional: true, identifier: clusterhosting__cluster_type}
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: clusterhosting__tenant}
     - kind: DcimCable
       attributes:
@@ -227,6 +234,8 @@ extensions:
             - {name: planned}
       relationships:
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuit__tenant}
+        # The kind's own circuit_type cannot hold all of the source's circuit_type.
+        - {name: nautobot_circuit_type, peer: CircuitsCircuitType, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuit__nautobot_circuit_type}
         - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcircuit__tags}
     - kind: DcimCircuitEndpoint
       attributes:
@@ -249,14 +258,7 @@ extensions:
         # Custom field (integer).
         - {name: power_budget, kind: Number, optional: true, label: power_budget}
         # Custom field (select).
-        - name: support_tier
-          kind: Dropdown
-          optional: true
-          label: support_tier
-          choices:
-            - {name: gold}
-            - {name: next-day}
-            - {name: silver}
+        - {name: support_tier, kind: Text, optional: true, label: support_tier}
         - {name: asset_tag, kind: Text, optional: true}
         - {name: comments, kind: TextArea, optional: true}
         # Adds choices to the existing ones.
@@ -284,6 +286,8 @@ extensions:
         - {name: nautobot_location, peer: LocationGeneric, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__nautobot_location}
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__tenant}
         - {name: primary_ip4, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__primary_ip4}
+        # The kind's own role cannot hold all of the source's role.
+        - {name: device_role, peer: DcimDeviceRole, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__device_role}
         - {name: primary_ip6, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__primary_ip6}
     - kind: DcimDeviceType
       attributes:
@@ -390,14 +394,7 @@ extensions:
         # Custom field (integer).
         - {name: power_budget, kind: Number, optional: true, label: power_budget}
         # Custom field (select).
-        - name: support_tier
-          kind: Dropdown
-          optional: true
-          label: support_tier
-          choices:
-            - {name: gold}
-            - {name: next-day}
-            - {name: silver}
+        - {name: support_tier, kind: Text, optional: true, label: support_tier}
         - {name: latitude, kind: Text, optional: true}
         - {name: longitude, kind: Text, optional: true}
         - {name: comments, kind: TextArea, optional: true}
