@@ -100,7 +100,8 @@ class PlannedChanges(View):
     @property
     def only_deletes(self) -> bool:
         """Whether the source asks for nothing but deletes."""
-        return self.delete > 0 and not any((self.create, self.update, self.unstated, self.released, self.forced))
+        others = (self.create, self.update, self.unstated, self.released, self.forced, self.matched)
+        return self.delete > 0 and not any(others)
 
 
 @dataclass(frozen=True, slots=True)

@@ -159,10 +159,12 @@ class Approval(BaseModel):
     @property
     def is_routine(self) -> bool:
         """Whether the plan is held only for consent: neither a guard nor ``max_deletes`` doubts its source."""
-        for hold in self.request.holds:
+        # A suspected rename doubts only its own match, and says nothing about the deletes in the same request.
+        holds = [hold for hold in self.request.holds if not hold.is_guess]
+        for hold in holds:
             if hold.cause not in ("unconfirmed_delete", "approval_rule") or hold.limit is not None:
                 return False
-        return bool(self.request.holds)  # A closed proposal does not say why it had waited.
+        return bool(holds)  # A closed proposal does not say why it had waited.
 
     @property
     def exceeded_limit(self) -> int | None:

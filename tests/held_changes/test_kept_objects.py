@@ -80,6 +80,22 @@ async def test_unlinks_and_later_deletes_are_left_alone_with_a_kept_switch(
     assert await read_state(net) == ("in_sync", 0)
 
 
+@pytest.mark.parametrize("only", [(), ("spare",)], ids=["whole request", "picked out"])
+async def test_object_is_kept_although_its_request_also_had_a_suspected_rename(
+    net: Network, token: SecretStr, only: tuple[str, ...]
+) -> None:
+    net.config["track_renames"] = False
+    await net.sync()
+    net.rows["ip2"]["name"] = "IP2"
+    await drop_and_reject(net, token, "spare", only=only)
+    state, _ = await read_state(net)
+    assert state != "in_sync"
+
+    net.rows["ip2"]["name"] = "ip2"
+    await net.sync()
+    assert await read_state(net) == ("in_sync", 1)
+
+
 @pytest.mark.parametrize("names", [("new", "spare"), ("spare", "sw5", "ip2")], ids=["mass delete", "max_deletes"])
 async def test_doubted_deletes_stay_rejected(net: Network, token: SecretStr, names: tuple[str, ...]) -> None:
     await drop_and_reject(net, token, *names)
