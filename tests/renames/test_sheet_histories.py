@@ -120,10 +120,12 @@ class History:
         assert listed.intersection(map(read_number, earlier_devices)) <= with_ports, "A row has lost its objects."
 
     async def decide(self) -> None:
+        """Answer the waiting requests. A rejected rename is followed by one more question, about the replacement."""
         waiting = await self.list_waiting()
-        if not any(switch.fault for switch in self.switches):
-            self.decided |= self.list_renamed()
         is_approved = self.random.random() < 0.5
+        rejects_rename = not is_approved and await self.is_rename_waiting()
+        if not rejects_rename and not any(switch.fault for switch in self.switches):
+            self.decided |= self.list_renamed()
         for run_id in waiting:
             print("approve" if is_approved else "reject")
             before = self.list_devices()
@@ -135,6 +137,15 @@ class History:
             self.check_objects(before)
         if waiting:
             await self.sync()
+        if rejects_rename:
+            assert not await self.is_rename_waiting(), "A rejected rename is asked about again."
+            await self.decide()
+
+    async def is_rename_waiting(self) -> bool:
+        for run in await self.sheets.app.list_runs():
+            if run.state == "waiting" and run.planned_changes is not None and run.planned_changes.renamed:
+                return True
+        return False
 
 
 @pytest.mark.parametrize("seed", _SEEDS)
