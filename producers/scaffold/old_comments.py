@@ -4,6 +4,7 @@
     # pin is not mapped to pin: the schema refuses 3 values, such as 'sesame'.
 
 Only the value is removed. The user may have moved such a comment, indented it or added a note to it.
+A description such as ``(empty)`` or ``(hidden)`` reveals no value, so it stays.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-_EXAMPLE = r'(?:"(?:[^"\\\n]|\\.)*"|-?\d[\d.eE+-]*|true|false|\((?:empty|hidden|several lines|[\d,]+ items?)\))'
+_EXAMPLE = r'(?:"(?:[^"\\\n]|\\.)*"|-?\d[\d.eE+-]*|true|false)'
 _COLUMN_WITH_EXAMPLE = re.compile(rf"#   (.+?): {_EXAMPLE}(?=\s|$)")
 _UNMAPPED_LIST = re.compile(r"# Not mapped\. To take one.*(?:\n *#   .*)+")
 

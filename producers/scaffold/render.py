@@ -100,7 +100,8 @@ def _render_unmapped(comment: str) -> str:
 def remove_comments(configuration: str, columns: Iterable[str]) -> str:
     """Return the text of a configuration without the comments that call some columns unmapped."""
     for column in columns:
-        configuration = re.sub(f"(?m)^{re.escape(_render_unmapped(column))}(  .*)?\n", "", configuration)
+        # A note may follow the name, or a description such as ": (empty)" from a release up to 0.9.0.
+        configuration = re.sub(rf"(?m)^{re.escape(_render_unmapped(column))}(  .*|: \(.*)?\n", "", configuration)
     return re.sub(f"{re.escape(_UNMAPPED_HEADING)}\n(?! +#   )", "", configuration)
 
 

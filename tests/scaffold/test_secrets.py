@@ -63,3 +63,15 @@ def test_custom_text_fields_are_listed_and_a_refused_value_is_not_quoted(trial: 
     assert "  dcim.sites: zugang\n" in trial.run("init", "--update")
     (trial.folder / "config.yml").write_text(re.sub(r".*name: zugang.*\n", "", trial.read()))
     assert "zugang" not in trial.run("init", "--update")
+
+
+@pytest.mark.slow
+def test_update_does_not_warn_about_old_comments_that_quote_no_value(trial: Trial) -> None:
+    trial.serve_kinds(kind("Device"))
+    init(trial, "devices.csv", "Name,Login,Remark\nsw1,sesame,a\n")
+    for name in FILES:
+        text = trial.read(name).replace("#   Login", "#   Login: (hidden)")
+        (trial.folder / name).write_text(text.replace("#   Remark", "#   Remark: (empty)"))
+
+    assert "Removed the example values" not in trial.run("init", "--update", "--add", "Remark")
+    assert "#   Remark" not in trial.read()
