@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from io import StringIO
+from pathlib import Path
 from typing import Any
 
 import pyarrow.parquet as pq
@@ -13,8 +14,11 @@ from ledger.app.lookup import read_plan_origin
 from ledger.plan import read_saved_plan
 from ledger.review.render import render_review
 from producers.planner.result import Plan
-from tests.support.harness.lab import Inventory, Lab
+from tests.support.harness.lab import BY_NAME, NAME, Inventory, Lab
+from tests.support.harness.pipeline import open_branch
 from tests.support.plans.planning import entry, mapped
+from tests.support.plans.sandbox_schema import kind, relationship
+from tests.support.servers.sandbox import RunningSandbox
 
 
 def render(run: Plan, *, detail: bool = False) -> str:
@@ -61,6 +65,23 @@ async def test_existing_links_stay_with_their_claims(lab: Lab) -> None:
 
     await lab.sync("a", {**peers, "Host": {"h": {"place": "ams", "tags": ["blue"], "mtu": 9}}})
     assert lab.get_peers("h", "tags") == {"blue"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("max_count", "tags"), [(2, {"red", "green"}), (3, {"red", "green", "blue"})])
+async def test_list_with_a_typo_gains_a_member_only_if_it_fits(tmp_path: Path, max_count: int, tags: set[str]) -> None:
+    link = relationship("tags", "LabTag", "tags", cardinality="many", max_count=max_count)
+    nodes = [kind("Tag", [NAME], hfid=BY_NAME), kind("Host", [NAME], [link], hfid=BY_NAME)]
+    peers: Inventory = {"Tag": {"red": {}, "green": {}, "blue": {}}}
+    with RunningSandbox({"main": "limits", "nodes": nodes, "generics": []}, token="limits-token") as sandbox:
+        lab = Lab(open_branch(sandbox, tmp_path))
+        await lab.sync("a", {**peers, "Host": {"h": {"tags": ["red", "green"]}}})
+        run = await lab.sync("a", {**peers, "Host": {"h": {"tags": ["blue", "gren"]}}}, continue_on_error=True)
+        assert lab.get_peers("h", "tags") == tags
+        assert len(run.findings) == 1
+
+        await lab.sync("a", {**peers, "Host": {"h": {"tags": ["blue", "green"]}}})
+        assert lab.get_peers("h", "tags") == {"blue", "green"}
 
 
 @pytest.mark.parametrize("has_own_link", [False, True], ids=["by another list", "by its own row"])
