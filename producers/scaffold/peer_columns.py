@@ -21,11 +21,12 @@ from ledger.plan.values import normal_form
 from producers.config.model import EntryTable
 from producers.planner.extract.cells import parse_list_cell
 from producers.planner.extract.mapping import NAMESPACE_FIELD
-from producers.scaffold.catalog import Column
+from producers.scaffold.catalog import Column, stem
 from producers.scaffold.draft import DraftEntry, Expression, Field, UnmappableError, has_data
 from producers.scaffold.existing import ExistingObjects
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.markers import list_filled_rows
+from producers.scaffold.naming import has_words
 from producers.scaffold.schema import Schema, list_key_fields
 
 
@@ -37,12 +38,14 @@ class _PeerColumn:
         entries: The entries of those files.
         positions: The position of a row for each cell of the link that this column has.
         is_unique: Whether every row has a value, and no value repeats.
+        counts_rows: Whether the values are 1, 2, 3 and so on.
     """
 
     column: Column
     entries: Sequence[DraftEntry]
     positions: Mapping[str, int]
     is_unique: bool
+    counts_rows: bool
 
     @property
     def id_columns(self) -> tuple[str, ...]:
@@ -103,6 +106,7 @@ class FileLinker:
             return
         try:
             target = self._choose_column(files, cells, resolved)
+            self._refuse_line_numbers(target, column)
             self._set_id_column(target)
         except UnmappableError:
             if resolved:  # The link works, and the report names the rows whose peer is missing.
@@ -170,7 +174,18 @@ class FileLinker:
         for position, value in enumerate(Expression.from_column(column).evaluate(rows)):
             if str(value) in cells:
                 positions[str(value)] = position
-        return _PeerColumn(column, entries, positions, is_unique=len(set(values)) == len(rows))
+        is_unique = len(set(values)) == len(rows)
+        counts_rows = values == [str(number) for number in range(1, len(rows) + 1)]
+        return _PeerColumn(column, entries, positions, is_unique, counts_rows)
+
+    def _refuse_line_numbers(self, target: _PeerColumn, link_column: Column) -> None:
+        """Refuse a column such as ``No``, which would link a port in VLAN 1 to whichever VLAN is in the first row."""
+        entry = target.entries[0]
+        is_chosen = any(tuple(written.id_column) == target.id_columns for written in self._list_edited(entry))
+        is_named_after_link = stem(link_column.name) in stem(target.column.name)  # As ``Site No`` is for ``Site``.
+        is_called_id = has_words(target.column.name, ["id"])
+        if target.counts_rows and not (is_chosen or is_named_after_link or is_called_id or entry.reads(target.column)):
+            raise UnmappableError(f"it matches only {target.label}, which looks like line numbers")
 
     def _set_id_column(self, target: _PeerColumn) -> None:
         """Make a column the row id of its entries, unless they have other row ids or exist already without any."""

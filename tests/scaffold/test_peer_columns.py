@@ -68,3 +68,19 @@ def test_update_gives_an_existing_entry_no_row_ids(trial: Trial) -> None:
     (trial.folder / "config.yml").write_text(edited)
     init(trial, "--update")
     assert trial.list_creates("AcmeDevice")["sw1"] == {"vlan": "Users"}
+
+
+def test_line_numbers_are_not_mistaken_for_the_numbers_of_vlans(trial: Trial) -> None:
+    output = init(trial, vlans="No,VID,Name\n1,10,Users\n2,20,Voice\n", devices="Name,VLAN\nsw1,1\n")
+    assert "No in vlans, which looks like line numbers" in output
+    assert trial.list_creates("AcmeDevice") == {"sw1": {}}
+
+    edited = trial.read().replace("mapping: vlans\n", "mapping: vlans\n    id_column: 'No'\n")
+    (trial.folder / "config.yml").write_text(edited)
+    init(trial, "--update")
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"vlan": "Users"}}
+
+
+def test_consecutive_numbers_are_linked_if_their_heading_names_the_peer(trial: Trial) -> None:
+    init(trial, vlans="VLAN Ref,VID,Name\n1,10,Users\n2,20,Voice\n", devices="Name,VLAN\nsw1,1\n")
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"vlan": "Users"}}
