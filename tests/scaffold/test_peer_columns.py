@@ -84,3 +84,9 @@ def test_line_numbers_are_not_mistaken_for_the_numbers_of_vlans(trial: Trial) ->
 def test_consecutive_numbers_are_linked_if_their_heading_names_the_peer(trial: Trial) -> None:
     init(trial, vlans="VLAN Ref,VID,Name\n1,10,Users\n2,20,Voice\n", devices="Name,VLAN\nsw1,1\n")
     assert trial.list_creates("AcmeDevice") == {"sw1": {"vlan": "Users"}}
+
+
+def test_unknown_numbers_are_not_duplicates(trial: Trial) -> None:
+    init(trial, vlans=VLANS, devices=DEVICES)
+    (trial.folder / "vlans.csv").write_text(f"{VLANS}3,TBD,Guests\n4,TBD,Cameras\n")
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"vlan": "Users"}, "sw2": {}}

@@ -20,6 +20,7 @@ from typing import Any
 from ledger.core.text import escape_text
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.plan.values import is_blank
+from producers.config.markers import Markers
 from producers.config.paths import (
     ABSENT,
     KEY_COLUMN,
@@ -34,7 +35,7 @@ from producers.config.paths import (
     split_path,
 )
 from producers.errors import InvalidRowError, SourceUnreadableError
-from producers.planner.extract.cells import parse_list_cell
+from producers.planner.extract.cells import find_unknown_cells, parse_list_cell
 from producers.planner.extract.mapping import EntryMapping, format_row_set
 from producers.planner.extract.records import format_position, format_row_number
 from producers.planner.extract.references import format_row_id
@@ -92,11 +93,12 @@ class RowSet:
         name: The endpoint, followed by the paths of the lists.
     """
 
-    def __init__(self, entries: Sequence[EntryMapping], *, is_text: bool) -> None:
+    def __init__(self, entries: Sequence[EntryMapping], *, is_text: bool, markers: Markers | None = None) -> None:
         self.entries = entries
         self.name = entries[0].row_set
         self._for_each = entries[0].for_each
         self._is_text = is_text
+        self._markers = markers
         self._searched_levels: set[int] = set()
         self._found_levels: set[int] = set()
         self._seen_ids: dict[tuple[ColumnPath, ...], set[str]] = {entry.id_paths: set() for entry in entries}
@@ -145,7 +147,7 @@ class RowSet:
             row_id = read_row_id(row, paths)
             if row_id is None:
                 continue
-            if row_id in seen:
+            if row_id in seen and not self._has_unknown_id(row, paths):
                 number = format_row_number(row.number, row.item_numbers)
                 raise IncompleteExtractionError(
                     f"The source endpoint {self.name} returned id {escape_text(row_id)} again in row {number}, "
@@ -154,6 +156,13 @@ class RowSet:
                     "if other columns identify a row, list them in the entry's id_column",
                 )
             seen.add(row_id)
+
+    def _has_unknown_id(self, row: SourceRow, paths: tuple[ColumnPath, ...]) -> bool:
+        """Return whether a row has a marker such as ``TBD`` instead of an id, which any number of rows may have."""
+        for entry in self.entries:
+            if entry.id_paths == paths and find_unknown_cells(entry, row.columns, self._markers).isdisjoint(paths):
+                return False
+        return True
 
 
 def _add_parent(item: Mapping[str, Any], parent: SourceRow) -> Mapping[str, Any]:

@@ -171,7 +171,7 @@ def _group_entries(mapping: CompiledMapping, *, is_text: bool) -> dict[str, list
         entries_by_name.setdefault(entry.row_set, []).append(entry)
     row_sets: dict[str, list[RowSet]] = {}
     for entries in entries_by_name.values():
-        row_sets.setdefault(entries[0].endpoint, []).append(RowSet(entries, is_text=is_text))
+        row_sets.setdefault(entries[0].endpoint, []).append(RowSet(entries, is_text=is_text, markers=mapping.markers))
     return row_sets
 
 
