@@ -366,10 +366,15 @@ class LinkMapper:
                 return placeholders
 
         if relationship.name not in entry.fields:
-            reason = "no column fits" if self._has_mapped_peers(relationship) else f"no {relationship.peer} arrives"
-            raise UnmappableError(f"{entry.kind.kind} needs a peer for {relationship.name}, and {reason}")
+            raise UnmappableError(self._explain_missing_peer(entry, relationship))
         entry.require(entry.fields[relationship.name].value)
         return []
+
+    def _explain_missing_peer(self, entry: DraftEntry, relationship: Relationship) -> str:
+        if self._by_name and list_group_kinds(self._schema, entry.kind, relationship):
+            return f"each {entry.kind.kind} needs a group (add a column 'VLAN Group' that names it)"
+        reason = "no column fits" if self._has_mapped_peers(relationship) else f"no {relationship.peer} arrives"
+        return f"{entry.kind.kind} needs a peer for {relationship.name}, and {reason}"
 
     def _add_catalog_placeholders(
         self, entry: DraftEntry, relationship: Relationship, links: Sequence[_Link]

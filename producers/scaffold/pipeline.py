@@ -128,6 +128,7 @@ class Scaffold:
     ``files`` has the entries of files, without derived ones. ``added_fields`` has the kinds and fields of ``--add``.
     ``secret_columns`` has the columns of each file that are named like secrets. ``empty_endpoints`` is for the lock.
     ``custom_texts`` has the mapped custom fields of each endpoint that hold free text, and so could hold a secret.
+    ``unmappable`` says, by endpoint, why a table has no entry although the schema has a kind for it.
     """
 
     configuration: str
@@ -144,6 +145,7 @@ class Scaffold:
     secret_columns: Mapping[str, Sequence[str]]
     empty_endpoints: list[str]
     custom_texts: Mapping[str, Set[str]]
+    unmappable: Mapping[str, str]
 
     @property
     def kinds(self) -> dict[str, dict[str, str]]:
@@ -265,6 +267,7 @@ async def build_scaffold(
         secret_columns={entry.row_set: _list_secret_columns(entry, inventory) for entry in files},
         empty_endpoints=_list_empty_endpoints(ends, mapped | excluded, choices),
         custom_texts=_list_custom_texts(draft.entries),
+        unmappable={name: reason for name, reason in explained.items() if name not in mapped | excluded},
     )
 
 

@@ -371,3 +371,11 @@ def test_state_of_a_postal_address_is_no_status(trial: Trial) -> None:
     trial.serve_kinds(kind("Site", dropdown("status", "active", default_value="active")))
     init(trial, "sites.csv", "Name,State\nAkron,Ohio\n")
     assert list_fields(trial) == {"name": "Name"}
+
+
+def test_update_names_the_column_in_which_merged_rows_of_a_new_file_differ(trial: Trial) -> None:
+    trial.serve_kinds(kind("Tenant"), kind("Vlan"))
+    (trial.folder / "tenants.csv").write_text("Name\nRetail\n")
+    trial.run("init", ".")
+    (trial.folder / "vlans.csv").write_text("Name,Fabric\nUsers,A\nUsers,B\n")
+    assert "they differ in Fabric" in " ".join(trial.run("init", "--update").split())

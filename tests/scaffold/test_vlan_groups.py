@@ -73,3 +73,13 @@ def test_update_does_not_replace_real_groups_with_a_placeholder(trial: Trial) ->
     init(trial, vlans=GROUPED_VLANS)
     init(trial, "--update", vlans="VID,Name,Group\n10,Users,\n")
     assert PLACEHOLDER not in trial.read()
+
+
+def test_sheet_that_is_left_out_arrives_with_the_advised_column(trial: Trial, sandbox: RunningSandbox) -> None:
+    create_vlan(sandbox, "Campus")
+    for argument in (".", "--update"):
+        output = init(trial, argument, vlans="VID,Name\n20,Voice\n")
+        assert "add a column 'VLAN Group'" in " ".join(output.split())
+
+    assert "left out" not in init(trial, "--update", vlans="VID,Name,VLAN Group\n20,Voice,Campus\n")
+    assert trial.list_creates("AcmeVlan") == {"Voice": {"vid": 20, "group": "Campus"}}

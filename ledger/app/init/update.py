@@ -150,6 +150,9 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
     _replace_files(changed if new_lock == earlier else {**changed, get_lock_path(config_file): new_lock.render()})
     shown = old | {config_file: cleaned}  # The output may end up in the log of a CI job.
     new_files = [entry for entry in scaffold.files if entry.table.endpoint not in mapped]
+    warnings = [warning for entry in new_files for warning in entry.warnings]
+    if new_files:
+        warnings += scaffold.report.losses
     return UpdateResult(
         name=loaded.config.name,
         binding=destination.binding,
@@ -161,7 +164,7 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
         offered=scaffold.report.offered,
         unmapped_columns=_list_unmapped_columns(scaffold, loaded.config),
         custom_texts=_list_custom_texts(scaffold, configuration.text),
-        warnings=[warning for entry in new_files for warning in entry.warnings],
+        warnings=warnings,
         had_examples=had_examples,
         had_lock=earlier is not None,
         has_invalid_rows=scaffold.report.has_invalid_rows,
@@ -302,6 +305,10 @@ async def _scaffold_again(
     for endpoint, error in ends.inventory.unreadable.items():
         if endpoint in mapped:
             raise error
+    if ends.inventory.has_files:
+        for endpoint, reason in scaffold.unmappable.items():
+            if endpoint not in mapped:
+                omissions.append(escape_text(f"{endpoint} is left out, because {reason}."))
     return scaffold, [*omissions, *scaffold.report.list_read_problems()]
 
 
