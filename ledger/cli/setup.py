@@ -47,6 +47,7 @@ from producers.config.generated import DEFAULT_CONFIG_FILE, get_lock_path
 from producers.planner.report.mapping_warnings import build_load_command, build_sandbox_command
 from producers.scaffold.catalog import KNOWN_SOURCES, Column
 from producers.scaffold.draft import DraftEntry
+from producers.scaffold.markers import list_filled_rows
 from producers.scaffold.pairing import Pair
 from producers.scaffold.pipeline import Choices, Scaffold
 from producers.scaffold.report import describe_offer, format_counts
@@ -420,7 +421,7 @@ def _print_adding(result: InitResult, options: InitOptions) -> None:
         return
     examples: list[str] = []
     for entry, column in unmapped:
-        if column.name in entry.doubts or entry.is_empty(column) or "=" in column.name:
+        if column.name in entry.doubts or not list_filled_rows(column, entry.rows) or "=" in column.name:
             continue
         argument = propose_addition(result.scaffold, entry, column)
         if argument != column.name:

@@ -379,3 +379,9 @@ def test_update_names_the_column_in_which_merged_rows_of_a_new_file_differ(trial
     trial.run("init", ".")
     (trial.folder / "vlans.csv").write_text("Name,Fabric\nUsers,A\nUsers,B\n")
     assert "they differ in Fabric" in " ".join(trial.run("init", "--update").split())
+
+
+def test_column_of_markers_is_not_proposed_for_a_new_field(trial: Trial) -> None:
+    trial.serve_kinds(kind("Device"))
+    assert "--add Rack" not in init(trial, "devices.csv", "Name,Rack\nsw1,TBD\n")
+    assert "--add Rack" not in trial.run("init", "--update")

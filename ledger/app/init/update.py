@@ -38,6 +38,7 @@ from producers.config.yaml_loader import parse_yaml
 from producers.config_loader import load_configuration, read_yaml_document
 from producers.scaffold.catalog import KNOWN_SOURCES
 from producers.scaffold.inventory import Inventory
+from producers.scaffold.markers import list_filled_rows
 from producers.scaffold.old_comments import list_quoted_columns, remove_examples
 from producers.scaffold.pairing import NEW_KIND, NO_KIND
 from producers.scaffold.pipeline import Choices, Ends, Scaffold, build_scaffold
@@ -200,7 +201,7 @@ def _list_unmapped_columns(scaffold: Scaffold, config: SyncConfiguration) -> dic
     for entry in scaffold.files:
         for column in entry.table.columns:
             is_unmapped = column.name in entry.unmapped and (entry.table.endpoint, column.name) not in read
-            if is_unmapped and not entry.is_empty(column):
+            if is_unmapped and list_filled_rows(column, entry.rows):
                 arguments[column.name] = propose_addition(scaffold, entry, column)
     return arguments
 
