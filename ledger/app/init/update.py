@@ -38,6 +38,7 @@ from producers.config.yaml_loader import parse_yaml
 from producers.config_loader import load_configuration, read_yaml_document
 from producers.scaffold.catalog import KNOWN_SOURCES
 from producers.scaffold.inventory import Inventory
+from producers.scaffold.markers import list_filled_rows
 from producers.scaffold.old_comments import list_quoted_columns, remove_examples
 from producers.scaffold.pairing import NEW_KIND, NO_KIND
 from producers.scaffold.pipeline import Choices, Ends, Scaffold, build_scaffold
@@ -150,6 +151,9 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
     _replace_files(changed if new_lock == earlier else {**changed, get_lock_path(config_file): new_lock.render()})
     shown = old | {config_file: cleaned}  # The output may end up in the log of a CI job.
     new_files = [entry for entry in scaffold.files if entry.table.endpoint not in mapped]
+    warnings = [warning for entry in new_files for warning in entry.warnings]
+    if new_files:
+        warnings += scaffold.report.losses
     return UpdateResult(
         name=loaded.config.name,
         binding=destination.binding,
@@ -161,7 +165,7 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
         offered=scaffold.report.offered,
         unmapped_columns=_list_unmapped_columns(scaffold, loaded.config),
         custom_texts=_list_custom_texts(scaffold, configuration.text),
-        warnings=[warning for entry in new_files for warning in entry.warnings],
+        warnings=warnings,
         had_examples=had_examples,
         had_lock=earlier is not None,
         has_invalid_rows=scaffold.report.has_invalid_rows,
@@ -197,7 +201,7 @@ def _list_unmapped_columns(scaffold: Scaffold, config: SyncConfiguration) -> dic
     for entry in scaffold.files:
         for column in entry.table.columns:
             is_unmapped = column.name in entry.unmapped and (entry.table.endpoint, column.name) not in read
-            if is_unmapped and not entry.is_empty(column):
+            if is_unmapped and list_filled_rows(column, entry.rows):
                 arguments[column.name] = propose_addition(scaffold, entry, column)
     return arguments
 
@@ -302,6 +306,10 @@ async def _scaffold_again(
     for endpoint, error in ends.inventory.unreadable.items():
         if endpoint in mapped:
             raise error
+    if ends.inventory.has_files:
+        for endpoint, reason in scaffold.unmappable.items():
+            if endpoint not in mapped:
+                omissions.append(escape_text(f"{endpoint} is left out, because {reason}."))
     return scaffold, [*omissions, *scaffold.report.list_read_problems()]
 
 
