@@ -123,7 +123,10 @@ class _LinkSettler:
             excluded = [peer.rows for peer in row.excluded_peers if peer.field == name]
             kept = self._choose_kept_peers(row, name, excluded)
             is_list = self._context.schema.kinds[row.kind].relationships[name].cardinality == "many"
-            if kept is None:
+            # A new model whose vendor is TBD gets no device type. That is no reason to clear the device's old type.
+            is_peer_unknown = any(peer.filter.keeps_object for peer in excluded[0])
+            would_clear_link = not is_list and not kept
+            if kept is None or (is_peer_unknown and would_clear_link):
                 self._leave_alone(row, name, excluded[0])
                 if is_list or others:  # A list still gains and loses the peers that have rows.
                     peers[name] = others
