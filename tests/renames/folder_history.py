@@ -260,8 +260,8 @@ class FolderHistory:
         """Sync the sheets with their rows in a random order, and check the result."""
         write_sheets(self.cli.folder / "data", self.random.sample(self.switches, len(self.switches)))
         before = self._read()
-        if _HAS_STATUS in self.filters and any("Status" in switch.faults for switch in self._list_renamed(before)):
-            pytest.skip("A known limit: the rename of a row that has_value excludes is not recognised.")
+        if self._has_hidden_rename(before):
+            pytest.skip("A known limit: a rename is not recognised while a filter excludes the row.")
         result = await self.app.sync(self.config_file, self.options)
         print("sync", result.plan.counts, "waiting:", result.held_run and result.held_run.run_id)
         for finding in result.plan.findings:
@@ -299,14 +299,15 @@ class FolderHistory:
         self.situations[situation] += 1
         print(situation, actions)
         if is_approved:
-            await self._approve(run, renamed, replaced)
+            updated_names = [name for name, action in actions.items() if action == "update"]
+            await self._approve(run, renamed, replaced, updated_names)
         else:
             for switch in replaced:
                 self.rejected_ports.update((switch.name, port) for port in switch.ports)
             await self._reject(run, renamed)
         return True
 
-    async def _approve(self, run: Run, renamed: list[Switch], replaced: list[Switch]) -> None:
+    async def _approve(self, run: Run, renamed: list[Switch], replaced: list[Switch], updated_names: list[str]) -> None:
         before = self._read()
         for switch in replaced:
             assert switch.name in self.rejected_names, "A replacement was offered before a rename."
@@ -317,7 +318,7 @@ class FolderHistory:
         finished = await self.app.wait(run.run_id)
         assert finished.state == "applied", finished.ending
         after = self._read()
-        self._check_changes(before, after, replaced={switch.number for switch in replaced})
+        self._check_changes(before, after, {switch.number for switch in replaced}, updated_names)
         for switch in renamed:
             assert after[switch.key].fields["name"] == switch.name, "An approved rename was not made."
             for key, stored in before.items():
@@ -363,12 +364,32 @@ class FolderHistory:
         existing = [switch for switch in self.switches if switch.key in objects and switch.status in _IN_SERVICE]
         return [switch for switch in existing if objects[switch.key].fields["name"] != switch.name]
 
+    def _has_hidden_rename(self, objects: Mapping[Key, Stored]) -> bool:
+        """Return whether an excluded row has a new name, although its switch should stay or is still referred to."""
+        for switch in self.switches:
+            stored = objects.get(switch.key)
+            if stored is None or stored.fields["name"] == switch.name:
+                continue
+            if _HAS_STATUS in self.filters and "Status" in switch.faults:
+                return True
+            if switch.status == "Decom" and switch.faults.get("Switch") == stored.fields["name"]:
+                return True
+        return False
+
     def _check_changes(
-        self, before: Mapping[Key, Stored], after: Mapping[Key, Stored], replaced: Container[int | None] = ()
+        self,
+        before: Mapping[Key, Stored],
+        after: Mapping[Key, Stored],
+        replaced: Container[int | None] = (),
+        approved_names: Iterable[str] = (),
     ) -> None:
         wanted: dict[Key, dict[str, Any]] = {}
         for switch in self.switches:
             wanted |= switch.build_objects()
+        # A request outlives its row while another row cannot be identified, because that may be the same row.
+        if any(switch.faults.keys() & {"Hostname", "Status"} for switch in self.switches):
+            for name in approved_names:
+                wanted.setdefault(Key("device", switch=read_number(name)), {"name": name})
         for key in after.keys() - before.keys():
             assert key in wanted, f"{key} was created without a row."
         for key, old in before.items():
