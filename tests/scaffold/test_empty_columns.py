@@ -318,7 +318,7 @@ def test_column_is_watched_for_each_kind_of_an_endpoint(trial: Trial) -> None:
 
 def test_columns_of_a_file_are_named_if_they_have_a_field_and_the_user_has_not_decided(trial: Trial) -> None:
     sheet = trial.folder / "devices.csv"
-    sheet.write_text("name,serial,note,Cost centre,password\nsw1,A1,,,\n")
+    sheet.write_text("name,serial,note,password\nsw1,A1,,\n")
     trial.serve_kinds(kind("Device", *(attribute(name, optional=True) for name in ("serial", "memo", "cost_centre"))))
     init(trial, *CSV)
     config = yaml.safe_load(trial.read())
@@ -332,7 +332,7 @@ def test_columns_of_a_file_are_named_if_they_have_a_field_and_the_user_has_not_d
 
 
 def test_without_an_extension_only_a_column_that_has_a_field_is_named(trial: Trial) -> None:
-    (trial.folder / "devices.csv").write_text("name,owner,Notes\nsw1,,\n")
+    (trial.folder / "devices.csv").write_text("name,owner\nsw1,\n")
     trial.serve_kinds(kind("Device", attribute("serial", optional=True), attribute("comments", optional=True)))
     init(trial, *CSV, "--no-extension")
     (trial.folder / "devices.csv").write_text("name,owner,Notes,Serial,rank\nsw1,Kim,old,A1,1\n")

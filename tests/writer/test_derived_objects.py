@@ -151,6 +151,8 @@ def test_document_takes_derived_objects_along(cli: CommandLine, operation: dict[
 def test_rendering_disturbs_neither_a_waiting_replacement_nor_its_decision(cli: CommandLine, decision: str) -> None:
     host = find_ids(cli, "LabHost")[-1]
     write_hosts(cli, a="1", c="2")
+    rename = cli.sync(code=ExitCode.APPROVAL_MISSING)["run"]["run_id"]
+    cli.expect(0, "reject", rename, "--reason", "another host")
     request = cli.sync(code=ExitCode.APPROVAL_MISSING)["run"]["run_id"]
 
     artifact, instance = find_ids(cli, *DERIVED)
