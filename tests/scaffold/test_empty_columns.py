@@ -332,12 +332,13 @@ def test_columns_of_a_file_are_named_if_they_have_a_field_and_the_user_has_not_d
 
 
 def test_without_an_extension_only_a_column_that_has_a_field_is_named(trial: Trial) -> None:
-    (trial.folder / "devices.csv").write_text("name,owner\nsw1,\n")
+    (trial.folder / "devices.csv").write_text("name,owner,Notes\nsw1,,\n")
     trial.serve_kinds(kind("Device", attribute("serial", optional=True), attribute("comments", optional=True)))
     init(trial, *CSV, "--no-extension")
     (trial.folder / "devices.csv").write_text("name,owner,Notes,Serial,rank\nsw1,Kim,old,A1,1\n")
 
-    assert read_advice(trial) == "Notes, Serial of devices (such as 'sw1')"
+    assert read_advice(trial) == "Serial of devices (such as 'sw1')"
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"comments": "old"}}  # Notes was mapped while it was empty.
 
 
 def test_lock_of_an_earlier_release_still_reveals_a_new_custom_field(trial: Trial) -> None:
