@@ -240,7 +240,9 @@ async def get_history(ledger: Ledger, node: Node, *, before: int | None = None, 
     has_more = limit is not None and len(positions) > limit
 
     # A page reaches back to its oldest entry, where the next page begins.
-    page = range(min(positions[:limit]) if has_more else 0, END_OF_LOG if before is None else before)
+    page_start = min(positions[:limit]) if has_more else 0
+    page_end = END_OF_LOG if before is None else before
+    page = range(page_start, page_end)
     found = await read_found_values(ledger, node.binding_id, [node.key])
     return History(
         node=node,

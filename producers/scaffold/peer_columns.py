@@ -100,7 +100,9 @@ class FileLinker:
             return
 
         cells = _collect_cells(entry, link, column)
-        resolved = {key for peer in peers for key in _list_keys(peer) if key in cells}
+        resolved: set[str] = set()
+        for peer in peers:
+            resolved |= cells.intersection(_list_keys(peer))
         resolved |= await self._find_existing(column, kinds, cells - resolved)
         if resolved == cells:
             return

@@ -250,7 +250,8 @@ def build_report(
             main_records = [counter.get_main_record(record) for record in _list_own_records(item)]
             reason = _explain_absence(item, main_records, computed, unselected)
             counter.count(name, item.row, item.records if reason is None else ())
-            if key := frozenset(record for record in main_records if not record.entry.is_constant):
+            key = frozenset(record for record in main_records if not record.entry.is_constant)
+            if key:
                 rows_by_object[key].append((name, item))
                 if len(rows_by_object[key]) > 1:
                     continue
