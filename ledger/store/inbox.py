@@ -359,7 +359,7 @@ CHANNEL = "apply_ledger_commands"
 
 
 class CommandListener:
-    """Listen on a dedicated connection and wake the writers of this process."""
+    """Listen on a dedicated connection and wake the writers or the scheduler of this process."""
 
     def __init__(self, dsn: str, *, check_interval: float = 5.0, timeouts: Timeouts | None = None) -> None:
         """Check the connection, or reconnect, every ``check_interval`` seconds."""
@@ -371,6 +371,10 @@ class CommandListener:
     def subscribe(self, binding_id: int) -> asyncio.Event:
         """Return an event that is set when the binding gets a command. Clear it before reading the inbox."""
         return self._events.setdefault(str(binding_id), asyncio.Event())
+
+    def subscribe_to_sync(self, name: str) -> asyncio.Event:
+        """Return an event that is set when a sync is triggered or unpaused. Clear it before claiming a pass."""
+        return self._events.setdefault(f"sync {name}", asyncio.Event())
 
     async def run_until(self, stop: asyncio.Event) -> None:
         """Listen until ``stop`` is set, reconnecting as needed."""
@@ -395,7 +399,7 @@ class CommandListener:
             connection.terminate()
 
     def _handle_notification(self, _connection: Connection, _process: int, _channel: str, payload: object) -> None:
-        """Wake the binding's subscriber. Any role can send any payload, so ignore unknown ones."""
+        """Wake the subscriber that the payload names. Any role can send any payload, so ignore unknown ones."""
         event = self._events.get(str(payload))
         if event is not None:
             event.set()

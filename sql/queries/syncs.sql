@@ -32,8 +32,8 @@ select ledger.renew_pass($1, $2, $3, $4);
 
 -- name: control_schedule
 -- action: change the schedule
--- Trigger, pause, unpause or forget a sync.
-select ledger.control_schedule($1, $2, $3, $4);
+-- Trigger, pause, unpause or forget a sync, and wake the schedulers so that they need not wait for their next poll.
+select ledger.control_schedule($1, $2, $3, $4), pg_notify('apply_ledger_commands', 'sync ' || $1);
 
 -- name: pause_source
 -- action: pause the sync

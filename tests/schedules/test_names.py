@@ -16,6 +16,7 @@ from ledger.app.tokens import Role, create_token
 from ledger.app.worker.scheduler import Scheduler, run_pass
 from ledger.app.worker.service import ServiceOptions, run_service
 from ledger.core.errors import ConfigurationError
+from ledger.store.inbox import CommandListener
 from tests.support.harness.cli import CONFIGURATION, PLAN, SYNC, CommandLine, make_tags, reviewed
 from tests.support.harness.installation import NAME, Installation
 
@@ -67,7 +68,8 @@ async def test_missing_file_fails_only_its_own_sync(site: Installation) -> None:
     context = site.context
     context.settings = load(site.cli.folder, ENTRY + ENTRY.replace("config.yml", "gone.yml"))
 
-    assert list(Scheduler(context).build_tasks()) == ["sync tags", "retention"]
+    listener = CommandListener((await context.get_dsns()).writer)
+    assert list(Scheduler(context, listener).build_tasks()) == ["sync tags", "triggers", "retention"]
     gone, tags = await list_syncs(context)
     assert (gone.name, gone.state, tags.name) == ("gone.yml", "failing", "tags")
     assert "its name cannot be read from" in str(gone.error)

@@ -33,10 +33,10 @@ from ledger.app.sync.schedules import (
 )
 from ledger.app.sync.status import get_sync, list_syncs
 from ledger.app.tokens import Role, create_token
-from ledger.app.worker.scheduler import Scheduler, run_pass
+from ledger.app.worker.scheduler import PassEnd, Scheduler, run_pass
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import ApprovalRules
-from ledger.store.inbox import InboxQueries
+from ledger.store.inbox import CommandListener, InboxQueries
 from ledger.store.syncs import SyncStatus
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import SYNC
@@ -454,7 +454,7 @@ async def test_pass_that_exceeds_its_timeout_is_killed_and_reported(
         Context.open(site.app.settings.model_copy(update={"sync": (entry,)})) as context,
         asyncio.TaskGroup() as tasks,
     ):
-        for component in Scheduler(context).build_tasks().values():
+        for component in (await create_scheduler(context)).build_tasks().values():
             tasks.create_task(component(stop))
         while (status := await site.get_status()).error is None:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
@@ -466,7 +466,7 @@ async def test_pass_that_exceeds_its_timeout_is_killed_and_reported(
 async def test_failed_pass_is_repeated_by_one_other_worker(
     site: Installation, monkeypatch: pytest.MonkeyPatch, workers: str, expected: str
 ) -> None:
-    names = {Scheduler(site.context): name for name in workers}
+    names = {await create_scheduler(site.context): name for name in workers}
     tried: list[str] = []
     sleepers: list[asyncio.Event] = []
 
@@ -484,6 +484,7 @@ async def test_failed_pass_is_repeated_by_one_other_worker(
 
     monkeypatch.setattr(Scheduler, "_run_process", run_here)
     monkeypatch.setattr("ledger.app.worker.scheduler.wait_unless_stopped", wait_for_turn)
+    monkeypatch.setattr("ledger.app.worker.scheduler.wait_for_any", lambda events, _: wait_for_turn(events[0], 0))
     monkeypatch.setattr(SyncSettings, "get_next_pass", lambda *_: datetime(2999, 1, 1, tzinfo=UTC))
     monkeypatch.setenv("INFRAHUB_API_TOKEN", "wrong-token")
     await trigger_sync(site.context, NAME)
@@ -498,6 +499,37 @@ async def test_failed_pass_is_repeated_by_one_other_worker(
         stop.set()
     assert "401" in str((await site.get_status()).error)
     assert "".join(tried) == expected
+
+
+async def test_trigger_starts_a_pass_without_a_poll(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
+    passes: asyncio.Queue[None] = asyncio.Queue()
+    is_waiting = asyncio.Event()
+
+    async def note_pass(*_arguments: object) -> int:
+        passes.put_nowait(None)
+        return PassEnd.FINISHED
+
+    async def wait_without_polling(events: list[asyncio.Event], _seconds: float) -> None:
+        is_waiting.set()
+        await wait_for_any(events, None)
+        is_waiting.clear()
+
+    monkeypatch.setattr(Scheduler, "_run_process", note_pass)
+    monkeypatch.setattr("ledger.app.worker.scheduler.wait_for_any", wait_without_polling)
+    monkeypatch.setattr(SyncSettings, "get_next_pass", lambda *_: datetime(2999, 1, 1, tzinfo=UTC))
+    stop = asyncio.Event()
+    async with asyncio.TaskGroup() as tasks:
+        for component in (await create_scheduler(site.context)).build_tasks().values():
+            tasks.create_task(component(stop))
+        for _ in range(3):  # The listener also wakes the scheduler once when it has connected.
+            await is_waiting.wait()
+            await trigger_sync(site.context, NAME)
+            await passes.get()  # Without the notification, this never returns.
+        stop.set()
+
+
+async def create_scheduler(context: Context) -> Scheduler:
+    return Scheduler(context, CommandListener((await context.get_dsns()).writer))
 
 
 async def test_webhook_token_can_only_trigger(site: Installation, private_dsns: dict[str, str]) -> None:

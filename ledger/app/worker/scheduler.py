@@ -2,6 +2,8 @@
 
 A worker leases a due sync in the database and runs its pass in a child process, so that a slow source delays nothing
 else (ADR 0033). That process only plans, commits and waits. The destination's writer applies the plans.
+
+A trigger wakes the scheduler through a PostgreSQL notification. Notifications can be lost, so the scheduler also polls.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from functools import partial
 
 import structlog
 
+from consumers.writer.control import wait_for_any
 from ledger.app.context import Context
 from ledger.app.runs.execution import WaitOptions
 from ledger.app.settings import Settings, SyncSettings
@@ -31,6 +34,7 @@ from ledger.core.telemetry import configure_logging, export_spans
 from ledger.database.errors import DestinationFrozenError
 from ledger.events.commit import Policy
 from ledger.plan.errors import DefaultBranchFrozenError
+from ledger.store.inbox import CommandListener
 from ledger.store.syncs import SyncTarget
 from producers.errors import SyncBusyError
 from producers.planner.request import PlanOptions
@@ -63,19 +67,22 @@ class PassEnd(IntEnum):
 class Scheduler:
     """Runs the ``[[sync]]`` entries of one worker."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, listener: CommandListener) -> None:
         self._context = context
+        self._listener = listener
         self._ttl = min(context.settings.writer.lease_seconds, MAX_LEASE_TTL)  # Seconds for which a pass is leased.
 
     def build_tasks(self) -> dict[str, Callable[[asyncio.Event], Coroutine[None, None, None]]]:
         """Return the scheduler's tasks by name. Each runs until the event that it receives is set."""
-        syncs = {}
+        tasks: dict[str, Callable[[asyncio.Event], Coroutine[None, None, None]]] = {}
         for entry in self._context.settings.sync:
             if entry.name:
-                syncs[f"sync {entry.name}"] = partial(self._serve, entry)
+                tasks[f"sync {entry.name}"] = partial(self._serve, entry)
             else:  # Under a made-up name, it would escape its pause and miss its webhooks.
                 self._context.reporter.warning(f"{entry.label}: {describe_missing_name(entry)}")
-        return {**syncs, "retention": self._enforce_retention}
+        if tasks:
+            tasks["triggers"] = self._listener.run_until
+        return {**tasks, "retention": self._enforce_retention}
 
     async def _serve(self, entry: SyncSettings, stop: asyncio.Event) -> None:
         ledger = await self._context.get_ledger()
@@ -84,7 +91,9 @@ class Scheduler:
         paused = " (paused)" if status.paused else ""
         self._context.reporter.info(f"Scheduling {entry.name} at '{status.schedule}'{paused}")
         await self._log_failure(entry)
+        triggered = self._listener.subscribe_to_sync(entry.name)
         while not stop.is_set():
+            triggered.clear()
             holder = uuid.uuid4().hex
             claimed_at = time.monotonic()  # Taken before the claim, so that the lease cannot end earlier than assumed.
             now = await ledger.schedules.read_clock(entry.name)  # The database's clock, on which all workers agree.
@@ -99,7 +108,7 @@ class Scheduler:
                     await self._offer_pass(entry, holder, stop)
                 else:
                     await ledger.schedules.release_pass(entry.name, holder, repeat=end is PassEnd.REPEAT)
-            await wait_unless_stopped(stop, POLL_INTERVAL)
+            await wait_for_any([stop, triggered], POLL_INTERVAL)
 
     async def _offer_pass(self, entry: SyncSettings, holder: str, stop: asyncio.Event) -> None:
         """Leave a pass due until every other worker has polled, and end it unless one of them has claimed it."""

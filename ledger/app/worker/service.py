@@ -26,6 +26,7 @@ from ledger.audit.keys import KeyFolder
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UnavailableError, format_sentence
 from ledger.core.http_server import get_listener_url, open_listener, serve_until
+from ledger.store.inbox import CommandListener
 from ledger.store.ledger import Ledger
 from ledger.store.lost_events import select_highest
 
@@ -65,7 +66,7 @@ async def run_service(context: Context, options: ServiceOptions, stop: asyncio.E
     Raises:
         ApplyLedgerError: The settings are incomplete, or a component failed for a reason that a restart cannot fix.
     """
-    await context.get_dsns()  # Raises if only a server is configured.
+    dsns = await context.get_dsns()  # Raises if only a server is configured.
     context.settings = context.settings.model_copy(update={"server": None})  # Its passes use the database.
     await context.name_logs()  # A worker keeps its settings, so it must not start without these names.
     settings = context.settings
@@ -74,7 +75,8 @@ async def run_service(context: Context, options: ServiceOptions, stop: asyncio.E
 
     components = []
     if options.schedules:
-        components += [Component(name, task) for name, task in Scheduler(context).build_tasks().items()]
+        scheduler = Scheduler(context, CommandListener(dsns.writer))
+        components += [Component(name, task) for name, task in scheduler.build_tasks().items()]
     if options.dashboard is not None:
         components.append(Component("dashboard", options.dashboard))
     if options.writers:
