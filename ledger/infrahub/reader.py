@@ -109,16 +109,25 @@ class InfrahubReader:
 
     async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
         """Return the current number of objects of each kind."""
+        unwatched = [kind for kind in kinds if self.get_kind_revision(kind) is None]
         await self.watch_kinds(kinds)  # In one request, instead of one for each.
         for kind in kinds:
             await self._require_kind(kind)
+
+        # A revision includes the count. Only a revision that this call has just read is recent enough to be reused.
         counts: dict[str, int] = {}
-        for batch in iter_batches(kinds, _COUNT_BATCH_SIZE):
+        for kind in unwatched:
+            revision = self.get_kind_revision(kind)
+            if revision is not None:
+                counts[kind], _ = revision.kinds[kind]
+
+        uncounted = [kind for kind in kinds if kind not in counts]
+        for batch in iter_batches(uncounted, _COUNT_BATCH_SIZE):
             subject = f"the {', '.join(batch)} objects"
             async with self._gateway.fetch(queries.build_count_query(batch), {}, subject) as data:
                 counts |= {kind: queries.parse_count(data, kind) for kind in batch}
         self._last_counts |= counts
-        return counts
+        return {kind: counts[kind] for kind in kinds}
 
     async def read(self, kind: str, fields: FieldSelection) -> AsyncIterator[ObservedObject]:
         """Yield all objects of a kind with the selected fields. If nobody else writes, they are sorted by id.

@@ -8,12 +8,13 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
 from ledger.app.lookup import read_plan_origin
 from ledger.core.schema import parse_schema
+from ledger.infrahub import queries
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.reader import InfrahubReader
 from producers.planner.extract.cache import CACHE_FILE
@@ -26,7 +27,7 @@ from tests.support.servers.sandbox import RunningSandbox
 
 ATTRIBUTES = [NAME, attribute("note"), attribute("key", "Password"), attribute("asset") | {"branch": "agnostic"}]
 HOST = kind("Host", ATTRIBUTES, [relationship("twin", "LabHost", "twin", max_count=1)], hfid=BY_NAME)
-SCHEMA = {"main": "cache", "nodes": [HOST], "generics": []}
+SCHEMA = {"main": "cache", "nodes": [HOST, kind("Campus", [NAME], [], hfid=BY_NAME)], "generics": []}
 HOSTS: Inventory = {"Host": {name: {"note": "n"} for name in "abc"}}
 IDLE = "incremental (0 of 3 objects fetched)"
 
@@ -156,6 +157,17 @@ async def test_kind_with_branch_agnostic_attribute_has_no_revision(lab: Document
         await reader.counts(["LabHost"])
 
     assert watch.revision is None
+
+
+async def test_count_reuses_only_the_revision_of_the_same_call(lab: DocumentLab) -> None:
+    async with lab.pipeline.open_reader() as reader:
+        await reader.start_watch()
+        with patch.object(queries, "build_count_query", wraps=queries.build_count_query) as count_query:
+            assert await reader.counts(["LabCampus"]) == {"LabCampus": 0}
+        count_query.assert_not_called()
+
+        lab.pipeline.sandbox.store.create("LabCampus", {"name": "ams"})
+        assert await reader.counts(["LabCampus"]) == {"LabCampus": 1}
 
 
 async def test_kind_is_fetched_if_its_times_are_refused(lab: DocumentLab, monkeypatch: pytest.MonkeyPatch) -> None:
