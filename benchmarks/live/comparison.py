@@ -1,6 +1,7 @@
 """End-to-end comparison of ``infrahub-sync sync`` with ``apply-ledger sync``.
 
-An untimed first round counts the traffic and checks that both programs write the same objects.
+An untimed first round counts the traffic. After every load, the objects are read back, and both programs must have
+written the same ones. A program that stops early therefore cannot appear faster unnoticed.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from benchmarks.live.inventory import Inventory
 from benchmarks.live.processes import Usage
 from benchmarks.live.proxy import Traffic, count_traffic
 from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved_async
+from tests.live.infrahub import LiveBranch
 
 
 def build_case(name: str, description: str, config: LiveConfig, inventory: Inventory, runner: str) -> Case:
@@ -36,11 +38,12 @@ def _measure(config: LiveConfig, inventory: Inventory, options: RunOptions) -> S
 
 @dataclass
 class _Side:
-    """The measurements of one program."""
+    """The measurements of one program. ``objects`` has one entry per round, and round 0 is the untimed one."""
 
     program: Contender
     traffic: Traffic = field(default_factory=Traffic)
-    objects: Objects = field(default_factory=dict)
+    objects: list[Objects] = field(default_factory=list)
+    aborts: list[str] = field(default_factory=list)
     usages: list[Usage] = field(default_factory=list)
     rounds: int = 0
 
@@ -63,7 +66,7 @@ class Comparison:
         await run_interleaved_async(
             rounds, {"theirs": partial(self._time, self._theirs), "ours": partial(self._time, self._ours)}
         )
-        return [*self._compare_usage(), *self._compare_traffic(), self._compare_objects()]
+        return [*self._compare_usage(), *self._compare_traffic(), self._report_aborts(), self._compare_objects()]
 
     def _prepare_rows(self, number: int) -> Path:
         """Return the input folder of a round, which both programs share."""
@@ -76,15 +79,22 @@ class Comparison:
             branch = stack.enter_context(self._config.branch())
             await side.program.prepare(self._inventory, rows, branch)
             async with count_traffic(branch.url) as side.traffic:
-                await side.program.sync(self._inventory, rows, branch, url=side.traffic.url)
-            side.objects = await read_objects(branch, self._inventory.mapping)
+                usage = await side.program.sync(self._inventory, rows, branch, url=side.traffic.url)
+            await self._record_outcome(side, branch, usage)
 
     async def _time(self, side: _Side) -> float:
         side.rounds += 1
         rows = self._prepare_rows(side.rounds)
         with self._config.branch() as branch:
-            side.usages.append(await side.program.sync(self._inventory, rows, branch, url=branch.url))
-        return side.usages[-1].seconds
+            usage = await side.program.sync(self._inventory, rows, branch, url=branch.url)
+            await self._record_outcome(side, branch, usage)
+        side.usages.append(usage)
+        return usage.seconds
+
+    async def _record_outcome(self, side: _Side, branch: LiveBranch, usage: Usage) -> None:
+        side.objects.append(await read_objects(branch, self._inventory.mapping))
+        if usage.has_aborted:
+            side.aborts.append(f"{side.program.label} aborted in round {side.rounds}")
 
     def _compare_usage(self) -> list[Figure]:
         return [
@@ -113,10 +123,16 @@ class Comparison:
         return compute_ratio(f"{description}: {theirs.label} ÷ {ours.label}", theirs, ours, target)
 
     def _compare_objects(self) -> Figure:
-        lines = tuple(differences(self._ours.objects, self._theirs.objects))
+        lines = []
+        for number, (ours, theirs) in enumerate(zip(self._ours.objects, self._theirs.objects, strict=True)):
+            lines += [f"round {number}: {line}" for line in differences(ours, theirs)]
         counts = tuple(
-            Series(f"objects, {side.program.label}", "objects", (float(len(side.objects)),))
+            Series(f"objects, {side.program.label}", "objects", tuple(map(len, side.objects)))
             for side in (self._theirs, self._ours)
         )
         value = Series("differences", "lines", (float(len(lines)),))
-        return Figure("differences between the branches", value, Target("at most", 0), counts, lines)
+        return Figure("differences between the branches", value, Target("at most", 0), counts, tuple(lines))
+
+    def _report_aborts(self) -> Figure:
+        aborts = (*self._theirs.aborts, *self._ours.aborts)
+        return Figure("aborted loads", Series("aborts", "loads", (len(aborts),)), remarks=aborts)

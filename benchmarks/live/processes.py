@@ -18,11 +18,12 @@ _ABORTED = 256 - signal.SIGABRT
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """Wall time, CPU time and peak memory of a command."""
+    """Wall time, CPU time and peak memory of a command, and whether it ended with ``SIGABRT``."""
 
     seconds: float
     cpu_seconds: float
     peak_mib: float
+    has_aborted: bool
 
 
 async def run_measured(
@@ -30,7 +31,8 @@ async def run_measured(
 ) -> tuple[str, Usage]:
     """Run a command in ``folder`` and return its output and resource usage. Raise ``RuntimeError`` if it fails.
 
-    ``may_abort`` is for infrahub-sync 2.0.1. On a busy machine, it often aborts at exit, after its last write.
+    ``may_abort`` is for infrahub-sync 2.0.1. On a busy machine, it often aborts at exit, after its last write. The
+    caller must then check what was written, and report the abort.
     """
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-I", "-S", str(_CHILD), str(report), *command),
@@ -45,4 +47,4 @@ async def run_measured(
     if process.returncode != 0 and not is_expected_abort:
         tail = (error_output or output).decode(errors="replace")[-_MAX_ERROR_LENGTH:]
         raise RuntimeError(f"{' '.join(command)} ended with {process.returncode}\n{tail}")
-    return output.decode(), Usage(**json.loads(report.read_text(encoding="ascii")))
+    return output.decode(), Usage(**json.loads(report.read_text(encoding="ascii")), has_aborted=is_expected_abort)

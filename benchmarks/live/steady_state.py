@@ -75,6 +75,7 @@ class _Comparison:
         self._folder = folder
         self._values: dict[tuple[str, str], dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
         self._errors: list[str] = []
+        self._aborts: list[str] = []
         self._text = ""
 
     async def run(self, rounds: int) -> Sequence[Figure]:
@@ -94,6 +95,7 @@ class _Comparison:
             Figure("objects", Series("objects", "objects", (float(objects),))),
             *figures,
             Figure("passes with missing or extra writes", errors, Target("at most", 0), remarks=tuple(self._errors)),
+            Figure("aborted passes", Series("aborts", "passes", (len(self._aborts),)), remarks=tuple(self._aborts)),
         ]
 
     async def _load_and_count_requests(self) -> Figure:
@@ -148,6 +150,8 @@ class _Comparison:
     async def _time_pass(self, program: str, step: str, expected: int) -> None:
         started, before = datetime.now(UTC), self._read_server_load()
         _, usage = await self._run_program(program)
+        if usage.has_aborted:
+            self._aborts.append(f"{step}, {program}")
         values = {"wall time": usage.seconds, "processor time": usage.cpu_seconds}
         values |= {name: value - before[name] for name, value in self._read_server_load().items()}
         print(f"{step}, {program}: {values}", file=sys.stderr, flush=True)

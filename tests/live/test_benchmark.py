@@ -28,4 +28,5 @@ def test_first_load_writes_the_same_objects_as_infrahub_sync(live_infrahub: Live
     differences = result.figures[-1]
     assert differences.met, differences.remarks
     for objects in differences.details:
-        assert objects.values[0] > SIZES["tiny"].device_types
+        assert len(objects.values) == 2  # The untimed load and the timed one.
+        assert objects.low > SIZES["tiny"].device_types
