@@ -3,7 +3,8 @@
 The change log names the objects that have changed. Their rows are fetched again, with the rows in which they are
 nested, and all other rows come from a file that the previous read left. An endpoint is read in full if
 ``side_effects`` says that this is not enough, or if the result does not have as many rows as the server counts.
-NetBox is asked to count only the endpoints that have a filter, or that one of the changes can affect.
+NetBox is asked to count only the endpoints that have a filter, or that one of the changes can affect. If
+NetBox's permissions have changed since the previous read, every endpoint is counted.
 
 The file holds rows, not differences, and is replaced together with its cursor. So a plan that fails or is never
 applied loses nothing. The cursor is read before the rows, so a change in between is at worst fetched twice.
@@ -15,6 +16,7 @@ import json
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from copy import deepcopy
 from datetime import datetime
 from typing import Any
 
@@ -58,6 +60,7 @@ class _Cache(CacheFile):
 
     Attributes:
         fingerprints: Those of the settings and the mapping. They reveal no credential.
+        permissions: The hash of the view permissions, or an empty string if they were unknown.
         rows: The rows as JSON, by endpoint and id.
         lost_columns: Those that the reads have noticed since each endpoint was last read in full.
     """
@@ -66,6 +69,7 @@ class _Cache(CacheFile):
 
     fingerprints: dict[str, str]
     cursor: LogCursor
+    permissions: str = ""
     rows: dict[str, dict[str, str]] = Field(default_factory=dict)
     lost_columns: list[LostColumn] = Field(default_factory=list)
 
@@ -81,6 +85,8 @@ class CachingSource:
         cursor: The end of the log before the rows were read, or None if the log cannot be used.
         expiry: When the cache that :meth:`save` has written stops being usable.
         earlier_lost_columns: What the previous read has saved, except for the endpoints that this one has read in full.
+        fetched_rows: The first few rows that an incremental read has fetched, with all fields that the server sent, by
+            endpoint and id. They save the author lookup a request.
     """
 
     VERIFIES_READS = True
@@ -96,6 +102,7 @@ class CachingSource:
         self.cursor: LogCursor | None = None
         self.expiry: datetime | None = None
         self.earlier_lost_columns: list[LostColumn] = []
+        self.fetched_rows: dict[tuple[str, str], Row] = {}
         self._source = source
         self._policy = policy
         self._custom_fields = custom_fields
@@ -103,6 +110,7 @@ class CachingSource:
         self._current: _Cache | None = None  # What this read sees. None if no cache is kept, and after save().
         self._previous_rows: dict[str, dict[str, str]] = {}
         self._changes: Changes = {}
+        self._have_permissions_changed = False
         self._counts: dict[str, int | None] = {}
         self._full_reason: str | None = None
         self._full_endpoints: dict[str, list[str]] = defaultdict(list)  # By the reason, in an incremental read.
@@ -116,7 +124,12 @@ class CachingSource:
         fingerprints = {**fingerprints, "custom fields": "; ".join(selections)}
         try:
             self.cursor = self._source.change_log.read_cursor()
-            self._current = _Cache(fingerprints=fingerprints, cursor=self.cursor, full_read_at=self._policy.now)
+            self._current = _Cache(
+                fingerprints=fingerprints,
+                cursor=self.cursor,
+                permissions=self._source.read_permissions_fingerprint(),
+                full_read_at=self._policy.now,
+            )
             self._continue_previous(self._current)
         except FullReadRequiredError as exc:
             self._full_reason = exc.reason
@@ -129,7 +142,7 @@ class CachingSource:
     def count(self, endpoint: str) -> int | None:
         """Return the number of rows. Ask the server, unless the log shows that the cached number still holds."""
         cached = self._previous_rows.get(endpoint)
-        if cached is None or self._source.needs_count(endpoint, self._changes):
+        if cached is None or self._have_permissions_changed or self._source.needs_count(endpoint, self._changes):
             self._counts[endpoint] = self._source.count(endpoint)
         else:
             self._counts[endpoint] = len(cached)
@@ -184,6 +197,7 @@ class CachingSource:
         current.continue_from(previous)
         self.mode = "incremental"
         self._changes = changes
+        self._have_permissions_changed = previous.permissions != current.permissions
         self._previous_rows = previous.rows
         self.earlier_lost_columns = previous.lost_columns
 
@@ -238,6 +252,8 @@ class CachingSource:
         is_complete = self._source.has_known_fields(endpoint)
         for row in rows:
             self._on_row(endpoint, row)
+            if self.mode == "incremental" and len(self.fetched_rows) < self._source.IDS_PER_REQUEST:
+                self.fetched_rows[endpoint, str(row["id"])] = deepcopy(row)  # The steps below modify the row.
             kept = row
             if is_complete:
                 kept = {name: value for name, value in row.items() if name in names}

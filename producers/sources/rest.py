@@ -6,7 +6,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -21,6 +21,7 @@ from producers.sources.log_entries import ValueFilter
 from producers.sources.object_types import normalize_type
 from producers.sources.pager import read_by_id, read_by_offset, read_in_sequence
 from producers.sources.pages import DEFAULT_ID_COLUMNS, FIRST_PAGE, PagedEndpoint, PageRequest, Row, SourcePage
+from producers.sources.permissions import ViewPermissions, fetch_view_permissions
 
 _NOT_APPS = ("status", "graphql", "installed-plugins")
 """What the root of a Django REST framework API lists besides the groups of endpoints."""
@@ -174,12 +175,19 @@ class LoggedSource(_DjangoSource, ABC):
         """The server's change log."""
         return ChangeLog(self.LOG_API, self._client, self._settings)
 
+    def read_permissions_fingerprint(self) -> str:
+        """Return a hash of the server's view permissions, or an empty string if the server does not list them."""
+        return ""
+
     def read_revision(self, endpoints: Sequence[str]) -> str | None:
-        """Return the end of the change log, or None if it is unreadable or does not cover all endpoints."""
+        """Return a string that changes with every new log entry, and with the view permissions.
+
+        Return None if the change log is unreadable or does not cover all endpoints.
+        """
         if not all(self.is_logged(endpoint) for endpoint in endpoints):
             return None
         try:
-            return self.change_log.read_revision()
+            return self.change_log.read_revision() + self.read_permissions_fingerprint()
         except FullReadRequiredError:
             return None
 
@@ -250,6 +258,15 @@ class NetBoxSource(LoggedSource):
     LOG_API = NETBOX_LOG
     IDS_PER_REQUEST = 200
 
+    @cached_property
+    def permissions(self) -> ViewPermissions | None:
+        """NetBox's view permissions, fetched on first use. None if the token may not be able to see all of them."""
+        return fetch_view_permissions(self._client)
+
+    def read_permissions_fingerprint(self) -> str:
+        """Return a hash of the view permissions, or an empty string if they are unknown."""
+        return "" if self.permissions is None else self.permissions.fingerprint
+
     def count(self, endpoint: str) -> int | None:
         """Return the current number of rows. Asking for ids alone saves NetBox the queries for related objects."""
         return self._open_endpoint(endpoint, {"ordering": "id", "fields": "id"}).fetch(_ONE_ROW).hints.total
@@ -258,8 +275,14 @@ class NetBoxSource(LoggedSource):
         """Return False only for an endpoint without query parameters that none of the changes can affect."""
         if self._client.get_configured_params(self._build_path(endpoint)) or not self.is_logged(endpoint):
             return True
+        own_type = self.get_type(endpoint)
+        if any(normalize_type(name) == own_type for name in changed_types):
+            return True
+        # A change to another type can add or remove rows only through a permission's constraint.
+        if self.permissions is not None and own_type not in self.permissions.constrained_types:
+            return False
         resource = self._get_resource(endpoint)
-        return any(side_effects.can_change_netbox_count(resource, name) for name in changed_types)
+        return any(side_effects.can_affect_netbox_constraint(resource, name) for name in changed_types)
 
     def _read_rows(self, endpoint: str, filters: Mapping[str, Any]) -> Iterator[Row]:
         """Yield rows with only the fields that the mapping or a filter reads."""

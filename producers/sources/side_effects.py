@@ -79,8 +79,7 @@ _NETBOX_DEPENDENTS = {
 """The content types that are edited most, each with the pattern of the endpoints whose rows belong to such objects.
 
 NetBox logs every row that it creates or deletes, even from a template or in a cascade. But a permission can have a
-constraint, which is a filter that we cannot see. If a token may view only the interfaces at one site, then moving a
-device there adds rows to ``dcim/interfaces``, and the log names only the device.
+constraint that depends on the object to which a row belongs. :mod:`producers.sources.permissions` has an example.
 """
 
 
@@ -120,10 +119,8 @@ def is_computed(field: str) -> bool:
     return False
 
 
-def can_change_netbox_count(endpoint: str, changed_type: str) -> bool:
-    """Return whether a change of such an object can add rows to an unfiltered endpoint of NetBox, or remove some."""
-    if normalize_type(changed_type) == normalize_type(endpoint):
-        return True
+def can_affect_netbox_constraint(endpoint: str, changed_type: str) -> bool:
+    """Return whether a change to an object of another type can make a constraint hide or reveal an endpoint's rows."""
     for pattern, dependents in _NETBOX_DEPENDENTS.items():
         if re.fullmatch(pattern, changed_type):
             return re.fullmatch(dependents, endpoint) is not None

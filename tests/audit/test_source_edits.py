@@ -73,9 +73,9 @@ class Sync:
         with patch("producers.planner.sync.load_source", load):
             yield
 
-    async def read_authors(self, **options: Any) -> dict[str, list[str]]:
+    async def read_authors(self, *, use_cache: bool = False, **options: Any) -> dict[str, list[str]]:
         """Apply a plan, and return the fields for which it names each user."""
-        plan = await self.plan(use_cache=False, **options)
+        plan = await self.plan(use_cache=use_cache, **options)
         await self.apply(plan)
         lines = load_plan_artifact(plan.run_dir).coverage or ()
         return {edit.user: edit.fields for line in lines for edit in line.source_edits}
@@ -158,6 +158,22 @@ async def test_edit_during_a_pass_is_named_once_and_for_its_own_value(sync: Sync
     sync.lab.edit("a", mtu=9)
 
     assert await sync.read_authors() == {}
+
+
+async def test_row_is_fetched_again_only_if_it_was_edited_after_the_read(sync: Sync) -> None:
+    def count_fetches() -> int:
+        return sum("id" in request.url.params for request in sync.server.requests)
+
+    await sync.apply()
+    sync.edit("ada", serial="ADA")
+    assert await sync.read_authors(use_cache=True) == {"ada": ["note"]}
+    assert count_fetches() == 1
+
+    sync.server.requests.clear()
+    sync.edit("bob", serial="BOB")
+    with sync.edit_during_pass("max", is_seen=False, serial="MAX"):
+        assert await sync.read_authors(use_cache=True) == {"bob": ["note"]}
+    assert count_fetches() == 2
 
 
 async def test_edit_that_was_taken_back_leaves_neither_its_author_nor_its_value(sync: Sync) -> None:

@@ -19,7 +19,7 @@ from tests.support.harness.cli import (
     make_tags,
 )
 from tests.support.permissions import parse_permission, read_documented_role
-from tests.support.servers.logged_source import LoggedServer
+from tests.support.servers.logged_source import LoggedServer, build_permission
 from tests.support.servers.postgres import run_in_thread
 from tests.support.servers.rest_source import serve_rows
 
@@ -66,7 +66,8 @@ def test_healthy_installation_passes(cli: CommandLine, monkeypatch: pytest.Monke
 @pytest.mark.parametrize(
     ("state", "column", "expected"),
     [
-        ({}, "name", "ok: The source can be read incrementally."),
+        ({}, "name", "ok: The source can be read incrementally. To make edits arrive sooner, give the token's user"),
+        ({"permissions": [build_permission("users.objectpermission")]}, "name", "can be read incrementally.\n"),
         ({"may_view_log": False}, "name", "whole source, because the change log cannot be read; the token needs"),
         ({"version": "4.0"}, "name", "whole source, because this version of the server does not log all changes."),
         ({"version": ""}, "name", "whole source, because the header API-Version is missing"),
@@ -85,7 +86,7 @@ def test_source_that_is_always_read_in_full_gets_a_warning_with_the_reason(
     (cli.folder / "config.yml").write_text(configuration.replace("mapping: description", f"mapping: {column}"))
     with serve_rows(netbox):
         results = cli.read(0, "doctor", NETBOX_URL=netbox.url, NETBOX_TOKEN=netbox.token)
-    assert expected in "\n".join(f"{item['status']}: {item['message']}" for item in results)
+    assert expected in "".join(f"{item['status']}: {item['message']}\n" for item in results)
 
 
 def test_problems_after_the_tenth_are_counted(cli: CommandLine) -> None:

@@ -26,13 +26,15 @@ from tests.support.harness.lab import Lab
 from tests.support.harness.pipeline import Pipeline
 from tests.support.harness.source_edits import SCHEMA, SourceEdits
 from tests.support.plans.planning import CLOCK, operations
-from tests.support.servers.logged_source import LoggedServer
+from tests.support.servers.logged_source import LoggedServer, build_permission
 from tests.support.servers.rest_source import TOKEN, serve_rows
 from tests.support.servers.sandbox import RunningSandbox
 
 BOTH = pytest.mark.parametrize("name", ["netbox", "nautobot"])
 PORTS = {"dcim.interfaces": "name, description, device.name"}
 GAP = "full (the change log has a gap or a late entry)"
+VIEW_PERMISSIONS = build_permission("users.objectpermission")
+PORTS_OF_ONE_SITE = build_permission("dcim.interface", {"device__site_id": 2})
 
 
 @pytest.fixture(scope="module")
@@ -81,6 +83,7 @@ def read_revision(server: LoggedServer, endpoint: str = "dcim.interfaces") -> st
 @given(random=st.randoms(use_true_random=True), data=st.data())
 def test_plans_agree_after_random_edits(sandbox: RunningSandbox, name: str, random: Random, data: Any) -> None:
     server = LoggedServer(name)
+    server.permissions = [VIEW_PERMISSIONS]
     with serve_rows(server), tempfile.TemporaryDirectory() as folder:
         source = SourceEdits(server, Pipeline(Path(folder), sandbox, "main"), random)
         edits = {edit.__name__: edit for edit in [*source.list_edits(), source.add_custom_field]}
@@ -127,6 +130,7 @@ async def test_requests_for_one_edit_do_not_depend_on_the_inventory(
     source: SourceEdits, server: LoggedServer, endpoint: str
 ) -> None:
     source.views = {endpoint: "name, description, device.name", "dcim.devices?tenant_id=1": "name, site.name"}
+    server.permissions = [VIEW_PERMISSIONS]
     requests = []
     for added in (0, 60):  # Three pages of rows, and of entries.
         for _ in range(added):
@@ -137,14 +141,14 @@ async def test_requests_for_one_edit_do_not_depend_on_the_inventory(
         await source.plan()
         requests.append(len(server.requests))
 
-    assert requests == [8, 8]  # Five for the log, one count for each endpoint, and the row.
+    assert requests == [9, 9]  # Five for the log, the permissions, one count for each endpoint, and the row.
 
 
 async def list_requested_endpoints(source: SourceEdits, server: LoggedServer) -> set[str]:
-    """Plan, and return the last part of each path that was requested, except that of the log."""
+    """Plan, and return the last part of each path that was requested, except for the log and the permissions."""
     server.requests.clear()
     await source.plan()
-    return {request.url.path.split("/")[-2] for request in server.requests} - {"object-changes"}
+    return {request.url.path.split("/")[-2] for request in server.requests} - {"object-changes", "permissions"}
 
 
 async def test_netbox_is_asked_only_about_endpoints_that_a_change_can_affect(
@@ -176,10 +180,52 @@ async def test_nautobot_and_filtered_endpoints_are_counted_without_a_change(
     assert await list_requested_endpoints(source, server) == {"devices"}
 
 
+@pytest.mark.parametrize(
+    ("permissions", "counted"),
+    [
+        pytest.param([VIEW_PERMISSIONS], set(), id="no constraints"),
+        pytest.param([VIEW_PERMISSIONS, PORTS_OF_ONE_SITE], {"interfaces"}, id="constrained"),
+        pytest.param([VIEW_PERMISSIONS, PORTS_OF_ONE_SITE | {"actions": ["change"]}], set(), id="not for viewing"),
+        pytest.param(None, {"interfaces", "cables"}, id="forbidden"),
+        pytest.param([], {"interfaces", "cables"}, id="all may be hidden"),
+        pytest.param([VIEW_PERMISSIONS | {"constraints": {"id": 1}}], {"interfaces", "cables"}, id="some are hidden"),
+        pytest.param([VIEW_PERMISSIONS] * 21, {"interfaces", "cables"}, id="several pages"),
+        pytest.param([VIEW_PERMISSIONS, {"enabled": "?"}], {"interfaces", "cables"}, id="unknown format"),
+    ],
+)
+async def test_other_types_are_counted_only_if_they_may_have_a_constraint(
+    source: SourceEdits, server: LoggedServer, permissions: Any, counted: set[str]
+) -> None:
+    server.permissions = permissions
+    source.views |= {"dcim.cables": "label", "dcim.sites": "name"}
+    await source.plan()
+    server.update("dcim.sites", {"id": 1, "name": "renamed"})
+
+    assert await list_requested_endpoints(source, server) == {"sites", *counted}
+
+
+@pytest.mark.parametrize("permissions", [[VIEW_PERMISSIONS], None])
+async def test_removed_constraint_reveals_rows_without_a_log_entry(
+    source: SourceEdits, server: LoggedServer, permissions: Any
+) -> None:
+    server.permissions = [VIEW_PERMISSIONS, PORTS_OF_ONE_SITE]
+    server.constraints["dcim.interfaces"] = {"site_id": 2}
+    assert len(operations(await source.plan())) < 9
+    revision = read_revision(server)
+    server.permissions = permissions
+    server.constraints.clear()
+
+    assert read_revision(server) != revision
+    assert len(operations(await source.plan())) == 9
+    assert await list_requested_endpoints(source, server) == set()
+
+
+@pytest.mark.parametrize("permissions", [[VIEW_PERMISSIONS, PORTS_OF_ONE_SITE], None])
 @pytest.mark.parametrize("moved", ["dcim.devices", "dcim.racks"])
 async def test_rows_that_move_into_the_view_of_the_token_are_found(
-    source: SourceEdits, server: LoggedServer, moved: str
+    source: SourceEdits, server: LoggedServer, moved: str, permissions: Any
 ) -> None:
+    server.permissions = permissions
     server.constraints["dcim.interfaces"] = {"site_id": 2}
     before = len(operations(await source.plan()))
     server.update(moved, {"id": 1, "site": 2})

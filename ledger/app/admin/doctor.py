@@ -65,7 +65,7 @@ from producers.scaffold.report import MappingReport, describe_offer
 from producers.sources.context import SourceContext
 from producers.sources.files import FileSource
 from producers.sources.object_types import normalize_endpoint
-from producers.sources.rest import LoggedSource
+from producers.sources.rest import LoggedSource, NetBoxSource
 
 _MAX_FINDINGS = 10
 _RECENT_CHECKPOINT_SECONDS = 86_400
@@ -421,6 +421,11 @@ async def _check_change_log(source: LoggedSource, mapping: CompiledMapping) -> C
         return _warn(
             f"Every pass reads all of {', '.join(unlogged)}, because the change log does not cover what is mapped.",
             "If passes take too long, map these endpoints in a sync of their own that runs less often.",
+        )
+    if isinstance(source, NetBoxSource) and not await asyncio.to_thread(source.read_permissions_fingerprint):
+        return _ok(
+            "The source can be read incrementally. To make edits arrive sooner, give the token's user in NetBox an"
+            " unconstrained view permission for 'Users > Permission', even if that user is a superuser."
         )
     return _ok("The source can be read incrementally.")
 

@@ -102,7 +102,10 @@ async def mark_source_edits(
     is_first_load = not context.ledger.fingerprints
     if is_first_load or run.request.find_read_times is None:
         return decided
-    finder = _AuthorFinder(context, decided, source, extracted, log_time, is_mapping_changed=is_mapping_changed)
+    fetched_rows = run.source_cache.fetched_rows if run.source_cache else {}
+    finder = _AuthorFinder(
+        context, decided, source, extracted, log_time, fetched_rows=fetched_rows, is_mapping_changed=is_mapping_changed
+    )
     origins = await run.reporter.run_in_thread(finder.list_origins)
     if not origins:
         return decided
@@ -119,6 +122,7 @@ class _AuthorFinder:
         extracted: SourceSide,
         log_time: datetime | None,
         *,
+        fetched_rows: Mapping[tuple[str, str], Row],
         is_mapping_changed: bool,
     ) -> None:
         self._context = context
@@ -126,6 +130,7 @@ class _AuthorFinder:
         self._source = source
         self._extracted = extracted
         self._log_time = log_time
+        self._fetched_rows = fetched_rows
         self._is_mapping_changed = is_mapping_changed
         self._updated_nodes: set[str] = set()
         self._updated_rows: dict[str, list[SourceRecord]] = defaultdict(list)  # By row id.
@@ -223,23 +228,39 @@ class _AuthorFinder:
         for batch in log.read_versions(starts, ids_per_request=self._source.IDS_PER_REQUEST, progress=progress):
             edited = [origin for row in batch for origin in origins_by_row[row]]
             try:
-                rows = self._fetch_rows(origin for origin in edited if not _find_deletion(batch[origin.row]))
+                rows = self._read_current_rows(edited, batch)
             except ApplyLedgerError as exc:
                 _log.info("the change log names no further authors", reason=exc.message)
                 return
             for origin in edited:
                 yield origin, batch[origin.row], rows.get((origin.entry.endpoint, origin.row.id))
 
-    def _fetch_rows(self, origins: Iterable[_Origin]) -> dict[tuple[str, str], Row]:
-        """Return rows by endpoint and id. To keep all rows of the read for these few would take too much memory."""
-        ids: dict[str, set[str]] = defaultdict(set)
-        for origin in origins:
-            ids[origin.entry.endpoint].add(origin.row.id)
+    def _read_current_rows(
+        self, origins: Iterable[_Origin], versions: Mapping[RowKey, Sequence[RowVersion]]
+    ) -> dict[tuple[str, str], Row]:
+        """Return the rows that still exist, by endpoint and id.
+
+        To save memory, the source read keeps only a few complete rows. The other rows are fetched again.
+        """
         rows = {}
-        for endpoint, row_ids in ids.items():
+        ids_to_fetch: dict[str, set[str]] = defaultdict(set)
+        for origin in origins:
+            if _find_deletion(versions[origin.row]):
+                continue
+            key = (origin.entry.endpoint, origin.row.id)
+            if key in self._fetched_rows and not self._is_edited_after_read(versions[origin.row]):
+                rows[key] = self._fetched_rows[key]
+            else:
+                ids_to_fetch[origin.entry.endpoint].add(origin.row.id)
+        for endpoint, row_ids in ids_to_fetch.items():
             for row in self._source.fetch_rows(endpoint, row_ids):
                 rows[endpoint, str(row["id"])] = row
         return rows
+
+    def _is_edited_after_read(self, versions: Sequence[RowVersion]) -> bool:
+        if self._log_time is None:
+            return True
+        return any(edit is not None and edit.time > self._log_time for _, edit in versions)
 
     def _explain_write(
         self, origin: _Origin, record: SourceRecord, versions: Sequence[RowVersion], current: Row | None

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import structlog
 
+from tests.live.sources.permissions import PERMISSION_TYPE, check_constraints, create_viewer, list_inventory_types
 from tests.live.sources.server import SOURCES_HOME, SourceServer, run_source
 from tests.support.harness.pipeline import Pipeline
 from tests.support.harness.source_edits import SCHEMA, SourceEdits
@@ -36,8 +37,21 @@ def main() -> None:
 
 
 async def check(server: SourceServer, pipeline: Pipeline, generator: random.Random) -> None:
-    """Make each edit once, and then several at a time. Raise ``AssertionError`` if the plans differ."""
+    """Check random edits, and NetBox's constraints. Raise ``AssertionError`` if a plan is wrong."""
     source = SourceEdits(server, pipeline, generator, prefix=f"check_{secrets.token_hex(2)}_")
+    if server.name != "netbox":
+        await _check_edits(source, generator)
+        return
+    # This user can read the permissions, so a read counts the fewest endpoints.
+    with create_viewer(server, [*list_inventory_types(server), PERMISSION_TYPE]) as viewer:
+        source.settings["token"] = viewer.token
+        await _check_edits(source, generator)
+    await check_constraints(server, source, may_view_permissions=True)
+    await check_constraints(server, source, may_view_permissions=False)
+
+
+async def _check_edits(source: SourceEdits, generator: random.Random) -> None:
+    """Make each edit once, and then several at a time."""
     await source.plan()
     edits = source.list_edits()
     generator.shuffle(edits)

@@ -52,6 +52,11 @@ class SourceServer:
         """Create rows and return their ids."""
         return [row["id"] for row in self._send("POST", endpoint, json=rows).json()] if rows else []
 
+    def create_token(self, user_id: int) -> str:
+        """Create a read-only token for a user of NetBox, and return it."""
+        token = self._send("POST", "users.tokens", json={"user": user_id, "write_enabled": False}).json()
+        return f"nbt_{token['key']}.{token['token']}"
+
     def update(self, endpoint: str, *rows: Row) -> None:
         """Change the given fields of rows, which are identified by ``id``."""
         if rows:

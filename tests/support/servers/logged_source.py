@@ -46,6 +46,7 @@ class LoggedServer(RestServer):
         request_id: The request of the next entries, if a test needs one.
         may_view_log: False makes requests for the log fail with 403.
         constraints: By endpoint, the filter that the token's permission adds to every request.
+        permissions: The rows of NetBox's ``users/permissions/``. None makes requests for them fail with 403.
     """
 
     def __init__(self, name: str) -> None:
@@ -58,6 +59,7 @@ class LoggedServer(RestServer):
         self.request_id: str | None = None
         self.may_view_log = True
         self.constraints: dict[str, Row] = {}
+        self.permissions: list[Row] | None = None
         self.now = datetime(2026, 1, 1, tzinfo=UTC)
         self._tables: dict[str, dict[Any, Row]] = defaultdict(dict)
         self._sequences: dict[str, itertools.count[int]] = defaultdict(lambda: itertools.count(1))
@@ -145,6 +147,10 @@ class LoggedServer(RestServer):
             if not self.may_view_log:
                 return httpx.Response(403, json={"detail": "You do not have permission to perform this action."})
             self.rows[endpoint] = self._select_entries(query)
+        elif endpoint == "users.permissions":
+            if self.permissions is None:
+                return httpx.Response(403, json={"detail": "You do not have permission to perform this action."})
+            self.rows[endpoint] = [{"id": number, **row} for number, row in enumerate(self.permissions, start=1)]
         else:
             query = query.merge(self.constraints.get(endpoint))
             self.rows[endpoint] = [self._render(endpoint, row) for row in self._select(endpoint, query)]
@@ -222,6 +228,12 @@ class LoggedServer(RestServer):
         if self._is_netbox:
             return [cable[f"{side}_terminations"][0]["object_id"] for side in "ab"]
         return [cable[f"termination_{side}_id"] for side in "ab"]
+
+
+def build_permission(content_type: str, constraints: Any = None, **fields: Any) -> Row:
+    """Return a NetBox permission to view one content type."""
+    defaults = {"enabled": True, "actions": ["view"], "users": [{"id": 1}], "groups": []}
+    return {**defaults, "object_types": [content_type], "constraints": constraints, **fields}
 
 
 @contextmanager
