@@ -5,6 +5,7 @@
 #   live.sh complete [ARGUMENTS]       run the scenario that needs a complete server, with background tasks and Git
 #   live.sh sources [ARGUMENTS]        sync a real NetBox and Nautobot
 #   live.sh bench [ARGUMENTS]          compare with infrahub-sync
+#   live.sh latency [ARGUMENTS]        time an edit from NetBox to Infrahub, side by side with another version
 #   live.sh start | stop               keep the local server running between commands
 set -eu
 cd "$(dirname "$0")/.."
@@ -73,6 +74,11 @@ bench)
     install_source netbox
     with_server "$python" -m benchmarks.live "$@"
     ;;
+latency)
+    install_source netbox
+    schema=() # The benchmark loads the schema library.
+    with_server "$python" -m benchmarks.live.latency "$@"
+    ;;
 start)
     install_server
     "${server[@]}" start "$home" "${schema[@]}" --limit 1200
@@ -81,7 +87,7 @@ stop)
     "${server[@]}" stop "$home"
     ;;
 *)
-    sed -n '2,8s/^# \?//p' "$0" >&2
+    sed -n '2,9s/^# \?//p' "$0" >&2
     exit 64
     ;;
 esac
