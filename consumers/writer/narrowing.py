@@ -23,7 +23,7 @@ from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.manifest import PlanHeader, PlanManifest
 from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact
-from ledger.plan.split import find_dependants, may_apply, split_plan
+from ledger.plan.split import find_dependents, may_apply, split_plan
 from ledger.plan.write import encode_plan
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.ledger import Ledger
@@ -130,7 +130,7 @@ def _remove_changes(artifact: PlanArtifact, targets: Collection[TargetId]) -> Pl
     if artifact.coverage is None:  # Nothing records what its changes need, so none is known to work alone.
         return PlanContent()
     content = artifact.content
-    rest, _ = split_plan(content, {*targets, *find_dependants(content.changes, targets)})
+    rest, _ = split_plan(content, {*targets, *find_dependents(content.changes, targets)})
     return rest
 
 

@@ -148,11 +148,11 @@ def build_infrahub_settings(
 def _build_destination_route(destination: DestinationSettings) -> Route:
     route = _read_infrahub_route(destination.url).with_settings(destination, "{} in [[destination]]")
     if isinstance(destination, ImplicitDestination):  # There is no such table yet, so a variable is less work.
-        route = route.with_places(
+        route = route.with_setting_names(
             proxy="INFRAHUB_PROXY (or proxy in [[destination]])",
             ca_file="INFRAHUB_TLS_CA_FILE (or ca_file in [[destination]])",
         )
-    return route.with_places(url="the destination's address")
+    return route.with_setting_names(url="the destination's address")
 
 
 def _read_infrahub_route(url: str) -> Route:

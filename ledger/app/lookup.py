@@ -83,7 +83,7 @@ async def find_run(
     """
     sync, separator, ending = name.rpartition("/")
     is_plain = _NAME_PART.fullmatch(ending) and (not separator or _NAME_PART.fullmatch(sync))
-    if not is_plain or is_unmistakable(name, root):
+    if not is_plain or is_unambiguous(name, root):
         return name
     run_ids = await _list_run_ids(root, index, ending, sync)
     # Who copies an ID from the end of a sentence may take the full stop too, and somebody can commit a run as that.
@@ -117,7 +117,7 @@ async def find_run(
     return name
 
 
-def is_unmistakable(name: str, root: Path | None) -> bool:
+def is_unambiguous(name: str, root: Path | None) -> bool:
     """Return whether a run's name needs no lookup: its ID is of the generated form, and any sync has saved it."""
     if not has_whole_run_id(name):
         return False

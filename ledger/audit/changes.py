@@ -382,9 +382,9 @@ def _format_cell(value: Any) -> str:
         return format_utc(value)
     text = escape_text(str(value))
     if ";" in text:  # In many locales, a spreadsheet starts a new cell there, whatever the quotes say.
-        return ";".join(_defuse_formula(part) for part in text.split(";"))
-    return _defuse_formula(text)
+        return ";".join(_escape_formula(part) for part in text.split(";"))
+    return _escape_formula(text)
 
 
-def _defuse_formula(text: str) -> str:
+def _escape_formula(text: str) -> str:
     return f"'{text}" if _FORMULA.match(text) else text

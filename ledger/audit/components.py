@@ -76,12 +76,12 @@ async def _add_children(
         names[name.node_id].add(name.object_key)
 
     for link in links:
-        stays = _list_stays(writes[link.node_id, link.field], link.parent_id, names[link.parent_id])
+        stays = _list_link_periods(writes[link.node_id, link.field], link.parent_id, names[link.parent_id])
         for period in _intersect(stays, periods[link.parent_id]):
             periods.setdefault(link.node_id, []).append(period)
 
 
-def _list_stays(writes: Sequence[LinkWrite], parent_id: str, parent_names: Collection[bytes]) -> list[Period]:
+def _list_link_periods(writes: Sequence[LinkWrite], parent_id: str, parent_names: Collection[bytes]) -> list[Period]:
     """Return the periods in which a link led to a parent, or may have. Each includes the writes that moved it."""
     stays = []
     since = None

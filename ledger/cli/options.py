@@ -94,9 +94,9 @@ def expand_run(context: typer.Context, name: str | None) -> str | None:
 def select_run(context: typer.Context, name: str, *, checksum: str | None = None, prefer_exact: bool = False) -> str:
     """Return a run's name with its whole ID. ``find_run`` explains when an exact ID wins over longer ones."""
     from ledger.app.backend import find_named_run  # These are slow to import, and `status` does not need them.
-    from ledger.app.lookup import is_unmistakable
+    from ledger.app.lookup import is_unambiguous
 
-    if is_unmistakable(name, get_settings(context).cache_dir):
+    if is_unambiguous(name, get_settings(context).cache_dir):
         return name
     return call_app(context, lambda app: find_named_run(app, name, checksum=checksum, prefer_exact=prefer_exact))
 

@@ -157,7 +157,7 @@ def init(
         _print_columns(result.scaffold)
     else:
         _print_pairs(result.scaffold)
-    _print_made_up(result.scaffold.made_up)
+    _print_synthetic_values(result.scaffold.synthetic_values)
     _print_report(result, options)
     _print_owned(result.owned)
     _print_custom_texts(result.scaffold.custom_texts)
@@ -457,7 +457,7 @@ def _print_owned(owned: Mapping[str, Mapping[str, int]]) -> None:
         print_line(f"  {field}: {format_counts(owners)}")
 
 
-def _print_made_up(values: Mapping[str, object]) -> None:
+def _print_synthetic_values(values: Mapping[str, object]) -> None:
     if values:
         print_line("Mandatory fields that the source lacks. New objects get these placeholders:", "bold")
     for field, value in values.items():

@@ -85,14 +85,14 @@ class Route:
     Attributes:
         settings: The values.
         origins: For each setting that has a value, the variable or key that gave it.
-        places: For each setting, and for ``url``, where a user can set it.
+        setting_names: For each setting, and for ``url``, where a user can set it.
         ca_bundle: Authorities that are trusted besides the system's, unless there is a ``ca_file``.
         honours_no_proxy: Whether the proxy comes from a variable that ``NO_PROXY`` overrides.
     """
 
     settings: ConnectionSettings = field(default_factory=ConnectionSettings)
     origins: Mapping[str, str] = field(default_factory=dict, compare=False)
-    places: Mapping[str, str] = field(default_factory=dict, compare=False)
+    setting_names: Mapping[str, str] = field(default_factory=dict, compare=False)
     ca_bundle: Path | None = None
     honours_no_proxy: bool = False
 
@@ -103,7 +103,7 @@ class Route:
         """Return the route to ``url`` by the variables that most programs read."""
         target = httpx.URL(url)
         scheme_variable = f"{target.scheme.upper()}_PROXY"
-        route = cls(places={"proxy": scheme_variable, "ca_file": "SSL_CERT_FILE"})
+        route = cls(setting_names={"proxy": scheme_variable, "ca_file": "SSL_CERT_FILE"})
 
         # requests reads these two, and so do infrahub-sync's sources. OpenSSL itself reads SSL_CERT_FILE.
         bundle_variable = _find_variable(environ, "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE")
@@ -136,21 +136,21 @@ class Route:
 
     def with_settings(self, settings: ConnectionSettings, place: str) -> Route:
         """Apply the settings of a file. ``place`` names one of them in errors, as in ``"the source's {}"``."""
-        places = {name: place.format(name) for name in ("url", *ConnectionSettings.model_fields)}
-        route = replace(self, places=places)
+        setting_names = {name: place.format(name) for name in ("url", *ConnectionSettings.model_fields)}
+        route = replace(self, setting_names=setting_names)
         if settings.ca_file is not None:  # Whoever names an authority wants it checked, whatever a variable says.
-            route = route._override("verify_tls", True, places["ca_file"])
+            route = route._override("verify_tls", True, setting_names["ca_file"])
         if settings.cert_file is not None:  # An earlier key belongs to another certificate.
-            route = route._override("key_file", None, places["key_file"])
+            route = route._override("key_file", None, setting_names["key_file"])
         for name in ConnectionSettings.model_fields:
             value = getattr(settings, name)
             if value is not None:
-                route = route._override(name, value, places[name])
+                route = route._override(name, value, setting_names[name])
         return route
 
-    def with_places(self, **places: str) -> Route:
+    def with_setting_names(self, **setting_names: str) -> Route:
         """Have errors refer to some settings by other names, as in ``url="APPLY_LEDGER_SERVER"``."""
-        return replace(self, places={**self.places, **places})
+        return replace(self, setting_names={**self.setting_names, **setting_names})
 
     def _override(self, name: str, value: object, origin: str) -> Route:
         return replace(
@@ -162,7 +162,7 @@ class Route:
 
     def _name(self, setting: str) -> str:
         """Return the variable or key in which a user should correct a setting."""
-        return self.origins.get(setting) or self.places.get(setting, setting)
+        return self.origins.get(setting) or self.setting_names.get(setting, setting)
 
     # Connecting
 
@@ -343,7 +343,9 @@ class Route:
         hop = self._describe_first_hop()
         if isinstance(error, httpx.ConnectTimeout):
             # A tunnel that is slow to open looks the same as a proxy that does not answer.
-            return Diagnosis(f"timed out connecting to the server{self._describe_way()}", self._suggest_checks())
+            return Diagnosis(
+                f"timed out connecting to the server{self._describe_proxy_route()}", self._suggest_checks()
+            )
         if _find_cause(error, socket.gaierror):
             return Diagnosis(f"the host name of {hop} was not found", self._suggest_checks())
         if _find_cause(error, ConnectionRefusedError):
@@ -357,7 +359,7 @@ class Route:
         advice = self._suggest_checks()
         if uses_tls:  # In TLS 1.3, a server checks the client after the handshake, and its alert can get lost.
             advice += f"; if the server asks for a client certificate, {self._suggest_client_certificate()}"
-        reason = f"the connection{self._describe_way()} closed before the response was complete"
+        reason = f"the connection{self._describe_proxy_route()} closed before the response was complete"
         return Diagnosis(f"{reason} ({_describe_error(error)})", advice)
 
     def _has_tls_proxy(self) -> bool:
@@ -371,7 +373,7 @@ class Route:
         proxy = self._parse_proxy()
         return "the server" if proxy is None else f"the proxy {proxy.url.scheme}://{proxy.url.netloc.decode()}"
 
-    def _describe_way(self) -> str:
+    def _describe_proxy_route(self) -> str:
         return "" if self._parse_proxy() is None else f" through {self._describe_first_hop()}"
 
     def _suggest_checks(self) -> str:
@@ -383,7 +385,7 @@ class Route:
         return ", or list the host in NO_PROXY" if self.honours_no_proxy else ""
 
     def _suggest_client_certificate(self) -> str:
-        if "cert_file" not in self.places:
+        if "cert_file" not in self.setting_names:
             return "let the server accept this client without a certificate"
         return f"set {self._name('cert_file')} and key_file to a certificate that the server accepts"
 

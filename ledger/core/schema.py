@@ -186,8 +186,8 @@ class DestinationSchema:
             return ()
         if definition.is_node:
             return (peer,)
-        heirs = {kind.kind for kind in self.kinds.values() if peer in kind.inherit_from}.union(definition.used_by)
-        return tuple(sorted(name for name in heirs if self.node(name) is not None))
+        subkinds = {kind.kind for kind in self.kinds.values() if peer in kind.inherit_from}.union(definition.used_by)
+        return tuple(sorted(name for name in subkinds if self.node(name) is not None))
 
     def find_suppliable_fields(self, kind: str, links: Container[str]) -> set[str]:
         """Return the fields that a new object can get from its template or profiles, if ``links`` names those."""

@@ -23,7 +23,7 @@ from itertools import pairwise
 
 from ledger.infrahub.nodes import ObservedObject
 
-_MAX_SETBACKS = 20
+_MAX_RETRIES = 20
 """The number of useless pages between two new objects. Steps back double, so this spans a million deletes."""
 
 
@@ -50,7 +50,7 @@ class PageCursor:
         self._highest_id = ""
         self._previous_end = ""  # The last id of the previous page. It is lower after a step back.
         self._overlap = 1
-        self._setbacks = 0
+        self._retries = 0
 
     def advance(self, page: Page) -> list[ObservedObject]:
         """Return the objects of a page that are new, and choose the next offset."""
@@ -58,12 +58,12 @@ class PageCursor:
         self._require_ascending(ids)
         if page.count is not None and len(ids) != min(max(page.count - self.offset, 0), page.limit):
             # The server lists and counts in separate queries, and a write can come between them. So ask again.
-            self._record_setback(f"the server counts {page.count}, but lists {self.offset + len(ids)}")
+            self._record_retry(f"the server counts {page.count}, but lists {self.offset + len(ids)}")
             return []
 
         may_leave_gap = self.offset > 0 and (not ids or ids[0] > self._highest_id)
         if may_leave_gap:
-            self._record_setback(f"the pages shifted after {self._highest_id}")
+            self._record_retry(f"the pages shifted after {self._highest_id}")
             self._overlap *= 2
             self.offset = max(self.offset - self._overlap, 0)
             self._previous_end = ""
@@ -76,9 +76,9 @@ class PageCursor:
 
         if new_objects:
             self._highest_id = ids[-1]
-            self._setbacks = 0
+            self._retries = 0
         elif ids[-1] <= self._previous_end:  # Known objects are normal after many creates, if the pages move on.
-            self._record_setback(f"{ids[-1]} is listed twice")
+            self._record_retry(f"{ids[-1]} is listed twice")
         self._previous_end = ids[-1]
         # Whoever deletes is likely to go on, so a wider overlap is kept, up to a tenth of a page.
         self._overlap = min(self._overlap, max(page.limit // 10, 1))
@@ -90,7 +90,7 @@ class PageCursor:
             if after <= before:
                 raise self._build_error(f"{after} is listed twice or out of order")
 
-    def _record_setback(self, reason: str) -> None:
-        self._setbacks += 1
-        if self._setbacks > _MAX_SETBACKS:
+    def _record_retry(self, reason: str) -> None:
+        self._retries += 1
+        if self._retries > _MAX_RETRIES:
             raise self._build_error(reason)

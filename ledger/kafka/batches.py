@@ -50,7 +50,7 @@ class _CheckedBatch(_DefaultRecordBatchPy):  # type: ignore[misc]
 
 
 def screen_batches(data: bytes) -> bytes:
-    """Return the first batches of one partition's fetch response, with a stand-in for each that cannot be read."""
+    """Return the first batches of one partition's fetch response, with a placeholder for each that cannot be read."""
     screened: list[bytes] = []
     start = 0
     while start + _PREFIX.size <= len(data) and len(screened) < _MAX_BATCHES_PER_FETCH:
@@ -59,7 +59,7 @@ def screen_batches(data: bytes) -> bytes:
         if size <= 0 or end > len(data):  # A broker may cut off any batch but the first.
             break
         batch = data[start:end]
-        screened.append(batch if _is_readable(batch) else _build_stand_in(batch))
+        screened.append(batch if _is_readable(batch) else _build_placeholder(batch))
         start = end
     return b"".join(screened)
 
@@ -113,7 +113,7 @@ def _iter_snappy_blocks(content: bytes) -> Iterator[bytes]:
         start += size
 
 
-def _build_stand_in(batch: bytes) -> bytes:
+def _build_placeholder(batch: bytes) -> bytes:
     offset, _ = _PREFIX.unpack_from(batch)
     if header := _parse_header(batch):
         # These two agree unless one is damaged. The smaller one cannot skip the next batch.
@@ -128,6 +128,6 @@ def _build_stand_in(batch: bytes) -> bytes:
         batch_size=1024,
     )
     builder.append(0, timestamp=0, key=None, value=hashlib.sha256(batch).digest(), headers=[(UNREADABLE_HEADER, b"")])
-    stand_in = builder.build()
-    struct.pack_into(">q", stand_in, 0, offset)  # The checksum does not cover it.
-    return bytes(stand_in)
+    placeholder = builder.build()
+    struct.pack_into(">q", placeholder, 0, offset)  # The checksum does not cover it.
+    return bytes(placeholder)

@@ -30,7 +30,7 @@ from ledger.plan.holds import Hold, select_holds
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact
-from ledger.plan.split import find_dependants, find_reachable
+from ledger.plan.split import find_dependents, find_reachable
 from ledger.plan.values import omit_blanks
 
 
@@ -130,7 +130,7 @@ class HeldChange:
         return self.change.action == "update" and not (self.is_doubted_rename and self.is_rejected)
 
     @property
-    def is_picked_out(self) -> bool:
+    def is_rejected_by_name(self) -> bool:
         """Whether a person has rejected this change by name, and not its whole request."""
         return self.approval.rejection is not None and bool(self.approval.rejection.targets)
 
@@ -163,8 +163,8 @@ class HeldChange:
     @property
     def follows_kept_edit(self) -> bool:
         """Whether it has only waited for the repair of an edit that was then kept. Nobody has said no to it."""
-        is_bystander = self.hold is None and not self.is_picked_out and self.change.action != "delete"
-        return self.is_rejected and is_bystander and self.approval.is_about_edits and not self.keeps_edit
+        is_indirect = self.hold is None and not self.is_rejected_by_name and self.change.action != "delete"
+        return self.is_rejected and is_indirect and self.approval.is_about_edits and not self.keeps_edit
 
     @property
     def keeps_objects(self) -> bool:
@@ -182,12 +182,12 @@ class HeldChange:
     def list_spared_nodes(self, unlinking: Container[str]) -> Sequence[TargetId]:
         """Return the targets that a plan may not delete while this change is rejected.
 
-        A person who picks out the update of a cable and rejects it also spares the switch whose delete it needs.
+        A person who rejects the update of a cable by name also spares the switch whose delete it needs.
         ``unlinking`` has the ids of the nodes that would give up a link or a name because of a delete.
         """
         if self.change.action == "delete":
             return [self.target]
-        if self.target in unlinking and self.is_picked_out and not self.is_doubted_rename:
+        if self.target in unlinking and self.is_rejected_by_name and not self.is_doubted_rename:
             return self.change.needs
         return []
 
@@ -273,45 +273,45 @@ def list_rejected_unlinks(rejected: Sequence[HeldItem]) -> list[HeldChange]:
     and so would the writes that only waited for them, such as a new port of the same LAG. These are included.
     """
     deletes = {(item.approval.run_id, item.recorded_target): item.change for item in rejected if item.change.cascade}
-    needed_by_deletes = {(run_id, needed) for (run_id, _), delete in deletes.items() for needed in delete.needs}
+    needed_by_deletes = {(run_id, target) for (run_id, _), delete in deletes.items() for target in delete.needs}
     unlinks = []
     for item in rejected:
         run_id = item.approval.run_id
         if isinstance(item, HeldClaim) or (run_id, item.recorded_target) not in needed_by_deletes:
             continue
         deleted_ids: set[str] = set()
-        for needed in item.change.needs:
-            if delete := deletes.get((run_id, needed)):
+        for prerequisite in item.change.needs:
+            if delete := deletes.get((run_id, prerequisite)):
                 deleted_ids.update(member.id for member in delete.cascade)
         if item.change.action == "update" and deleted_ids and not _is_rejected_for_itself(item, deleted_ids):
             unlinks.append(item)
-    return [*unlinks, *_list_bystanders(rejected, unlinks)]
+    return [*unlinks, *_list_indirect_rejections(rejected, unlinks)]
 
 
-def _list_bystanders(rejected: Sequence[HeldItem], unlinks: Sequence[HeldChange]) -> list[HeldChange]:
+def _list_indirect_rejections(rejected: Sequence[HeldItem], unlinks: Sequence[HeldChange]) -> list[HeldChange]:
     """Return the writes that need some ``unlinks``, and need nothing else that a person has decided about."""
     unlink_keys = {(item.approval.run_id, item.recorded_target) for item in unlinks}
     writes = {}
     decided: list[tuple[str, TargetId]] = []
-    needed_by = defaultdict(list)
+    dependents_of = defaultdict(list)
     for item in rejected:
         key = (item.approval.run_id, item.recorded_target)
         if isinstance(item, HeldClaim) or key in unlink_keys:
             continue
         writes[key] = item
-        if item.hold is not None or item.is_picked_out or item.change.action == "delete":
+        if item.hold is not None or item.is_rejected_by_name or item.change.action == "delete":
             decided.append(key)
-        for needed in item.change.needs:
-            needed_by[item.approval.run_id, needed].append(key)
-    followers = find_reachable(needed_by, unlink_keys)
-    covered = find_reachable(needed_by, decided)
+        for prerequisite in item.change.needs:
+            dependents_of[item.approval.run_id, prerequisite].append(key)
+    followers = find_reachable(dependents_of, unlink_keys)
+    covered = find_reachable(dependents_of, decided)
     return [item for key, item in writes.items() if key in followers and key not in covered]
 
 
 def _is_rejected_for_itself(update: HeldChange, deleted_ids: Set[str]) -> bool:
     holds, line = update.approval.request.holds, update.change.line
     is_closed_proposal = not holds
-    if is_closed_proposal or line is None or update.is_picked_out:
+    if is_closed_proposal or line is None or update.is_rejected_by_name:
         return True
     if update.hold is None:
         return False
@@ -405,7 +405,7 @@ class RejectedMatch:
 def list_rejected_matches(artifact: PlanArtifact, renames: Collection[TargetId]) -> list[RejectedMatch]:
     """Return the rows of some doubted renames in a plan, and those of the changes that need them."""
     changes = artifact.content.changes
-    needed_renames = find_dependants(changes, renames) | {target: target for target in renames}
+    needed_renames = find_dependents(changes, renames) | {target: target for target in renames}
     matches = []
     for change in changes:
         claim = change.claim.claim if change.claim else None

@@ -37,7 +37,7 @@ class Change:
         line: Its line in the coverage report, if the plan has a report. A change without an operation has one only if
             it forces a conflict, or if the plan records or postpones a delete of the object.
         claim: The source's new claim, if that differs from the one in the ledger.
-        needs: The changes without which this one cannot be applied.
+        needs: Its dependencies: the changes without which it cannot be applied. Plan files use this field name.
         holds: Every reason why it waits for a person. A saved plan keeps only their causes.
         remaining_difference: Why the object differs from its row even with this change, such as a link that is
             skipped. A saved plan has it only as a part of the line's reason.
@@ -246,10 +246,10 @@ def join_records(
             line=lines_of_writes.pop(operation.operation_id, None),
             claim=claims_of_writes.pop(operation.target, None),
         )
-        changes.append(_read_needs(change))
+        changes.append(_read_dependencies(change))
     for claim in other_claims:
         change = Change(claim.node, claim.kind, line=lines_of_claims.pop(claim.node, None), claim=claim)
-        changes.append(_read_needs(change))
+        changes.append(_read_dependencies(change))
     return PlanContent(changes, other_lines, recorded_deletes, knows_ownership=claims is not None)
 
 
@@ -267,9 +267,10 @@ def _find_claim_target(line: CoverageLine) -> TargetId | None:
     return line.target
 
 
-def _read_needs(change: Change) -> Change:
+def _read_dependencies(change: Change) -> Change:
     claim, line = change.claim, change.operation_line
-    if claim is not None and claim.needs:  # Without its needs, the claim equals the same one of a plan in the making.
+    # Without its dependencies, the claim equals the same one of a plan in the making.
+    if claim is not None and claim.needs:
         return replace(change, needs=claim.needs, claim=claim.model_copy(update={"needs": []}))
     if line is not None and line.needs:
         return replace(change, needs=line.needs)
@@ -290,7 +291,8 @@ class PlanRecords(NamedTuple):
 def build_records(content: PlanContent) -> PlanRecords:
     """Return the records to write, in no particular order.
 
-    The needs of a change and the causes of its holds go on its line. Without such a line, the needs go on its claim.
+    The dependencies of a change and the causes of its holds go on its line. Without such a line, the
+    dependencies go on its claim.
     """
     operations, coverage, claims = [], [], []
     steps = {}  # By operation id, because the changes of a hand-made plan can share them.

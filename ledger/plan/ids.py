@@ -13,7 +13,7 @@ OperationId = NewType("OperationId", str)
 """The id of one operation. An object that is written in steps has several."""
 
 TargetId = NewType("TargetId", str)
-"""The name of a change, by which needs, claims and decisions refer to it."""
+"""The name of a change, by which dependencies, claims and decisions refer to it."""
 
 
 def get_node_target(node_id: NodeId) -> TargetId:

@@ -128,15 +128,15 @@ class TableWriter:
             self._parquet.close()
         self._durable.discard()
 
-    def list_misfits(self, row: Mapping[str, Any]) -> list[str]:
+    def list_invalid_fields(self, row: Mapping[str, Any]) -> list[str]:
         """Return the fields whose values their columns would alter or refuse."""
-        misfits = []
+        invalid_fields = []
         for name, value in row.items():
             if value is None or name not in self._types:
                 continue
             if type(value) is not self._types[name] or (type(value) is int and value not in _INT64):
-                misfits.append(name)
-        return misfits
+                invalid_fields.append(name)
+        return invalid_fields
 
     def write(self, source_id: str, row: Mapping[str, Any]) -> None:
         """Add a row of canonical values without misfits. ``source_id`` is its id in the system that it came from."""

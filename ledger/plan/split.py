@@ -23,27 +23,27 @@ from ledger.plan.model import RemovedObject
 _Vertex = TypeVar("_Vertex")
 
 
-def find_dependants(changes: Iterable[Change], targets: Iterable[TargetId]) -> dict[TargetId, TargetId]:
+def find_dependents(changes: Iterable[Change], targets: Iterable[TargetId]) -> dict[TargetId, TargetId]:
     """Return the other changes that need any of ``targets``, directly or not, each with the target that it needs."""
     origins = {target: target for target in sorted(targets)}
     if not origins:
         return {}
-    needed_by: dict[TargetId, list[TargetId]] = defaultdict(list)
+    dependents_of: dict[TargetId, list[TargetId]] = defaultdict(list)
     for change in changes:
-        for needed in change.needs:
-            needed_by[needed].append(change.target)
+        for prerequisite in change.needs:
+            dependents_of[prerequisite].append(change.target)
 
     pending = deque(origins)
     while pending:
-        needed = pending.popleft()
-        for dependant in sorted(needed_by[needed]):
-            if dependant not in origins:
-                origins[dependant] = origins[needed]
-                pending.append(dependant)
-    return {dependant: origin for dependant, origin in origins.items() if dependant != origin}
+        prerequisite = pending.popleft()
+        for dependent in sorted(dependents_of[prerequisite]):
+            if dependent not in origins:
+                origins[dependent] = origins[prerequisite]
+                pending.append(dependent)
+    return {dependent: origin for dependent, origin in origins.items() if dependent != origin}
 
 
-def find_needed(changes: Iterable[Change], targets: Iterable[TargetId]) -> set[TargetId]:
+def find_prerequisites(changes: Iterable[Change], targets: Iterable[TargetId]) -> set[TargetId]:
     """Return ``targets`` with the changes that they need, directly or not."""
     return find_reachable({change.target: change.needs for change in changes}, targets)
 
@@ -51,7 +51,7 @@ def find_needed(changes: Iterable[Change], targets: Iterable[TargetId]) -> set[T
 def find_held(changes: Sequence[Change]) -> set[TargetId]:
     """Return the changes that have a hold, and those that need them."""
     targets = {change.target for change in changes if change.holds}
-    return targets.union(find_dependants(changes, targets))
+    return targets.union(find_dependents(changes, targets))
 
 
 def find_reachable(edges: Mapping[_Vertex, Iterable[_Vertex]], start: Iterable[_Vertex]) -> set[_Vertex]:
@@ -68,7 +68,7 @@ def find_reachable(edges: Mapping[_Vertex, Iterable[_Vertex]], start: Iterable[_
 def split_plan(content: PlanContent, targets: Set[TargetId]) -> tuple[PlanContent, PlanContent]:
     """Return a plan without some changes, and those changes as a plan to apply afterwards.
 
-    ``targets`` must include their dependants. The lines of objects that do not change stay in the first plan.
+    ``targets`` must include their dependents. The lines of objects that do not change stay in the first plan.
     """
     if not targets:
         return content, content.select([])
@@ -86,29 +86,31 @@ def split_at_holds(content: PlanContent) -> tuple[PlanContent, PlanContent]:
     return split_plan(content, find_held(content.changes))
 
 
-def skip_with_dependants(
+def skip_with_dependents(
     content: PlanContent, reasons: Mapping[TargetId, str], disposition: Disposition
 ) -> PlanContent:
     """Return a plan that skips some changes, each for its reason, and the changes that need them."""
     if not reasons:
         return content
-    return skip_changes(content, explain_dependants(content, reasons), disposition)
+    return skip_changes(content, explain_dependents(content, reasons), disposition)
 
 
-def explain_dependants(content: PlanContent, reasons: Mapping[TargetId, str]) -> dict[TargetId, str]:
+def explain_dependents(content: PlanContent, reasons: Mapping[TargetId, str]) -> dict[TargetId, str]:
     """Return the reasons for skipping some changes, with a reason for each change that needs them."""
     names = {}
     for change in content.changes:
         if change.target in reasons and change.operation_line is not None:
             names[change.target] = format_object(change.kind, change.operation_line.identity)
     all_reasons = dict(reasons)
-    for dependant, needed in find_dependants(content.changes, reasons).items():
-        all_reasons[dependant] = f"it needs the change to {names.get(needed, needed)}: {reasons[needed]}"
+    for dependent, prerequisite in find_dependents(content.changes, reasons).items():
+        all_reasons[dependent] = (
+            f"it needs the change to {names.get(prerequisite, prerequisite)}: {reasons[prerequisite]}"
+        )
     return all_reasons
 
 
 def skip_changes(content: PlanContent, reasons: Mapping[TargetId, str], disposition: Disposition) -> PlanContent:
-    """Return a plan that lists some changes as skipped, each with its reason. They must include their dependants."""
+    """Return a plan that lists some changes as skipped, each with its reason. They must include their dependents."""
     kept, lines = [], list(content.other_lines)
     for change in content.changes:
         if change.target not in reasons:

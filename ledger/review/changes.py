@@ -59,7 +59,7 @@ class FieldChange:
         return mask_value(self.field, [value for value in (self.observed, self.desired) if value is not NOT_RECORDED])
 
     @property
-    def is_to_namesake(self) -> bool:
+    def is_to_same_name_peer(self) -> bool:
         """Whether a link moves to the object that takes over the name of its peer, so that both values look alike."""
         if self.observed is NOT_RECORDED:
             return False
@@ -137,7 +137,7 @@ def format_change(resource: Resource, change: FieldChange) -> ChangeText:
         return _format_new_value(resource.kind, name, desired)
     if resource.action == "remove":
         return ChangeText(f"was {format_field(resource.kind, name, observed)}")
-    if change.is_to_namesake:
+    if change.is_to_same_name_peer:
         return ChangeText(f"{format_field(resource.kind, name, observed)} → {SAME_NAME_NOTE}")
     if isinstance(observed, list) and _is_peer_list(desired):
         observed = [_convert_keyless_peer(item) for item in observed]

@@ -175,7 +175,7 @@ class ChangeList:
         also_sent = get_other_sent_fields(resource)
         is_write = resource.target is not None and resource.operation is not None
         # In a held plan, a write without a cause of its own is there because it needs another one.
-        is_dependant = self._is_held and is_write and resource.hold is None
+        is_dependent = self._is_held and is_write and resource.hold is None
         # The line of a claim without a write is made up for display, and has neither edits nor providers.
         line = resource.line
         edited_line = line if line and (line.source_edits or line.cascade_edits) else None
@@ -188,7 +188,7 @@ class ChangeList:
             node_id=resource.destination_id,
             ordinals=[self._ordinals[operation.operation_id] for operation in operations],
             target=resource.target,
-            hold="dependant" if is_dependant else resource.hold,
+            hold="dependant" if is_dependent else resource.hold,
             hidden_holds=resource.line.hidden_holds if resource.line else (),
             is_branch_agnostic=resource.is_branch_agnostic,
             disposition=resource.disposition,
@@ -256,7 +256,7 @@ def _list_changed_fields(resource: Resource) -> list[FieldDiff]:
         diff = FieldDiff(field=name, old=_format(name, change.observed), new=_format(name, change.desired))
         if resource.action == "update":
             diff.diff = format_change(resource, change).excerpt
-        if change.is_to_namesake:
+        if change.is_to_same_name_peer:
             diff.new = SAME_NAME_NOTE
         if name in resource.protected:
             diff.warning = describe_protection(resource.protected[name])

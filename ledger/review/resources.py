@@ -560,9 +560,9 @@ def _group_by_cause(
         else:
             ending = ". This concerns the whole plan."
         yield f"Held ({label}), because {reason}{ending}", held
-    dependants = [change for change in changes if change.hold is None]
-    if 0 < len(dependants) < len(changes):  # If no change names a cause, the plan waits as a whole.
-        yield "Held only because they need one of these changes:", dependants
+    dependents = [change for change in changes if change.hold is None]
+    if 0 < len(dependents) < len(changes):  # If no change names a cause, the plan waits as a whole.
+        yield "Held only because they need one of these changes:", dependents
 
 
 def _names_changes(saved: SavedPlan, holds: Sequence[Hold], label: str) -> bool:

@@ -182,7 +182,7 @@ def _locate_findings(plan: DeclaredPlan, compiler: WriteCompiler) -> list[Findin
 
 
 def _list_circular_creates(context: PlanningContext, computed: ComputedPlan) -> list[Finding]:
-    ordering = Ordering(computed.operations, computed.needs)
+    ordering = Ordering(computed.operations, computed.dependencies)
     errors = find_circular_creates(context, computed.matches, computed.drafts, ordering)
     return [error.findings[0] for error in errors.values()]
 

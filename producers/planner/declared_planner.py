@@ -36,7 +36,7 @@ from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.match.declared import Declaration, DeclaredObject, build_mapping
 from producers.planner.match.missing_nodes import add_default_branch
 from producers.planner.model import ComputedPlan, Draft, PlanningContext, Row, shift_tiers
-from producers.planner.order.needs import list_referrer_needs
+from producers.planner.order.dependencies import list_referrer_dependencies
 from producers.planner.pipeline import DecidedPlan, decide_plan
 from producers.planner.report.coverage import cover_blocked_deletes, cover_delete
 from producers.planner.run import PlanningRun
@@ -255,7 +255,11 @@ def _add_deletes(
         computed,
         operations=[*computed.operations, *operations],
         coverage=[*computed.coverage, *lines],
-        needs=[*computed.needs, *plan.needs, *list_referrer_needs(wanted.graph, operations)],
+        dependencies=[
+            *computed.dependencies,
+            *plan.dependencies,
+            *list_referrer_dependencies(wanted.graph, operations),
+        ],
         findings=[*computed.findings, *_report_blocked(wanted, plan)],
     )
 

@@ -476,11 +476,11 @@ class Draft:
         return [pointer for pointer in self.links[name] if pointer.id in current]
 
 
-class Need(NamedTuple):
-    """That one change cannot be applied without another. A member of a cascade stands for its delete."""
+class Dependency(NamedTuple):
+    """``dependent`` cannot be applied without ``prerequisite``. A member of a cascade stands for its delete."""
 
-    dependant: TargetId
-    needed: TargetId
+    dependent: TargetId
+    prerequisite: TargetId
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -492,7 +492,7 @@ class ComputedPlan:
         unchanged: Its other lines, which are most of those of a sync. They go straight into the first saved plan.
         claims: The claims that change.
         findings: The errors of invalid rows and, for a document or a revert, of blocked deletes.
-        needs: Which operations cannot be applied without which others.
+        dependencies: Which operations cannot be applied without which others.
         holds: Those that the stages have found. Triage adds the holds of guards and approval rules.
         needs_second_pass: Whether some of the source can be planned only after Infrahub has copied a template.
         blockers: What is in the way of each blocked delete of a sync. See ``DeletePlan``.
@@ -512,7 +512,7 @@ class ComputedPlan:
     claims: Sequence[ClaimChange]
     findings: Sequence[Finding]
     warnings: Sequence[str]
-    needs: Sequence[Need]
+    dependencies: Sequence[Dependency]
     holds: StageHolds
     needs_second_pass: bool
     blockers: Mapping[str, Set[str]] = field(default_factory=dict)

@@ -266,7 +266,7 @@ class Problems:
             for fault in [*self._get_own_faults(record), *self._list_field_faults(record)]:
                 yield record, fault
 
-    def count_dependants(self) -> Counter[str]:
+    def count_dependents(self) -> Counter[str]:
         """Return the number of rows that are skipped without a fault of their own, by the key of the cause."""
         causes = [self.find_root_cause(record) for record in self._skips if not self._get_own_faults(record)]
         return Counter(cause.key for cause in causes if cause is not None)

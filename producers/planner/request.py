@@ -143,7 +143,7 @@ class LedgerState:
         remapped_plans: The checksums of its waiting and proposed plans that were made with a changed mapping.
         ownership: The claims of all sources.
         releases: Since when the objects that they have dropped are without a claim.
-        list_former_values: Looks up what its ``update_only`` rows have said about other nodes. See ``rows_behind``.
+        list_former_values: Looks up what its ``update_only`` rows have said about other nodes. See ``reused_names``.
         server: The server that answers, as the manifest records it.
         destination_change: How the server or the log was replaced or restored, until the source has applied a repair.
         past_writes: None unless the destination is a default branch.

@@ -40,7 +40,7 @@ from producers.planner.ownership.drift import collect_drift_policies, collect_ma
 from producers.planner.ownership.lineage import resolve_lineage
 from producers.planner.pipeline import decide_plan
 from producers.planner.report.mapping_warnings import (
-    ColumnWatch,
+    ColumnMonitor,
     advise_loading,
     advise_on_field,
     advise_updating,
@@ -111,17 +111,17 @@ async def make_plan(
 
 
 async def _open_and_plan(run: PlanningRun, loaded: LoadedConfiguration, source_context: SourceContext) -> Plan:
-    watch = ColumnWatch(loaded)
-    source_context = replace(source_context, further_fields=watch.list_fields())
+    monitor = ColumnMonitor(loaded)
+    source_context = replace(source_context, further_fields=monitor.list_fields())
     source = open_configured_source(loaded, source_context, await run.request.reader.schema(), run.warnings.append)
     try:
-        return await _plan(run, loaded, source, source_context.environ, watch)
+        return await _plan(run, loaded, source, source_context.environ, monitor)
     finally:
         close_source(source)
 
 
 async def _plan(
-    run: PlanningRun, loaded: LoadedConfiguration, source: Source, environ: Mapping[str, str], watch: ColumnWatch
+    run: PlanningRun, loaded: LoadedConfiguration, source: Source, environ: Mapping[str, str], monitor: ColumnMonitor
 ) -> Plan:
     request, options = run.request, run.request.options
     run.details.source_location = get_location(source)
@@ -143,11 +143,11 @@ async def _plan(
     fingerprints = compute_fingerprints(replace(loaded, config=config), settings, mapping)
     if isinstance(source, LoggedSource) and run.cache_policy is not None:
         custom_fields = select_custom_fields(config.mapped_entries, schema)
-        run.source_cache = CachingSource(source, run.cache_policy, custom_fields, watch.observe)
+        run.source_cache = CachingSource(source, run.cache_policy, custom_fields, monitor.observe)
         await run.reporter.run_in_thread(run.source_cache.open, {**fingerprints, "mapping": loaded.config_version})
     log_time = await _read_log_time(run, source)
 
-    on_row = None if run.source_cache else watch.observe  # A cache yields only what is mapped, so it observes itself.
+    on_row = None if run.source_cache else monitor.observe  # A cache yields only what is mapped, so it observes itself.
     with SnapshotSet(run.directory, mapping, extracted_at=request.clock()) as snapshots:
         extracted, destination = await load_sides(
             partial(load_source, run.source_cache or source, mapping, snapshots, on_row=on_row),
@@ -158,7 +158,7 @@ async def _plan(
             concurrent=options.concurrent_load,
             explain=request.explain,
         )
-        await run.reporter.run_in_thread(_finish_reading, source, run.source_cache, watch)
+        await run.reporter.run_in_thread(_finish_reading, source, run.source_cache, monitor)
         run.details.filtered_rows = {entry.label: extracted.filtered[entry.index] for entry in mapping.entries}
         run.details.source_rows = extracted.rows
         if extracted.has_list_filter:
@@ -183,10 +183,10 @@ async def _plan(
             log_time=log_time,
             is_mapping_changed=is_mapping_changed,
         )
-    unmapped = await run.reporter.run_in_thread(watch.summarise, schema)
+    unmapped = await run.reporter.run_in_thread(monitor.summarise, schema)
     decided = replace(decided, omissions=decided.omissions.model_copy(update={"unmapped": unmapped}))
     # The status of a sync keeps only the first warnings.
-    run.warnings += await run.reporter.run_in_thread(watch.list_warnings, schema, run.request.reader.binding.branch)
+    run.warnings += await run.reporter.run_in_thread(monitor.list_warnings, schema, run.request.reader.binding.branch)
     run.warnings += extracted.collect_warnings(mapping)
     return await run.save(
         context,
@@ -205,14 +205,14 @@ async def _plan(
     )
 
 
-def _finish_reading(source: Source, source_cache: CachingSource | None, watch: ColumnWatch) -> None:
-    """Look for rows in the endpoints that were empty, and save the cache with what the watch has found."""
+def _finish_reading(source: Source, source_cache: CachingSource | None, monitor: ColumnMonitor) -> None:
+    """Look for rows in the endpoints that were empty, and save the cache with what the monitor has found."""
     if source_cache is None:
-        watch.count_rows(source)
+        monitor.count_rows(source)
         return
-    watch.recall(source_cache.earlier_lost_columns)
-    watch.count_rows(source, source_cache.changed_types)
-    source_cache.save(watch.list_lost_columns())
+    monitor.recall(source_cache.earlier_lost_columns)
+    monitor.count_rows(source, source_cache.changed_types)
+    source_cache.save(monitor.list_lost_columns())
 
 
 async def _read_log_time(run: PlanningRun, source: Source) -> datetime | None:

@@ -11,6 +11,6 @@ enrichment
     Rows that describe objects which Infrahub already has. Their entry only updates.
 placeholder
     An object that the source does not have, and that only exists because the schema requires a peer.
-twins
+duplicates
     Rows that have the same value for one of the schema's keys. *Qualifying* their names tells them apart.
 """

@@ -2,7 +2,7 @@
 
 An attribute takes the first column that has one of its names and that ``conversions`` can fit to it: ``serial_number``
 takes NetBox's ``serial``, for example. An attribute that needs a value in every row then gets the object's name or a
-stand-in such as "unknown", or else the rows without a value are left out.
+placeholder such as "unknown", or else the rows without a value are left out.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from producers.scaffold.inventory import Inventory
 from producers.scaffold.naming import name_prefixed_fields
 from producers.scaffold.schema import Schema, is_built_in, list_writable_attributes
 
-_STAND_INS = ("unknown", "other", 0, False)
+_PLACEHOLDERS = ("unknown", "other", 0, False)
 
 _NAME_OR_SLUG = Templates(current=("$name", "($name or '') | lower | replace(' ', '-')"))
 """NetBox may have filled the same attribute with its slugs."""
@@ -36,7 +36,7 @@ class AttributeMapper:
     can_extend: bool
 
     def map_attributes(self, entry: DraftEntry) -> None:
-        """Add a field for each attribute that a column can fill. Of a file, ``fits`` maps the optional ones."""
+        """Add a field for each attribute that a column can fill. Of a file, ``file_columns`` maps the optional ones."""
         for name in list_writable_attributes(entry.kind):
             attribute = entry.kind.attributes[name]
             is_needed = not attribute.optional or attribute.unique or name in entry.key_fields
@@ -60,7 +60,7 @@ class AttributeMapper:
 
     def can_add_choices(self, entry: DraftEntry, attribute: Attribute) -> bool:
         """Return whether the extension may add choices to an attribute."""
-        definer = self.schema.find_definer(entry.kind, attribute.name)
+        definer = self.schema.find_defining_kind(entry.kind, attribute.name)
         is_own = not is_built_in(entry.kind) and not definer.startswith(("Builtin", "Core"))
         return self.can_extend and attribute.traits.has_choices and is_own
 
@@ -112,17 +112,17 @@ class AttributeMapper:
             entry.fields.pop(attribute.name, None)
             field = None
 
-        # A key never gets a stand-in, because the rows that share it would be taken for one object.
-        stand_in = None if is_key else self._find_stand_in(entry, attribute)
-        if stand_in is not None:
-            _add_stand_in(entry, attribute, stand_in)
+        # A key never gets a placeholder, because the rows that share it would be taken for one object.
+        placeholder = None if is_key else self._find_placeholder(entry, attribute)
+        if placeholder is not None:
+            _add_placeholder(entry, attribute, placeholder)
         elif field and field.column:
             entry.require(Expression.from_column(field.column))
         else:
             raise UnmappableError(f"{entry.kind.kind} needs a value for {attribute.name}, and no column fits")
 
-    def _find_stand_in(self, entry: DraftEntry, attribute: Attribute) -> Constant | None:
-        for value in _STAND_INS:
+    def _find_placeholder(self, entry: DraftEntry, attribute: Attribute) -> Constant | None:
+        for value in _PLACEHOLDERS:
             violations = check_value(attribute, value)
             if not violations or self.can_add_choices(entry, attribute):
                 return Constant(value)
@@ -153,7 +153,11 @@ def _note_default(entry: DraftEntry, attribute: Attribute) -> None:
 
 def _rank_column(column: Column, attribute: Attribute) -> tuple[bool, ...]:
     """Prefer the column that an attribute would be added for, then one of the source's own, then the same name."""
-    return attribute.name not in column.homes, bool(column.custom_type), stem(column.name) != stem(attribute.name)
+    return (
+        attribute.name not in column.new_field_names,
+        bool(column.custom_type),
+        stem(column.name) != stem(attribute.name),
+    )
 
 
 def _copy_name(entry: DraftEntry, attribute: Attribute) -> None:
@@ -168,14 +172,16 @@ def _copy_name(entry: DraftEntry, attribute: Attribute) -> None:
     entry.fields[attribute.name].spell(_NAME_OR_SLUG, entry.rows)
 
 
-def _add_stand_in(entry: DraftEntry, attribute: Attribute, stand_in: Constant) -> None:
+def _add_placeholder(entry: DraftEntry, attribute: Attribute, placeholder: Constant) -> None:
     field = entry.fields.get(attribute.name)
     if field is None:
-        field = entry.fields[attribute.name] = Field(attribute.name, stand_in)
+        field = entry.fields[attribute.name] = Field(attribute.name, placeholder)
     elif attribute.traits.type is ValueType.ANY or field.values.keys() & {"0", "false"}:  # "or" would replace those.
-        field.value = Expression(f"{stand_in} if {field.value} in [none, ''] else {field.value}")
+        field.value = Expression(f"{placeholder} if {field.value} in [none, ''] else {field.value}")
     else:
-        field.add_fallback(stand_in)
-    if attribute.choices is not None and stand_in.value not in attribute.choices:
-        field.new_choices = [*field.new_choices, stand_in.value]
-    field.comments.append(f"Guess: {stand_in.value!r}, because the schema needs a value that the source does not have.")
+        field.add_fallback(placeholder)
+    if attribute.choices is not None and placeholder.value not in attribute.choices:
+        field.new_choices = [*field.new_choices, placeholder.value]
+    field.comments.append(
+        f"Guess: {placeholder.value!r}, because the schema needs a value that the source does not have."
+    )

@@ -56,7 +56,7 @@ class Vocabulary(_Data):
 
 
 class Templates(_Data):
-    """The expressions for a made-up value, in which ``$name`` is the column's own. ``spellings`` chooses among them.
+    """The expressions for a synthetic value, in which ``$name`` is the column's own. ``spellings`` chooses among them.
 
     Attributes:
         current: Those for new objects, best first. The first gives the same value from every source.
@@ -88,7 +88,7 @@ class Column(_Data):
     Attributes:
         value: A dotted path or a Jinja expression. The default is the column's name.
         type: What it holds, unless it is a link. A column of text whose ``choices`` are all known is a dropdown.
-        homes: The names that a new field for it can have, best first.
+        new_field_names: The names that a new field for it can have, best first.
         derived: Whether it only repeats other data. It can fill a field that the schema has, but gets no new one.
         repeats: The columns that a derived one is made of. They need no field if its own holds all their values.
         mandatory: Whether every row has a value, also in future as far as is known.
@@ -119,7 +119,7 @@ class Column(_Data):
     name: str
     value: str = ""
     type: ColumnType | None = None
-    homes: tuple[str, ...] = ()
+    new_field_names: tuple[str, ...] = ()
     derived: bool = False
     repeats: tuple[str, ...] = ()
     mandatory: bool = False
@@ -151,7 +151,7 @@ class Column(_Data):
         """Return the stems of all names of the fields that this column can fill."""
         if self.only_field:
             return {stem(self.only_field)}
-        return {*find_synonyms(self.name), *map(stem, self.fields), *map(stem, self.homes)}
+        return {*find_synonyms(self.name), *map(stem, self.fields), *map(stem, self.new_field_names)}
 
     @property
     def is_polymorphic(self) -> bool:
@@ -232,7 +232,7 @@ class Catalog(_Data):
         counted_columns: Ignored columns that the report counts, because a table reads them in another shape.
         withheld: The ignored endpoints and columns that hold people's own data, so that the report names them.
         on_request: Patterns for the endpoints that get no entry unless the user asks for one.
-        specialist_columns: Patterns, as ``endpoint:column``, for those that get no new field while they are empty.
+        rarely_used_columns: Patterns, as ``endpoint:column``, for those that get no new field while they are empty.
     """
 
     title: str = "the source"
@@ -245,7 +245,7 @@ class Catalog(_Data):
     counted_columns: tuple[str, ...] = ()
     withheld: tuple[str, ...] = ()
     on_request: tuple[str, ...] = ()
-    specialist_columns: tuple[str, ...] = ()
+    rarely_used_columns: tuple[str, ...] = ()
     tables: tuple[Table, ...] = ()
 
     @property
@@ -266,9 +266,9 @@ class Catalog(_Data):
         """Return whether only its name keeps an endpoint out of the inventory."""
         return not self.is_inventory(endpoint) and not _matches_any(endpoint, self.ignored_endpoints)
 
-    def is_specialist(self, endpoint: str, column: str) -> bool:
+    def is_rarely_used(self, endpoint: str, column: str) -> bool:
         """Return whether so few teams use a column that it only gets a new field once it has a value."""
-        return _matches_any(f"{endpoint}:{column}", self.specialist_columns)
+        return _matches_any(f"{endpoint}:{column}", self.rarely_used_columns)
 
     def is_counted(self, endpoint: str, column: str) -> bool:
         """Return whether a column holds values of its own, which the report must account for."""
@@ -276,7 +276,7 @@ class Catalog(_Data):
         is_derived = any(item.name == column and item.derived and not item.value for item in known)
         return column in self.counted_columns or not (is_derived or self.is_ignored(column))
 
-    def list_repeaters(self, column: str) -> list[str]:
+    def list_derived_columns(self, column: str) -> list[str]:
         """Return the derived columns of the rows that can hold a column's value, as ``primary_ip`` does."""
         return [item.name for item in self.columns.values() if column in item.repeats]
 

@@ -151,7 +151,7 @@ def _translate_choices(candidate: Candidate, value: Expression) -> Field:
             exact |= {item: result for item in source_values if fold_cell(item) == fold_cell(key) and item not in exact}
     unmatched = [item for item in source_values if item not in exact]
     if adds_choices:
-        near = _match_spare_choices(unmatched, choices, taken=exact.values())
+        near = _match_unused_choices(unmatched, choices, taken=exact.values())
         added = _name_new_choices([item for item in unmatched if item not in near], set(choices.values()))
         names = {*choices.values(), *added.values()}
         added |= {item: word for item, word in words.items() if item in added and word not in names}
@@ -242,12 +242,12 @@ def _match_own_words(values: Sequence[Any], choices: Mapping[Any, Any]) -> dict[
     If both ``core-switch`` and ``core-router`` could be ``core``, neither is. If one of them is spelt exactly like the
     choice, or else nearly, it keeps the choice. Values that differ only in case are one value.
     """
-    rivals: dict[Any, list[Any]] = defaultdict(list)
+    values_by_choice: dict[Any, list[Any]] = defaultdict(list)
     for value, choice in _match_choices(values, choices, load_vocabulary().choices).items():
-        rivals[choice].append(value)
+        values_by_choice[choice].append(value)
 
     translation: dict[Any, Any] = {}
-    for choice, claimants in rivals.items():
+    for choice, claimants in values_by_choice.items():
         same = [value for value in claimants if _lower(value) == _lower(choice)]
         respelt = [value for value in claimants if _fold(value) in choices]
         closest = same or respelt or claimants
@@ -256,7 +256,7 @@ def _match_own_words(values: Sequence[Any], choices: Mapping[Any, Any]) -> dict[
     return translation
 
 
-def _match_spare_choices(values: Sequence[Any], choices: Mapping[Any, Any], taken: Iterable[Any]) -> dict[Any, Any]:
+def _match_unused_choices(values: Sequence[Any], choices: Mapping[Any, Any], taken: Iterable[Any]) -> dict[Any, Any]:
     """Return the nearest choice of each value, unless another value has it. The vocabulary's order breaks ties."""
     spare = set(choices.values()).difference(taken)
     translation = {}
@@ -344,7 +344,7 @@ def _convert_quantity(candidate: Candidate, value: Expression) -> Field:
 def _stores_unit(candidate: Candidate) -> bool:
     """Return whether the kind has the unit beside the attribute. If the extension added it, it is for the new one."""
     column, attributes = candidate.column, candidate.entry.kind.attributes
-    added = attributes.keys() & {column.homes[-1], *name_prefixed_fields(column.name)}
+    added = attributes.keys() & {column.new_field_names[-1], *name_prefixed_fields(column.name)}
     is_for_another = bool(added) and candidate.attribute.name not in added
     return column.unit_column.partition(".")[0] in attributes and not is_for_another
 

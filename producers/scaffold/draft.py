@@ -166,9 +166,9 @@ class Field:
         reference_by: What its plain values are, unless a sync would assume that anyway.
         comments: What the reader of the file should know, such as a guess.
         new_choices: The choices that the extension must add to the attribute.
-        qualify: Whether twins get qualified names, or the expression for such a name.
+        qualify: Whether duplicates get qualified names, or the expression for such a name.
         match: How an identifier is compared with that of existing objects, unless it must be equal.
-        is_made_up: Whether its expression only stands in for a value that the source lacks, as a constant does.
+        is_synthetic: Whether its expression only stands in for a value that the source lacks, as a constant does.
         spellings: The ways to spell ``value``, or a part of it. It is drafted with the first.
         values: The translations of what ``value`` gives.
     """
@@ -187,7 +187,7 @@ class Field:
     peers: frozenset[str] = frozenset()
     is_relaxed: bool = False
     match: MatchRule | None = None
-    is_made_up: bool = False
+    is_synthetic: bool = False
     spellings: Sequence[Spelling] = ()
     values: Mapping[str, Any] = field(default_factory=dict)
 
@@ -215,7 +215,9 @@ class Field:
         if self.column is None:
             return False
         is_repeated = column.name in self.column.repeats and not column.custom_type
-        return is_repeated or any(own.homes == column.homes for own in (self.column, *self.fallbacks))
+        return is_repeated or any(
+            own.new_field_names == column.new_field_names for own in (self.column, *self.fallbacks)
+        )
 
     def add_fallback(self, fallback: Expression | Constant) -> None:
         """Use another value in the rows that have none."""

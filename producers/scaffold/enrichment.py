@@ -13,7 +13,7 @@ Suppose that Infrahub has the devices ``sw1`` and ``sw2`` in the site ``ams``, a
    flat file with the columns ``host`` and ``port`` is treated alike.
 4. With ``--create``, the same entries also create what is missing: the printer, and the ports that Infrahub lacks.
 
-``fits`` then decides which of the other columns are mapped.
+``file_columns`` then decides which of the other columns are mapped.
 """
 
 from __future__ import annotations
@@ -189,7 +189,7 @@ class EnrichmentFinder:
         for kind in target.kinds:
             if kind in named_kinds or stem(table.name) in kind.kind.lower():
                 return True
-        generic = self._schema.find_definer(target.kinds[0], target.attribute.name)
+        generic = self._schema.find_defining_kind(target.kinds[0], target.attribute.name)
         if generic.startswith(SYSTEM_GENERICS):  # Unrelated kinds share these too.
             return False
         return any(generic in kind.inherit_from for kind in named_kinds)
@@ -204,12 +204,12 @@ class EnrichmentFinder:
             return None
         best = max(matches, key=lambda match: self._rank(layout, match))
 
-        rivals = [(column, target) for column, target in others if target is best.target]
-        for rival in await self._match_all(layout, rivals, needs_most=needs_most):
+        alternatives = [(column, target) for column, target in others if target is best.target]
+        for alternative in await self._match_all(layout, alternatives, needs_most=needs_most):
             # A column such as "Uplink" has devices too, but not those of its own rows.
-            same = [index for index, node in best.nodes.items() if rival.nodes.get(index) is node]
-            if rival.count_objects() > best.count_objects() and is_most(len(same), len(best.nodes)):
-                best = rival
+            same = [index for index, node in best.nodes.items() if alternative.nodes.get(index) is node]
+            if alternative.count_objects() > best.count_objects() and is_most(len(same), len(best.nodes)):
+                best = alternative
         return best
 
     def _list_identifying(

@@ -18,7 +18,7 @@ from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 from producers.scaffold.attributes import AttributeMapper
 from producers.scaffold.catalog import Table
 from producers.scaffold.draft import DraftEntry, UnmappableError, has_data
-from producers.scaffold.fits import map_clear_fits, remove_prefixes
+from producers.scaffold.file_columns import map_matching_columns, remove_prefixes
 from producers.scaffold.headings import read_headings
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.links import LinkMapper
@@ -40,7 +40,7 @@ class MappingDraft:
 
 
 def pair_tables(
-    tables: Sequence[Table], schema: Schema, overrides: Overrides, trial: Trial
+    tables: Sequence[Table], schema: Schema, overrides: Overrides, validator: PairValidator
 ) -> tuple[list[Pair], list[Pair]]:
     """Give each described table the best of the schema's kinds that passes the trial.
 
@@ -61,7 +61,7 @@ def pair_tables(
         # The user may give one kind to several tables, so settled pairs never displace each other.
         guessed = [pair for pair in choose_pairs([*settled, *candidates]) if not pair.is_settled]
         pairs = sorted([*settled, *guessed], key=lambda pair: tables.index(pair.table))
-        faults = trial.find_faults(pairs)
+        faults = validator.find_faults(pairs)
         if not faults:
             break
         rejected += _select_root_causes(faults)
@@ -89,7 +89,7 @@ def _list_peer_endpoints(table: Table) -> set[str]:
     return {endpoint for column in table.columns for endpoint in column.peers}
 
 
-class Trial:
+class PairValidator:
     """Drafts entries to see whether their kinds fit. A pair is only tried again if the kinds of its peers change.
 
     A kind fits if its mandatory fields and its key can be filled. With ``can_extend``, it must also neither lose many
@@ -141,8 +141,9 @@ class Trial:
         if lost > offered * _MAX_LOST_SHARE:
             return f"{entry.kind.kind} cannot take {lost:,} of the {format_count(offered, 'row')}"
         for name in _list_placeholder_fields(entry, derived):
-            made_up = sum(isinstance(peer, str) for peer in entry.evaluate(name))  # A real peer is a nested row.
-            if made_up > offered / 2:
+            # A real peer is a nested row.
+            placeholders = sum(isinstance(peer, str) for peer in entry.evaluate(name))
+            if placeholders > offered / 2:
                 return f"{entry.kind.kind} would need a placeholder for {name}"
         return ""
 
@@ -201,7 +202,7 @@ def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *
             reasons.setdefault(pair.table.endpoint, []).append(str(reason))
         else:
             if inventory.has_files:
-                map_clear_fits(entry, attributes)
+                map_matching_columns(entry, attributes)
             if not pair.table.for_each and inventory.has_repeated_ids(pair.table.endpoint):
                 _replace_row_ids(entry, derived)
             entries += [*derived, entry]

@@ -64,7 +64,7 @@ def _list_targets(schema: Schema, counts: Mapping[str, int]) -> list[Target]:
         if not counts.get(kind.kind):
             continue
         for attribute, parent in dict.fromkeys(_list_keys(kind)):
-            related[schema.find_definer(kind, attribute), attribute, parent].append(kind)
+            related[schema.find_defining_kind(kind, attribute), attribute, parent].append(kind)
 
     targets = []
     for (_, attribute, parent), kinds in related.items():

@@ -1,4 +1,4 @@
-"""The schema extension: a home for each table and column that the schema lacks, and the keys and choices it needs.
+"""The schema extension: the kinds, fields, keys and choices that the source needs and the schema lacks.
 
 A NetBox has rear ports, for example, and a schema has devices and cables but no ports:
 
@@ -63,13 +63,13 @@ _ATTRIBUTE_KINDS: dict[ColumnType | None, str] = {
 class Addition:
     """An attribute or a relationship that the extension states for a kind.
 
-    ``is_home`` says that it is only needed if an entry fills it.
+    ``only_if_mapped`` says that it is only needed if an entry fills it.
     """
 
     kind: str
     definition: Definition
     comment: str = ""
-    is_home: bool = False
+    only_if_mapped: bool = False
 
     @property
     def section(self) -> str:
@@ -136,7 +136,7 @@ class _NewKind:
 
 
 def propose_kinds(
-    inventory: Inventory, homeless: Sequence[Table], pairs: Sequence[Pair], schema: Schema
+    inventory: Inventory, unmapped: Sequence[Table], pairs: Sequence[Pair], schema: Schema
 ) -> tuple[Extension, dict[Table, str]]:
     """Return a kind with a key for some described tables, and the name of each table's kind.
 
@@ -144,7 +144,7 @@ def propose_kinds(
     """
     new_kinds: dict[str, _NewKind] = {}
     names = {}
-    for table in homeless:
+    for table in unmapped:
         new = _NewKind(table, *naming.split_kind(table))
         is_for_other_endpoint = new_kinds.get(new.kind, new).table.endpoint != table.endpoint
         if new.kind in schema.parsed.kinds or is_for_other_endpoint:
@@ -202,8 +202,8 @@ class _PeerKinds:
         ranked = []
         for name, generic in parsed.kinds.items():
             is_own_generic = not generic.is_node and not name.startswith(SYSTEM_GENERICS)
-            if is_own_generic and kinds.issubset(heirs := parsed.concrete_kinds(name)):
-                ranked.append((not generic.human_friendly_id, len(heirs), name))
+            if is_own_generic and kinds.issubset(subkinds := parsed.concrete_kinds(name)):
+                ranked.append((not generic.human_friendly_id, len(subkinds), name))
         return min(ranked)[-1] if ranked else None
 
 
@@ -340,22 +340,22 @@ def _define_kind(
             friendly_id.append(f"{name}__name__value")
         elif column is new.owner and parent is not None:
             unique = _find_unique_attribute(parent, new_kinds, schema)
-            constraint.append(column.homes[0])
-            friendly_id.append(unique and f"{column.homes[0]}__{unique}__value")
+            constraint.append(column.new_field_names[0])
+            friendly_id.append(unique and f"{column.new_field_names[0]}__{unique}__value")
         else:
-            constraint.append(f"{column.homes[0]}__value")
+            constraint.append(f"{column.new_field_names[0]}__value")
             friendly_id.append(constraint[-1])
-            if column.homes[0] not in inherited:
-                definition = _define_attribute(column.homes[0], [column]) | {"optional": False}
+            if column.new_field_names[0] not in inherited:
+                definition = _define_attribute(column.new_field_names[0], [column]) | {"optional": False}
                 additions.append(Addition(new.kind, definition | ({"unique": True} if len(new.key) == 1 else {})))
 
     shown = next(path for path in reversed(constraint) if path.endswith("__value"))
     name_column = _find_name(new.table)
     is_keyed_by_id = new.key == (inventory.catalog.id_field,)
     if is_keyed_by_id and name_column is not None and name_column.mandatory:
-        shown = f"{name_column.homes[0]}__value"
-        if name_column.homes[0] not in inherited:
-            additions.insert(0, Addition(new.kind, _define_attribute(name_column.homes[0], [name_column])))
+        shown = f"{name_column.new_field_names[0]}__value"
+        if name_column.new_field_names[0] not in inherited:
+            additions.insert(0, Addition(new.kind, _define_attribute(name_column.new_field_names[0], [name_column])))
 
     node = {
         "name": new.name,
@@ -375,7 +375,7 @@ def _define_kind(
 
 def _define_parent(new: _NewKind, link: Column, parent: str, schema: Schema) -> Iterator[Addition]:
     """Yield the relationship from a new kind to its parent and, if its name is free, the one back."""
-    definition = _define_relationship(new.kind, link.homes[0], link, parent, schema)
+    definition = _define_relationship(new.kind, link.new_field_names[0], link, parent, schema)
     yield Addition(new.kind, definition | {"kind": "Parent", "optional": False})
 
     name = naming.name_fields(naming.make_plural(naming.name_noun(new.table)), new.namespace.lower())[0]
@@ -390,7 +390,7 @@ def _find_unique_attribute(kind: str, new_kinds: Mapping[str, _NewKind], schema:
     if kind in new_kinds:
         new = new_kinds[kind]
         column = _find_column(new.table, new.key[0])
-        return column.homes[0] if len(new.key) == 1 and column else None
+        return column.new_field_names[0] if len(new.key) == 1 and column else None
     definition = schema.parsed.kinds[kind]
     keys = [key for key in definition.uniqueness_constraints if len(key) == 1 and key[0].relationship is None]
     keys.sort(key=lambda key: key != definition.human_friendly_id)
@@ -454,13 +454,15 @@ def propose_ends(entries: Sequence[DraftEntry], schema: Schema) -> list[Addition
     for entry in entries:
         kind = entry.kind.kind
         for link in entry.table.columns:
-            for identifier, ends in _find_loose_ends(entry, link, entries, schema).items():
-                definers = {schema.find_definer(schema.parsed.kinds[owner], end.name) for owner, end in ends.items()}
-                peer = min(definers) if len(definers) == 1 else peer_kinds.find_common_kind(set(ends))
+            for identifier, ends in _find_one_sided_relationships(entry, link, entries, schema).items():
+                defining_kinds = {
+                    schema.find_defining_kind(schema.parsed.kinds[owner], end.name) for owner, end in ends.items()
+                }
+                peer = min(defining_kinds) if len(defining_kinds) == 1 else peer_kinds.find_common_kind(set(ends))
                 if peer is None or (kind, identifier) in declared:
                     continue
                 names = [name for name in link.fields if link.is_polymorphic and name in naming.split_camel_case(peer)]
-                names += [*link.homes[:-1], naming.name_field_for_peer(link.homes[0], peer)]
+                names += [*link.new_field_names[:-1], naming.name_field_for_peer(link.new_field_names[0], peer)]
                 free = [name for name in names if not _has_field(entry.kind, name) and (kind, name) not in additions]
                 if free:
                     definition = _define_relationship(kind, free[0], link, peer, schema)
@@ -469,7 +471,7 @@ def propose_ends(entries: Sequence[DraftEntry], schema: Schema) -> list[Addition
     return list(additions.values())
 
 
-def _find_loose_ends(
+def _find_one_sided_relationships(
     entry: DraftEntry, link: Column, entries: Sequence[DraftEntry], schema: Schema
 ) -> dict[str, dict[str, Relationship]]:
     """Return the relationships that mean a link with data and that only its peers have, by identifier and kind."""
@@ -490,7 +492,7 @@ def _define_end(kind: str, definition: Definition, far_end: Relationship) -> Add
     direction = OPPOSITE_DIRECTIONS.get(far_end.direction, far_end.direction)
     comment = f"The other end of {definition['peer']}.{far_end.name}, through which a sync fills that."
     same_link = {"identifier": far_end.identifier, "direction": direction}
-    return Addition(kind, definition | same_link, comment, is_home=True)
+    return Addition(kind, definition | same_link, comment, only_if_mapped=True)
 
 
 # New fields
@@ -518,34 +520,34 @@ def propose_fields(
     is_update = bool(written)
     written_fields = {(entry.name, field.name) for entry in written for field in entry.fields}
     proposal = _FieldProposal(proposed, entries, schema)
-    homeless: list[tuple[DraftEntry, Column]] = []
+    unmapped: list[tuple[DraftEntry, Column]] = []
     relaxed: dict[tuple[str, str], Addition] = {}
     for entry in entries:
         if is_built_in(entry.kind):
             continue
-        columns = proposal.list_homeless_columns(entry)
+        columns = proposal.list_unmapped_columns(entry)
         if maps_empty_columns and inventory.read(entry.table.endpoint):
             expected = proposal.list_expected_columns(entry, inventory.catalog)
             columns += [column for column in expected if column not in columns]
         unlinked = proposal.list_unlinked_columns(entry, written_fields)
         columns += [column for column in unlinked if column not in columns]
-        homeless += [(entry, column) for column in _drop_lone_units(entry.table, columns)]
+        unmapped += [(entry, column) for column in _drop_units_without_values(entry.table, columns)]
         for field in entry.fields.values():
             if field.is_relaxed and (not is_update or _has_row_without_peer(entry, field)):
-                definer = schema.find_definer(entry.kind, field.name)
-                definition = schema.restate_relationship(definer, field.name) | {"optional": True, "min_count": 0}
+                defining_kind = schema.find_defining_kind(entry.kind, field.name)
+                definition = schema.restate_relationship(defining_kind, field.name) | {"optional": True, "min_count": 0}
                 comment = (
                     "Becomes optional, because the source can leave it empty. Load this file whenever you load yours."
                 )
-                relaxed[definer, field.name] = Addition(definer, definition, comment)
+                relaxed[defining_kind, field.name] = Addition(defining_kind, definition, comment)
     # Where tables share a kind, the columns with values come first, so that those decide a field's name and type.
-    for entry, column in sorted(homeless, key=lambda item: item[0].is_empty(item[1])):
-        proposal.add_home(entry, column)
-    additions = [*proposed.additions, *proposal.list_homes(dropdowns), *relaxed.values()]
+    for entry, column in sorted(unmapped, key=lambda item: item[0].is_empty(item[1])):
+        proposal.add_fields(entry, column)
+    additions = [*proposed.additions, *proposal.list_additions(dropdowns), *relaxed.values()]
     return Extension(list(proposal.nodes.values()), additions, proposal.generics)
 
 
-def _drop_lone_units(table: Table, columns: Sequence[Column]) -> list[Column]:
+def _drop_units_without_values(table: Table, columns: Sequence[Column]) -> list[Column]:
     """Keep a unit only beside its value. If that was converted, the source's unit would mislead."""
     units = {column.unit_column.partition(".")[0] for column in table.columns}
     needed_units = {column.unit_column.partition(".")[0] for column in columns}
@@ -587,12 +589,12 @@ class _FieldProposal:
         self._schema = schema
         self._attributes: dict[tuple[str, str], list[Column]] = defaultdict(list)
         self._relationships: dict[tuple[str, str], Addition] = {}
-        self._new_generics: dict[tuple[str, frozenset[str]], str] = {}  # By the kind that needs it, and its heirs.
+        self._new_generics: dict[tuple[str, frozenset[str]], str] = {}  # By the kind that needs it, and its subkinds.
         self._entries_by_url: dict[str, DraftEntry] = {}
         for entry in entries:
             self._entries_by_url.update((str(row.get("url")), entry) for row in entry.rows)
 
-    def list_homeless_columns(self, entry: DraftEntry) -> list[Column]:
+    def list_unmapped_columns(self, entry: DraftEntry) -> list[Column]:
         """Return the columns of which the entry's fields lose some of today's data."""
         columns = []
         for column in entry.table.columns:
@@ -611,8 +613,8 @@ class _FieldProposal:
         for column in entry.table.columns:
             if column.derived or not self._has_known_type(entry, column):
                 continue
-            is_specialist = not column.custom_type and catalog.is_specialist(entry.table.endpoint, column.name)
-            if is_specialist or may_be_secret(column.name):
+            is_rarely_used = not column.custom_type and catalog.is_rarely_used(entry.table.endpoint, column.name)
+            if is_rarely_used or may_be_secret(column.name):
                 continue
             holders = self._list_holders(entry, column)
             if column.needs_exact_field:
@@ -676,11 +678,11 @@ class _FieldProposal:
                 kinds[link.peers[0]] |= self.peers.get_kinds(link.peers)
         return kinds
 
-    def add_home(self, entry: DraftEntry, column: Column) -> None:
+    def add_fields(self, entry: DraftEntry, column: Column) -> None:
         """Add the fields for a column, under the first of its names that is free."""
         kind = entry.kind.kind
         if not self._has_synced_peers(entry, column):
-            for name in column.homes:
+            for name in column.new_field_names:
                 if not _has_field(entry.kind, name) and (kind, name) not in self._relationships:
                     self._attributes[kind, name].append(column)
                     return
@@ -691,17 +693,17 @@ class _FieldProposal:
                 if _has_field(entry.kind, name) or (kind, name) in self._attributes:
                     continue
                 definition = _define_relationship(kind, name, column, peer, self._schema)
-                addition = Addition(kind, definition, _explain_home(name, column), is_home=True)
+                addition = Addition(kind, definition, _explain_field_name(name, column), only_if_mapped=True)
                 if self._relationships.setdefault((kind, name), addition).definition["peer"] == peer:
                     break
 
-    def list_homes(self, dropdowns: Container[tuple[str, str]]) -> list[Addition]:
+    def list_additions(self, dropdowns: Container[tuple[str, str]]) -> list[Addition]:
         """Return the fields that were added. The ``dropdowns``, by kind and name, do not become text."""
-        homes = []
+        attributes = []
         for (kind, name), columns in self._attributes.items():
             definition = _define_attribute(name, columns, was_dropdown=(kind, name) in dropdowns)
-            homes.append(Addition(kind, definition, _explain_home(name, columns[0]), True))
-        return [*homes, *self._relationships.values()]
+            attributes.append(Addition(kind, definition, _explain_field_name(name, columns[0]), True))
+        return [*attributes, *self._relationships.values()]
 
     def _list_relationships(self, entry: DraftEntry, link: Column) -> list[tuple[Sequence[str], str]]:
         """Return the possible names and the peer of each relationship that a link needs.
@@ -715,12 +717,12 @@ class _FieldProposal:
         holds_others = any(field.column == link and field.peers & others for field in entry.fields.values())
         is_partly_held = bool(lost) and holds_others  # A link that loses nothing yet needs room for any peer.
         if not is_partly_held and (peer := self._find_common_peer(entry, link.model_copy(update={"peers": mapped}))):
-            return [(link.homes, peer)]
+            return [(link.new_field_names, peer)]
         peers = []
         for endpoint in sorted(lost):
             peer = self.peers.find_peer(endpoint)
             peers += [peer] if peer else sorted(lost[endpoint])
-        return [([naming.name_field_for_peer(link.homes[0], peer)], peer) for peer in peers]
+        return [([naming.name_field_for_peer(link.new_field_names[0], peer)], peer) for peer in peers]
 
     def _find_common_peer(self, entry: DraftEntry, link: Column) -> str | None:
         """Return a kind or a generic that has all peers of a link. It is a new generic if their kinds are new."""
@@ -736,7 +738,7 @@ class _FieldProposal:
         return self.peers.find_peer(*self._list_shared_peers(entry, link)) if len(link.peers) == 1 else None
 
     def _list_shared_peers(self, entry: DraftEntry, link: Column) -> list[str]:
-        """Return the endpoints of a link, and of its namesakes in the other tables of the same kind."""
+        """Return the endpoints of a link, and of the links of the same name in the other tables of the same kind."""
         endpoints = list(link.peers)
         for other in self._entries:
             column = _find_column(other.table, link.name) if other.kind is entry.kind else None
@@ -744,9 +746,9 @@ class _FieldProposal:
                 endpoints += column.peers
         return endpoints
 
-    def _add_generic(self, kind: Kind, link: Column, heirs: set[str]) -> str | None:
+    def _add_generic(self, kind: Kind, link: Column, subkinds: set[str]) -> str | None:
         """Return a generic such as ``DcimCableTermination``, which some new kinds then inherit."""
-        key = (kind.kind, frozenset(heirs))
+        key = (kind.kind, frozenset(subkinds))
         if key not in self._new_generics:
             namespace = self._schema.get_namespace(kind)
             words = [word for word in naming.split_words(link.name) if len(word) > 1]  # Not the "a" of "a_end".
@@ -757,17 +759,18 @@ class _FieldProposal:
                 return None
             self.generics.append(generic)
             self._new_generics[key] = get_kind(generic)
-            for heir in heirs:
-                inherited = [*self.nodes[heir].get("inherit_from", ()), get_kind(generic)]
-                self.nodes[heir] = self.nodes[heir] | {"inherit_from": inherited}
+            for subkind in subkinds:
+                inherited = [*self.nodes[subkind].get("inherit_from", ()), get_kind(generic)]
+                self.nodes[subkind] = self.nodes[subkind] | {"inherit_from": inherited}
         return self._new_generics[key]
 
 
-def _explain_home(name: str, column: Column) -> str:
+def _explain_field_name(name: str, column: Column) -> str:
     if column.custom_type:
         return f"Custom field ({column.custom_type})."
-    is_renamed = name in column.homes[1:]
-    return f"The kind's own {column.homes[0]} cannot hold all of the source's {column.name}." if is_renamed else ""
+    if name not in column.new_field_names[1:]:
+        return ""
+    return f"The kind's own {column.new_field_names[0]} cannot hold all of the source's {column.name}."
 
 
 def _define_relationship(kind: str, name: str, link: Column, peer: str, schema: Schema) -> Definition:
@@ -813,7 +816,7 @@ def complete_extension(proposed: Extension, entries: Sequence[DraftEntry], schem
         for field in entry.fields.values():
             used.add((entry.kind.kind, field.name))
             if field.new_choices:
-                choices[schema.find_definer(entry.kind, field.name), field.name].update(field.new_choices)
+                choices[schema.find_defining_kind(entry.kind, field.name), field.name].update(field.new_choices)
 
     additions = []
     for addition in proposed.additions:
@@ -821,7 +824,7 @@ def complete_extension(proposed: Extension, entries: Sequence[DraftEntry], schem
         if key in choices:
             listed = [*addition.definition["choices"], *_define_choices(choices.pop(key))]
             additions.append(replace(addition, definition=addition.definition | {"choices": listed}))
-        elif key in used or not addition.is_home:
+        elif key in used or not addition.only_if_mapped:
             additions.append(addition)
     for (kind, name), names in choices.items():
         # Infrahub keeps the other choices and the default, but would make the attribute mandatory.

@@ -132,4 +132,4 @@ def _assign_column(entry: DraftEntry, schema: Schema, field: str, words: Sequenc
     if field in entry.kind.relationships:  # The Hostname of a port is then no longer its own name.
         entry.change_column(column, only_field=field)
     else:
-        entry.change_column(column, homes=(field, *column.homes))
+        entry.change_column(column, new_field_names=(field, *column.new_field_names))

@@ -145,10 +145,12 @@ class LinkMapper:
         named = self._keep_fitting(entry, relationship, self._list_named(entry.kind, relationship, columns))
         if named:  # A custom field serves if it has the very name, or if no column of the source's own does.
             own = [link for link in named if not link.column.custom_type]
-            custom = [link for link in named if link.column.custom_type and relationship.name in link.column.homes]
+            custom = [
+                link for link in named if link.column.custom_type and relationship.name in link.column.new_field_names
+            ]
             return custom or own or named[:1]
 
-        spare = [column for column in columns if self._is_spare(entry.kind, column)]
+        spare = [column for column in columns if self._is_unassigned(entry.kind, column)]
         named_afar = [column for column in spare if self._has_named_far_end(entry, relationship, column)]
         if named_afar or relationship.optional:
             return self._keep_fitting(entry, relationship, named_afar)
@@ -172,7 +174,7 @@ class LinkMapper:
     def _list_named(self, kind: Kind, relationship: Relationship, columns: Sequence[Column]) -> list[Column]:
         named = []
         for column in columns:
-            is_for_one_type = relationship.name == name_field_for_peer(column.homes[0], relationship.peer)
+            is_for_one_type = relationship.name == name_field_for_peer(column.new_field_names[0], relationship.peer)
             is_reverse_end = relationship.kind == "Component" and not column.many
             if not is_reverse_end and (is_for_one_type or self._schema.is_named_after(column, kind, relationship.name)):
                 named.append(column)
@@ -190,22 +192,22 @@ class LinkMapper:
         if not fitting:
             return _Link(column, set(), frozenset())
 
-        has_fit: set[str | None] = set()
-        has_misfit: set[str | None] = set()
+        has_match: set[str | None] = set()
+        has_mismatch: set[str | None] = set()
         content_types: dict[str | None, set[str]] = defaultdict(set)
         for url, peer_type in _list_peers(entry, column):
             endpoint = self._endpoints_by_url.get(url)
-            (has_misfit if allowed.isdisjoint(self._kinds_by_url[url]) else has_fit).add(endpoint)
+            (has_mismatch if allowed.isdisjoint(self._kinds_by_url[url]) else has_match).add(endpoint)
             if peer_type:
                 content_types[endpoint].add(peer_type)
-        complete = frozenset(other.table.endpoint for other in fitting if other.table.endpoint not in has_misfit)
+        complete = frozenset(other.table.endpoint for other in fitting if other.table.endpoint not in has_mismatch)
 
         if column.peer_type and not column.is_polymorphic:  # Such as the id of a location's type.
-            types = _list_row_types(column, fitting) if len(fitting) < len(candidates) or None in has_misfit else None
+            types = _list_row_types(column, fitting) if len(fitting) < len(candidates) or None in has_mismatch else None
             return _Link(column, {other.kind.kind for other in fitting}, complete, types)
 
         # The rows of one endpoint can have several kinds, which the type of a peer does not tell apart.
-        usable = complete.union(has_fit)
+        usable = complete.union(has_match)
         exceptions = []
         if self._can_extend and relationship.optional:
             exceptions = self._list_exceptions(entry, relationship, column, usable)
@@ -249,10 +251,10 @@ class LinkMapper:
         has_link = any(column.name == parent and column.peers for column in entry.table.columns)
         return parent if has_link else None
 
-    def _is_spare(self, kind: Kind, column: Column) -> bool:
+    def _is_unassigned(self, kind: Kind, column: Column) -> bool:
         """Return whether a link is neither a custom field nor named after any relationship."""
-        has_home = any(self._schema.is_named_after(column, kind, name) for name in kind.relationships)
-        return not has_home and not column.custom_type
+        has_relationship = any(self._schema.is_named_after(column, kind, name) for name in kind.relationships)
+        return not has_relationship and not column.custom_type
 
     # Peers that a file names
 
@@ -362,7 +364,7 @@ class LinkMapper:
             placeholders = self._deriver.derive_placeholder(entry, relationship, group_kinds)
             if placeholders:
                 link_to_placeholder(entry, relationship, placeholders[-1])
-                entry.fields[relationship.name].is_made_up = True
+                entry.fields[relationship.name].is_synthetic = True
                 return placeholders
 
         if relationship.name not in entry.fields:
@@ -424,8 +426,10 @@ def is_far_end(schema: Schema, entry: DraftEntry, link: Column, peers: DraftEntr
 
     vocabulary, table = load_vocabulary(), entry.table
     names = set(map(stem, vocabulary.far_ends.get(link.name, ())))
-    rivals = [column for column in table.columns if peers.table.endpoint in column.peers and not column.custom_type]
-    if rivals == [link] and peers.table.endpoint != table.endpoint:
+    alternatives = [
+        column for column in table.columns if peers.table.endpoint in column.peers and not column.custom_type
+    ]
+    if alternatives == [link] and peers.table.endpoint != table.endpoint:
         loose_nouns = [table.name.split()[-1], *table.guesses, *vocabulary.loose_kinds.get(table.name, ())]
         names.update(list_nouns(table.name), schema.list_kind_names(entry.kind), map(stem, loose_nouns))
     return not names.isdisjoint(schema.list_field_names(peers.kind, end.name))
@@ -514,7 +518,10 @@ def _link_by_id(entry: DraftEntry, relationship: Relationship, column: Column, m
 
 
 def _allows_placeholder(entry: DraftEntry, relationship: Relationship, links: Sequence[_Link]) -> bool:
-    """Return whether a made-up peer leaves a row what it is. An interface of a made-up device would be another one."""
+    """Return whether a synthetic peer leaves a row what it is.
+
+    An interface of a synthetic device would be another interface.
+    """
     if links and links[0].column.required:
         return False
     other_fields = entry.fields.keys() - {relationship.name}

@@ -252,7 +252,7 @@ class _Evidence:
     def __init__(self, tables: Sequence[Table], schema: Schema, candidates: Iterable[_Candidate]) -> None:
         self.candidates = list(candidates)
         self._schema = schema
-        self._heirs: dict[str, set[str]] = {}
+        self._subkinds: dict[str, set[str]] = {}
         self._tables_by_endpoint: dict[str, list[Table]] = defaultdict(list)
         for table in tables:
             self._tables_by_endpoint[table.endpoint].append(table)
@@ -285,7 +285,7 @@ class _Evidence:
         is_named = self._schema.is_named_after(column, origin.kind, relationship.name)
         if origin.is_credible and is_named:
             self._add_peer_kinds(column, relationship)
-        allowed = self._list_heirs(relationship.peer)
+        allowed = self._list_subkinds(relationship.peer)
         for peer in self.candidates:
             if peer.table.endpoint not in column.peers or peer.kind.kind not in allowed or peer.kind is origin.kind:
                 continue
@@ -308,15 +308,15 @@ class _Evidence:
         for kind in self._schema.kinds:
             # Among the kinds of a generic, a PhysicalDevice is a device, but a Firewall is only a special one.
             is_sort_of_table = stem(kind.kind).endswith(stem(table.name))
-            is_heir = is_sort_of_table and kind.kind in self._list_heirs(relationship.peer)
-            if (kind.kind == relationship.peer or is_heir) and kind.kind not in known:
+            is_subkind = is_sort_of_table and kind.kind in self._list_subkinds(relationship.peer)
+            if (kind.kind == relationship.peer or is_subkind) and kind.kind not in known:
                 self.candidates.append(_Candidate(table, kind, _Naming.OTHER))
 
-    def _list_heirs(self, peer: str) -> set[str]:
-        if peer not in self._heirs:
+    def _list_subkinds(self, peer: str) -> set[str]:
+        if peer not in self._subkinds:
             is_any_kind = peer.startswith("Core")  # A relationship to CoreNode says nothing about its peers.
-            self._heirs[peer] = set() if is_any_kind else set(self._schema.parsed.concrete_kinds(peer))
-        return self._heirs[peer]
+            self._subkinds[peer] = set() if is_any_kind else set(self._schema.parsed.concrete_kinds(peer))
+        return self._subkinds[peer]
 
 
 # Ranking

@@ -163,9 +163,12 @@ class FileLinker:
         best = max(candidates, key=lambda candidate: (candidate.rank, candidate.is_unique))
         if not best.is_unique:
             raise UnmappableError(f"it matches {best.label}, which has blank or repeated values")
-        for rival in candidates:
-            if rival.rank == best.rank and (rival.entries, rival.positions) != (best.entries, best.positions):
-                raise UnmappableError(f"it matches both {best.label} and {rival.label}")
+        for alternative in candidates:
+            if alternative.rank == best.rank and (alternative.entries, alternative.positions) != (
+                best.entries,
+                best.positions,
+            ):
+                raise UnmappableError(f"it matches both {best.label} and {alternative.label}")
         return best
 
     def _compare_column(self, entries: Sequence[DraftEntry], column: Column, cells: Set[str]) -> _PeerColumn:
@@ -211,7 +214,7 @@ class FileLinker:
 
 def _is_plain_link(field: Field) -> bool:
     """Return whether a field takes the cells of one column for the keys of its peers."""
-    if field.reference is None or field.reference_by == "id" or field.is_made_up or field.match:
+    if field.reference is None or field.reference_by == "id" or field.is_synthetic or field.match:
         return False
     has_parts = isinstance(field.value, Expression) and bool(field.value.parts)
     return not has_parts and all(column == field.column for column in field.fallbacks)

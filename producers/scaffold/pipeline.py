@@ -4,9 +4,9 @@
 2. ``enrichment``: Which files describe objects that Infrahub already has?
 3. ``pairing``: Which kinds may each other table describe? ``entries`` tries them in turn.
 4. ``extension``: Which kinds, keys and fields does the schema lack?
-5. ``entries``: Which column fills each field? It asks ``attributes``, ``links`` and, for a file, ``headings``, ``fits``
-   and ``addresses``. ``peer_columns`` then checks the links between files.
-6. ``spellings`` and ``twins``: How are made-up names spelt? What happens to rows that have the same key?
+5. ``entries``: Which column fills each field? It asks ``attributes``, ``links`` and, for a file, ``headings``,
+   ``file_columns`` and ``addresses``. ``peer_columns`` then checks the links between files.
+6. ``spellings`` and ``duplicate_keys``: How are synthetic names spelt? What happens to rows that have the same key?
    ``site_placeholders`` then lets the placeholder of a site follow that site.
 7. ``render`` writes the files, and ``report`` tries them.
 """
@@ -34,12 +34,13 @@ from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import compile_mapping
 from producers.planner.extract.records import NodeRecord
 from producers.planner.report.mapping_warnings import advise_updating, list_columns
-from producers.scaffold import fits, vlan_groups
+from producers.scaffold import file_columns, vlan_groups
 from producers.scaffold.addresses import add_mask
 from producers.scaffold.catalog import Table, list_nouns
 from producers.scaffold.draft import Constant, DraftEntry, has_data
+from producers.scaffold.duplicate_keys import prepare_for_duplicates
 from producers.scaffold.enrichment import EnrichmentFinder
-from producers.scaffold.entries import MappingDraft, Trial, draft_entries, pair_tables
+from producers.scaffold.entries import MappingDraft, PairValidator, draft_entries, pair_tables
 from producers.scaffold.existing import ExistingObjects
 from producers.scaffold.extension import (
     Extension,
@@ -61,19 +62,18 @@ from producers.scaffold.schema import SYSTEM_GENERICS, Schema, apply_extension, 
 from producers.scaffold.site_placeholders import derive_from_sites
 from producers.scaffold.spellings import SpellingChooser
 from producers.scaffold.tables import describe_columns, describe_file, list_tables, record_columns
-from producers.scaffold.twins import prepare_for_twins
 
 _CUSTOM_TEXT_TYPES = ("text", "longtext", "markdown", "url", "json")
 
 
 @dataclass(frozen=True, slots=True)
-class Ends:
-    """The two ends of a sync: the source's rows, and the destination with its schema and owners. Both are only read."""
+class ScaffoldInputs:
+    """The source's rows, and the destination with its schema and owners. Both are only read."""
 
     inventory: Inventory
     schema: Schema
     gateway: InfrahubGateway
-    read_owners: fits.ReadOwners
+    read_owners: file_columns.ReadOwners
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +85,7 @@ class Choices:
         pairs: The kinds of some tables. See ``pairing.Overrides``.
         creates: Whether a file gets an ordinary entry even if most of its rows match existing objects.
         mapped: The update-only entries of each endpoint that is mapped already. Without any, it stays ordinary.
-        written: The entries of the file that is being updated, whose made-up names must stay as they are.
+        written: The entries of the file that is being updated, whose synthetic names must stay as they are.
         edited: The same with the user's edits. A value that these translate to a choice needs no new one.
         dropdowns: The kind and name of each dropdown in the extension that is being updated. These stay dropdowns.
         added: The columns of files to map besides those that clearly fit, each with its field or an empty text.
@@ -121,7 +121,8 @@ class NoFitError(ConfigurationError):
 class Scaffold:
     """The text of the two files, and what a sync with them would do.
 
-    ``extension`` is None if none is needed. ``made_up`` has the constants that mandatory fields get, by ``Kind.field``.
+    ``extension`` is None if none is needed. ``synthetic_values`` has the constants that mandatory fields get, by
+    ``Kind.field``.
     ``empty_fields`` has the schema's own fields that get no value in any object, for each kind that gets objects.
     ``pairs`` has the kind of each mapped table, and ``new_kinds`` those that the extension adds. ``rejected`` has the
     schema's own kinds that were considered for the tables that have none of them. ``columns`` is for the lock.
@@ -134,7 +135,7 @@ class Scaffold:
     configuration: str
     extension: str | None
     report: MappingReport
-    made_up: Mapping[str, Any]
+    synthetic_values: Mapping[str, Any]
     empty_fields: Mapping[str, Sequence[str]]
     pairs: Sequence[Pair]
     new_kinds: Set[str]
@@ -163,13 +164,13 @@ class Scaffold:
 
 
 async def build_scaffold(
-    header: Mapping[str, Any], ends: Ends, choices: Choices, config_file: Path | None = None
+    header: Mapping[str, Any], inputs: ScaffoldInputs, choices: Choices, config_file: Path | None = None
 ) -> Scaffold:
     """Return the configuration for a source and a destination. The same rows, objects and schema give the same text.
 
     Args:
         header: The configuration's keys ``name``, ``source`` and ``destination``.
-        ends: The source and the destination.
+        inputs: The source and the destination.
         choices: What the user has decided.
         config_file: Where the configuration will be, for the commands that the report advises.
 
@@ -179,7 +180,7 @@ async def build_scaffold(
         ConfigurationError: An added column does not fit.
         ApplyLedgerError: One of the two cannot be read.
     """
-    inventory, schema, gateway = ends.inventory, ends.schema, ends.gateway
+    inventory, schema, gateway = inputs.inventory, inputs.schema, inputs.gateway
     # Only a kind without objects gets a key, because existing objects might violate it.
     keyless = [kind.kind for kind in schema.kinds if not get_candidate_keys(kind)]
     reader = InfrahubReader(gateway, schema=schema.parsed)
@@ -191,21 +192,24 @@ async def build_scaffold(
     if inventory.has_files:
         known_entries = [*choices.written, *choices.edited]
         tables = [vlan_groups.mark_table(table, schema, counts, known_entries) for table in tables]
-        found = await _recognise_files(ends, existing, tables, overrides, choices)
-    draft, proposed = await asyncio.to_thread(_draft, ends, tables, found, overrides, keyable, choices)
+        found = await _recognise_files(inputs, existing, tables, overrides, choices)
+    draft, proposed = await asyncio.to_thread(_draft, inputs, tables, found, overrides, keyable, choices)
     with_proposal = _extend(schema, proposed)
     drafted = draft.entries
     added_fields: set[tuple[str, str]] = set()
     if inventory.has_files and drafted:
-        drafted = fits.refer_to_equipment(drafted, with_proposal, counts)
-        added_fields = fits.list_added_fields(choices.added, drafted)
-        await fits.drop_dangling_links(drafted, existing)
-        await fits.map_empty_columns(drafted, inventory, with_proposal, existing)
+        drafted = file_columns.refer_to_equipment(drafted, with_proposal, counts)
+        added_fields = file_columns.list_added_fields(choices.added, drafted)
+        await file_columns.drop_dangling_links(drafted, existing)
+        await file_columns.map_empty_columns(drafted, inventory, with_proposal, existing)
         header = await asyncio.to_thread(handle_markers, header, drafted, with_proposal)
         for entry in drafted:
             if not entry.is_update_only:
                 await asyncio.to_thread(add_mask, entry, choices.written)
-        await FileLinker(inventory, with_proposal, existing, fits.drop_idle(drafted), choices.edited).resolve_links()
+        linker = FileLinker(
+            inventory, with_proposal, existing, file_columns.drop_unused_entries(drafted), choices.edited
+        )
+        await linker.resolve_links()
         draft = await asyncio.to_thread(_finish_files, replace(draft, entries=drafted), choices)
     mapped = {entry.table.endpoint for entry in draft.entries}
     unpaired = "no kind has that name (see --pair)" if inventory.has_files else "the schema has no kind for them"
@@ -219,14 +223,14 @@ async def build_scaffold(
     extension = complete_extension(proposed, draft.entries, with_proposal)
     extended = _extend(schema, extension).parsed
 
-    # Names do not decide which objects are read, so the draft serves before its twins are qualified.
+    # Names do not decide which objects are read, so the draft serves before its duplicates are qualified.
     mapping = compile_mapping(_parse(render_configuration(header, draft.entries)), extended)
     destination = await read_objects(_ExtendedReader(gateway, schema.parsed), mapping)
     chooser = SpellingChooser(destination, choices.written)
     await asyncio.to_thread(chooser.respell, draft.entries)
-    if not inventory.has_files:  # Twins in a file are more likely a mistake, so the report shows them instead.
-        await asyncio.to_thread(prepare_for_twins, draft.entries, mapping, chooser)
-        await asyncio.to_thread(_spare_existing_values, draft.entries, destination, choices.written)
+    if not inventory.has_files:  # Duplicates in a file are more likely a mistake, so the report shows them instead.
+        await asyncio.to_thread(prepare_for_duplicates, draft.entries, mapping, chooser)
+        await asyncio.to_thread(_preserve_existing_values, draft.entries, destination, choices.written)
         entries = await asyncio.to_thread(derive_from_sites, draft.entries, inventory, choices.written)
         draft = replace(draft, entries=entries)
         extension = complete_extension(proposed, draft.entries, with_proposal)
@@ -239,7 +243,7 @@ async def build_scaffold(
     )
     files = [entry for entry in draft.entries if inventory.has_files and not entry.is_derived]
     for entry in files:
-        report.delivery.unmapped.pop(entry.table.endpoint, None)  # They are comments.
+        report.completeness.unmapped.pop(entry.table.endpoint, None)  # They are comments.
         is_new = entry.table.endpoint not in choices.mapped or bool(choices.added)
         alike = [
             index for index, other in enumerate(draft.entries) if other in files and other.row_set == entry.row_set
@@ -256,7 +260,7 @@ async def build_scaffold(
         configuration=text,
         extension=render_extension(extension) if extension else None,
         report=report,
-        made_up=_list_made_up(draft.entries),
+        synthetic_values=_list_synthetic_values(draft.entries),
         empty_fields=_list_empty_fields(schema, draft.pairs, report),
         pairs=draft.pairs,
         new_kinds=extended.kinds.keys() - schema.parsed.kinds.keys(),
@@ -265,13 +269,13 @@ async def build_scaffold(
         files=files,
         added_fields=added_fields,
         secret_columns={entry.row_set: _list_secret_columns(entry, inventory) for entry in files},
-        empty_endpoints=_list_empty_endpoints(ends, mapped | excluded, choices),
+        empty_endpoints=_list_empty_endpoints(inputs, mapped | excluded, choices),
         custom_texts=_list_custom_texts(draft.entries),
         unmappable={name: reason for name, reason in explained.items() if name not in mapped | excluded},
     )
 
 
-def _spare_existing_values(
+def _preserve_existing_values(
     entries: Sequence[DraftEntry], destination: DestinationSide, written: Sequence[EntryTable]
 ) -> None:
     """Unmap each field that the source leaves empty and that has values in Infrahub, because a sync would clear them.
@@ -303,9 +307,9 @@ def _has_own_value(node: NodeRecord, kind: Kind, name: str) -> bool:
     return has_data(value) and value not in (kind.attributes[name].default, kind.derive_values(node.values).get(name))
 
 
-def _list_empty_endpoints(ends: Ends, decided: Set[str], choices: Choices) -> list[str]:
+def _list_empty_endpoints(inputs: ScaffoldInputs, decided: Set[str], choices: Choices) -> list[str]:
     """Return the endpoints without rows that would get an entry if they had some, except the ``decided`` ones."""
-    inventory, schema = ends.inventory, ends.schema
+    inventory, schema = inputs.inventory, inputs.schema
     gets_new_kinds = choices.can_extend and not inventory.has_files
     kind_names = {name for kind in schema.kinds for name in schema.list_kind_names(kind)}
     endpoints = []
@@ -361,12 +365,12 @@ def _list_custom_texts(entries: Sequence[DraftEntry]) -> dict[str, set[str]]:
     return names
 
 
-def _list_made_up(entries: Sequence[DraftEntry]) -> dict[str, Any]:
+def _list_synthetic_values(entries: Sequence[DraftEntry]) -> dict[str, Any]:
     """Return the constants that are no identifiers, and the placeholders of files, which may differ by site."""
     values = {}
     for entry in entries:
         for name, mapped in entry.fields.items():
-            is_placeholder = mapped.reference and mapped.is_made_up and entry.rows
+            is_placeholder = mapped.reference and mapped.is_synthetic and entry.rows
             if isinstance(mapped.value, Constant) and (is_placeholder or name not in entry.identifiers):
                 values[f"{entry.kind.kind}.{name}"] = mapped.value.value
             elif is_placeholder:
@@ -383,7 +387,7 @@ def _list_empty_fields(schema: Schema, pairs: Sequence[Pair], report: MappingRep
         names = {attribute.name for attribute in kind.attributes.values() if not attribute.read_only}
         names.update(link.name for link in list_writable_relationships(kind) if not link.peer.startswith("Core"))
         empty = names.difference(report.filled_fields[kind.kind])
-        own = [name for name in sorted(empty) if not schema.find_definer(kind, name).startswith(SYSTEM_GENERICS)]
+        own = [name for name in sorted(empty) if not schema.find_defining_kind(kind, name).startswith(SYSTEM_GENERICS)]
         if own:
             empty_fields[kind.kind] = own
     return empty_fields
@@ -402,7 +406,7 @@ def _describe_tables(inventory: Inventory, schema: Schema, choices: Choices) -> 
         rows, added = inventory.read(table.endpoint), {**choices.added_before, **choices.added}
         if overrides.get(table) == NEW_KIND:  # It has no fields that a column could fit.
             for column in describe_file(inventory, table, rows, {}).columns:
-                if not fits.changes_with_each_poll(column):
+                if not file_columns.changes_with_each_poll(column):
                     added.setdefault(column.name, "")
         tables.append(describe_file(inventory, table, rows, added))
     return tables, overrides
@@ -418,20 +422,20 @@ def _add_translations(inventory: Inventory, table: Table, entries: Sequence[Entr
 
 
 async def _recognise_files(
-    ends: Ends, existing: ExistingObjects, tables: Sequence[Table], overrides: Overrides, choices: Choices
+    inputs: ScaffoldInputs, existing: ExistingObjects, tables: Sequence[Table], overrides: Overrides, choices: Choices
 ) -> list[Pair]:
     """Return the pairs of the files that describe existing objects, and of their nested tables."""
     added = {**choices.added_before, **choices.added}
-    finder = EnrichmentFinder(ends.inventory, existing, added, creates=choices.creates)
+    finder = EnrichmentFinder(inputs.inventory, existing, added, creates=choices.creates)
     pairs = []
     for table in tables:
         written, choice = choices.mapped.get(table.endpoint), overrides.get(table)
         if choice == NEW_KIND or (written == [] and not choices.creates):
             continue
-        paired = ends.schema.parsed.node(choice) if choice else None
+        paired = inputs.schema.parsed.node(choice) if choice else None
         entries = await finder.find(table, paired)
-        named = find_kind_of_file(table, ends.schema)
-        if not entries and not paired and named and find_host_link(named, ends.schema):
+        named = find_kind_of_file(table, inputs.schema)
+        if not entries and not paired and named and find_host_link(named, inputs.schema):
             entries = await finder.find(table, named)  # Gi0/1 must not be created beside GigabitEthernet0/1.
         if written:  # It may gain nested tables, but no entry changes its sort.
             kept = [finder.restore(table, item, entries) for item in written if len(item.for_each) <= 1]
@@ -440,22 +444,24 @@ async def _recognise_files(
         if paired and existing.counts[paired.kind] and not entries and not choices.creates:
             # The rows may be those very objects, under other names.
             message = f"For {table.endpoint}, no row matches an existing {paired.kind}, and only --create adds others."
-            raise NoFitError(message, [DraftEntry(table, paired, ends.inventory.read(table.endpoint))])
+            raise NoFitError(message, [DraftEntry(table, paired, inputs.inventory.read(table.endpoint))])
         for entry in entries:
-            fits.remove_prefixes(entry, ends.inventory.catalog.prefix)
-            read_headings(entry, ends.schema)
-            await fits.compare_with_existing(entry, existing, ends.read_owners)
+            file_columns.remove_prefixes(entry, inputs.inventory.catalog.prefix)
+            read_headings(entry, inputs.schema)
+            await file_columns.compare_with_existing(entry, existing, inputs.read_owners)
             pairs.append(Pair(entry.table, entry.kind, is_settled=True, found=entry))
     return pairs
 
 
 def _finish_files(draft: MappingDraft, choices: Choices) -> MappingDraft:
     """Return a draft without the entries that would write nothing, and with comments for the other columns."""
-    entries = fits.drop_idle(draft.entries) or [entry for entry in draft.entries if choices.mapped.get(entry.row_set)]
+    entries = file_columns.drop_unused_entries(draft.entries) or [
+        entry for entry in draft.entries if choices.mapped.get(entry.row_set)
+    ]
     for entry in draft.entries:
         paths = [other.table.for_each for other in entries if other.table.endpoint == entry.table.endpoint]
         if not entry.is_derived:
-            fits.finish_entry(entry, paths)
+            file_columns.finish_entry(entry, paths)
         if not paths:
             draft.reasons[entry.table.endpoint] = ["the rows match existing objects, but they would write no value"]
     _require_one_sort_of_entry(entries)
@@ -465,14 +471,14 @@ def _finish_files(draft: MappingDraft, choices: Choices) -> MappingDraft:
 
 
 def _draft(
-    ends: Ends,
+    inputs: ScaffoldInputs,
     described: Sequence[Table],
     found: Sequence[Pair],
     overrides: Overrides,
     keyable: set[str],
     choices: Choices,
 ) -> tuple[MappingDraft, Extension]:
-    inventory, schema, can_extend = ends.inventory, ends.schema, choices.can_extend
+    inventory, schema, can_extend = inputs.inventory, inputs.schema, choices.can_extend
     recognised = {pair.table.endpoint for pair in found}
     tables = [table for table in described if table.endpoint not in recognised]
 
@@ -480,8 +486,8 @@ def _draft(
         """Return the new kinds and keys that go with some pairs, the schema with them, and the pairs of all tables."""
         if not can_extend:
             return Extension(), schema, [*found, *pairs]
-        homeless = _list_homeless(inventory, tables, pairs, overrides, is_update=bool(choices.written))
-        proposed, kinds = propose_kinds(inventory, homeless, pairs, schema)
+        unmapped = _list_unmapped_tables(inventory, tables, pairs, overrides, is_update=bool(choices.written))
+        proposed, kinds = propose_kinds(inventory, unmapped, pairs, schema)
         proposed = propose_keys(proposed, pairs, schema, keyable, inventory.catalog.id_field)
         with_kinds = _extend(schema, proposed)
         new = [Pair(table, with_kinds.parsed.kinds[kind], is_settled=True) for table, kind in kinds.items()]
@@ -498,8 +504,8 @@ def _draft(
         return [entry for entry in draft.entries if not entry.is_derived]
 
     # A kind may only fit with the help of a new one: the schema's virtual machines can be in a new kind of cluster.
-    trial = Trial(inventory, lambda pairs: add_kinds(pairs)[1:], can_extend=can_extend)
-    chosen, rejected = pair_tables(tables, schema, overrides, trial)
+    validator = PairValidator(inventory, lambda pairs: add_kinds(pairs)[1:], can_extend=can_extend)
+    chosen, rejected = pair_tables(tables, schema, overrides, validator)
     proposed, with_kinds, pairs = add_kinds(chosen)
     if can_extend:
         entries = draft_own_entries(pairs, with_kinds)
@@ -535,13 +541,13 @@ def _require_one_sort_of_entry(entries: Sequence[DraftEntry]) -> None:
             )
 
 
-def _list_homeless(
+def _list_unmapped_tables(
     inventory: Inventory, tables: Sequence[Table], pairs: Sequence[Pair], overrides: Overrides, *, is_update: bool
 ) -> list[Table]:
     """Return the tables that have rows but no kind. LAGs need none, as they go where the other interfaces go."""
     paired = {(pair.table.endpoint, pair.table.name) for pair in pairs}
     has_remainder = {table.endpoint for table in tables if table.is_remainder}
-    homeless = []
+    unmapped = []
     for table in tables:
         if inventory.has_files and overrides.get(table) != NEW_KIND:
             continue
@@ -550,8 +556,8 @@ def _list_homeless(
         # Nautobot's roles do not count as inventory. A new mapping syncs those of devices, so that it can link to them.
         is_wanted = table.endpoint in inventory.counts or not is_update or overrides.get(table) == NEW_KIND
         if is_open and is_wanted and inventory.read_if_possible(table.endpoint):
-            homeless.append(table)
-    return homeless
+            unmapped.append(table)
+    return unmapped
 
 
 def _rebind(pairs: Sequence[Pair], schema: Schema) -> list[Pair]:

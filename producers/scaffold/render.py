@@ -160,8 +160,8 @@ def _describe_field(field: Field, entry: DraftEntry) -> dict[str, Any]:
         description["reference"] = field.reference
     if field.reference_by is not None:
         description["reference_by"] = field.reference_by
-    if (field.is_made_up or isinstance(field.value, Constant)) and field.name not in entry.identifiers:
-        description["create_only"] = True  # A made-up value must not replace a real one.
+    if (field.is_synthetic or isinstance(field.value, Constant)) and field.name not in entry.identifiers:
+        description["create_only"] = True  # A synthetic value must not replace a real one.
     if _can_hold_keys(field, entry):
         description["refuse_secrets"] = True  # Today's rows have no secret, but tomorrow's may.
     return description

@@ -33,7 +33,7 @@ from producers.planner.model import ComputedPlan, PlanningContext, SyncContext
 from producers.planner.pipeline import compute_plan
 from producers.planner.report.root_causes import list_problems
 from producers.planner.request import PlanOptions
-from producers.scaffold.delivery import Delivery, DeliveryCounter, Share
+from producers.scaffold.completeness import Completeness, CompletenessCounter, Share
 from producers.scaffold.draft import Row, has_data
 from producers.scaffold.inventory import Inventory
 from producers.sources.context import find_entry_paths
@@ -77,7 +77,7 @@ class MappingReport:
     Attributes:
         objects: How many objects the source describes, and how many of them Infrahub has or would get. Rows that merge
             count once. The rows that ``update_only`` entries find no object for do not count.
-        delivery: The same for their values and links.
+        completeness: The same for their values and links.
         left_out: The number of the other objects, by reason and endpoint. A reason is a clause.
         withheld: The rows of the endpoints, and the values of the columns, that ``init`` leaves out on purpose.
         offered: The rows of each endpoint that awaits the user's request. They do not count either.
@@ -95,7 +95,7 @@ class MappingReport:
     """
 
     objects: Share
-    delivery: Delivery
+    completeness: Completeness
     left_out: Mapping[str, Mapping[str, int]]
     withheld: Mapping[str, int]
     offered: Mapping[str, int]
@@ -115,16 +115,16 @@ class MappingReport:
         """The sentence with the totals. It mentions links only if the source has some."""
         objects = self.objects
         start = f"{objects.arriving:,} of {format_count(objects.total, 'object')} will arrive ({objects.percent}%)"
-        parts = [_format_share(self.delivery.values, "value")]
-        if self.delivery.links.total:
-            parts.append(_format_share(self.delivery.links, "link"))
+        parts = [_format_share(self.completeness.values, "value")]
+        if self.completeness.links.total:
+            parts.append(_format_share(self.completeness.links, "link"))
         return f"{start}, with {' and '.join(parts)}."
 
     def list_lost_values(self) -> dict[str, list[str]]:
         """Return a line for each endpoint whose objects arrive without some values, under a heading for each cause."""
         causes = {
-            "Columns with data that are not mapped": self.delivery.unmapped,
-            "Values that the mapping reads but does not deliver": self.delivery.discarded,
+            "Columns with data that are not mapped": self.completeness.unmapped,
+            "Values that the mapping reads but does not deliver": self.completeness.discarded,
         }
         sections = {}
         for heading, losses in causes.items():
@@ -236,7 +236,7 @@ def build_report(
     )
     computed = compute_plan(_build_context(config, mapping, destination, sync), records)
 
-    counter = DeliveryCounter(config, mapping, computed, inventory)
+    counter = CompletenessCounter(config, mapping, computed, inventory)
     objects = Share()
     rows_by_object: dict[Hashable, list[tuple[str, _SourceRow]]] = defaultdict(list)
     left_out: dict[str, dict[str, int]] = defaultdict(Counter)
@@ -264,7 +264,7 @@ def build_report(
     read_columns = _list_read_columns(config)
     return MappingReport(
         objects=objects,
-        delivery=counter.delivery,
+        completeness=counter.completeness,
         left_out=left_out,
         withheld={name: count for name, count in inventory.count_withheld().items() if name not in read_columns},
         offered=inventory.count_offered(),
@@ -290,7 +290,7 @@ def _list_read_columns(config: SyncConfiguration) -> set[str]:
     return columns
 
 
-def _describe_merges(groups: Iterable[Sequence[tuple[str, _SourceRow]]], counter: DeliveryCounter) -> list[str]:
+def _describe_merges(groups: Iterable[Sequence[tuple[str, _SourceRow]]], counter: CompletenessCounter) -> list[str]:
     """Return a sentence for the endpoints whose rows merge although they differ. Each group has one object's rows."""
     sizes: dict[str, list[int]] = defaultdict(list)
     columns: dict[str, set[str]] = defaultdict(set)

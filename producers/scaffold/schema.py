@@ -68,7 +68,7 @@ class Schema:
     def list_named_columns(self, columns: Iterable[Column], kind: Kind, field: str) -> list[Column]:
         """Return the columns that are named after a field. Its own name comes before a synonym."""
         named = [column for column in columns if self.is_named_after(column, kind, field)]
-        return sorted(named, key=lambda column: (not column.is_added, stem(column.homes[0]) != stem(field)))
+        return sorted(named, key=lambda column: (not column.is_added, stem(column.new_field_names[0]) != stem(field)))
 
     def list_choice_labels(self, kind: Kind, name: str) -> dict[str, str]:
         """Return the label of each choice of an attribute."""
@@ -91,7 +91,7 @@ class Schema:
         definition = self._get_field(kind, name)
         return {setting: definition[setting] for setting in _RESTATED_OF_RELATIONSHIP if definition.get(setting)}
 
-    def find_definer(self, kind: Kind, field: str) -> str:
+    def find_defining_kind(self, kind: Kind, field: str) -> str:
         """Return the generic from which a kind inherits a field, or else the kind."""
         if not self._get_field(kind.kind, field).get("inherited"):
             return kind.kind
@@ -110,7 +110,7 @@ class Schema:
 
     def can_become_optional(self, kind: Kind, relationship: Relationship) -> bool:
         """Return whether Infrahub allows that. It does not for a parent, or a part of a key, a label or a template."""
-        definer = self.find_definer(kind, relationship.name)
+        definer = self.find_defining_kind(kind, relationship.name)
         if relationship.kind in ("Parent", "Hierarchy") or definer.startswith(SYSTEM_GENERICS):
             return False
         for user in {definer, *self.parsed.concrete_kinds(definer)}.intersection(self._definitions):
@@ -193,16 +193,16 @@ def apply_extension(document: Document, extension: Document) -> dict[str, Any]:
         kind = get_kind(node)
         if kind in nodes:  # It gets a key, or the file was loaded before.
             settings = {name: value for name, value in node.items() if name not in ("attributes", "relationships")}
-            nodes[kind] = _extend_definition({**nodes[kind], **settings}, node, is_heir=False)
+            nodes[kind] = _extend_definition({**nodes[kind], **settings}, node, is_subkind=False)
         else:
             nodes[kind] = _inherit(_complete_definition(node), generics)
 
     for change in extension.get("extensions", {}).get("nodes", ()):
         for definitions in (nodes, generics):
             for kind, definition in definitions.items():
-                is_heir = change["kind"] in (definition.get("inherit_from") or ())
-                if is_heir or kind == change["kind"]:
-                    definitions[kind] = _extend_definition(definition, change, is_heir=is_heir)
+                is_subkind = change["kind"] in (definition.get("inherit_from") or ())
+                if is_subkind or kind == change["kind"]:
+                    definitions[kind] = _extend_definition(definition, change, is_subkind=is_subkind)
     return {**document, "nodes": list(nodes.values()), "generics": list(generics.values())}
 
 
@@ -242,15 +242,15 @@ def _define_hierarchy(generic: str) -> list[dict[str, Any]]:
     ]
 
 
-def _extend_definition(definition: Document, change: Document, *, is_heir: bool) -> dict[str, Any]:
+def _extend_definition(definition: Document, change: Document, *, is_subkind: bool) -> dict[str, Any]:
     extended = dict(definition)
     for section in ("attributes", "relationships"):
         fields = {field["name"]: field for field in definition[section]}
         for stated in change.get(section, ()):
             known = fields.get(stated["name"])
             if known is None:
-                fields[stated["name"]] = {**_complete_relationship(stated), "inherited": is_heir}
-            elif not is_heir or known.get("inherited"):  # An heir can override the field of its generic.
+                fields[stated["name"]] = {**_complete_relationship(stated), "inherited": is_subkind}
+            elif not is_subkind or known.get("inherited"):  # A subkind can override the field of its generic.
                 fields[stated["name"]] = {**known, **stated, **_merge_choices(known, stated)}
         extended[section] = list(fields.values())
     return extended

@@ -77,7 +77,7 @@ class Sheet:
         has_names = origin.has_values(relationship.name)
         if options:
             has_names = any(not origin.is_empty(option.columns[0]) for option in options)
-        # With a made-up part in its key, a row would be another object. See ``vlan_groups`` for the exception.
+        # With a synthetic part in its key, a row would be another object. See ``vlan_groups`` for the exception.
         if not has_names and not relationship.optional and relationship.name not in origin.key_fields:
             options = self._list_placeholders(options[-1].kind if options else relationship.peer, [origin.kind])
         if not options:  # If it has a column, those names must exist in Infrahub.
@@ -113,8 +113,8 @@ class Sheet:
         if relationship.name == "parent" and owner is not self.origin.kind:  # That is the parent of the row's object.
             named = []
         if len(kinds) > 1:  # Of a generic, a name means the kind that is called so, or that a name alone identifies.
-            namesakes = [kind for kind in kinds if self.schema.is_called(kind, relationship.name)]
-            kinds = namesakes or [kind for kind in kinds if len(self._list_identifiers(kind)) == 1]
+            same_name_kinds = [kind for kind in kinds if self.schema.is_called(kind, relationship.name)]
+            kinds = same_name_kinds or [kind for kind in kinds if len(self._list_identifiers(kind)) == 1]
             return [(kinds[0], named[0])] if named and len(kinds) == 1 else []
         if not kinds:
             return []
@@ -204,7 +204,7 @@ class Sheet:
         entries = [entry]
         if column is not None:
             direct = [parent.columns[0] for parent in parents.values() if parent.columns]
-            self._prepare_for_twins(entry, column, direct)
+            self._prepare_for_duplicates(entry, column, direct)
             entries = self._select_complete_rows(entry, parents, parent_columns, column)
         parent_entries = [other for parent in parents.values() for other in parent.entries]
         return replace(peers, entries=[*parent_entries, *entries])
@@ -225,7 +225,7 @@ class Sheet:
         return any(other.kind.kind == kind.kind for other in self.files)
 
     def _list_identifiers(self, kind: Kind) -> tuple[str, ...]:
-        """Return the fields of a key. One with the name comes first, as a made-up slug finds no existing object."""
+        """Return the fields of a key. One with the name comes first, as a synthetic slug finds no existing object."""
         keys = list(get_candidate_keys(kind))
         if not self._has_file(kind):
             keys += kind.uniqueness_constraints
@@ -295,8 +295,8 @@ class Sheet:
         """Return a list with a kind's placeholders, if any. Each site gets its own floor, so racks keep their site."""
         kind = self.schema.parsed.node(peer)
         if kind is None and (len(path) == 1 or is_constant):  # Of a generic's kinds, the widest place says the least.
-            heirs = [other for other in self.schema.kinds if peer in other.inherit_from]
-            kind = max(heirs, key=lambda other: self._rank_place(other) or 0, default=None)
+            subkinds = [other for other in self.schema.kinds if peer in other.inherit_from]
+            kind = max(subkinds, key=lambda other: self._rank_place(other) or 0, default=None)
         if kind is None or kind in path:
             return []
         name = f"{PLACEHOLDER_PREFIX}{kind.kind.removeprefix(self.schema.get_namespace(kind)).lower()}"
@@ -313,7 +313,7 @@ class Sheet:
         is_narrower = self._rank_place(kind) is not None and self._can_repeat(kind)
         return site if is_narrower and site != self._find_column(self.origin.table, kind) else None
 
-    def _prepare_for_twins(self, entry: DraftEntry, column: Column, parents: Sequence[Column]) -> None:
+    def _prepare_for_duplicates(self, entry: DraftEntry, column: Column, parents: Sequence[Column]) -> None:
         """Offer the name "AMS/R1" for a rack, if the schema does not allow an R1 in each site."""
         scopes = dict.fromkeys(filter(None, [self._find_site_around(entry.kind), *parents]))
         name = Expression.from_column(column)
@@ -375,7 +375,7 @@ def _build_link(relationship: Relationship, options: Sequence[_Peers]) -> Field:
     first = options[0]
     value = first.identity if len(options) == 1 and not relationship.optional else _choose(options)
     column = next(iter(first.columns), None)
-    return Field(relationship.name, value, column, reference=reference, is_made_up=first.is_placeholder)
+    return Field(relationship.name, value, column, reference=reference, is_synthetic=first.is_placeholder)
 
 
 def _choose(options: Sequence[_Peers]) -> _Value:
@@ -427,7 +427,7 @@ def _fill_attributes(entry: DraftEntry, name: _Value) -> bool:
         else:
             return False
         comment = f"Guess, because the schema needs a value for {attribute.name}."
-        entry.fields[attribute.name] = Field(attribute.name, value, comments=[comment], is_made_up=True)
+        entry.fields[attribute.name] = Field(attribute.name, value, comments=[comment], is_synthetic=True)
     return True
 
 

@@ -53,11 +53,11 @@ class SpellingChooser:
         values = {spelling: set(map(str, filter(None, spelling.value.evaluate(entry.rows)))) for spelling in spellings}
 
         def rank(spelling: Spelling) -> tuple[int, ...]:
-            made_up = values[spelling] - ignored
-            found = made_up & existing
+            synthetic = values[spelling] - ignored
+            found = synthetic & existing
             is_still_used = spelling.is_former and not found <= values[spellings[0]]
-            refused = sum(bool(check_value(attribute, value)) for value in made_up)
-            return len(found), is_still_used, -refused, not spelling.is_former, len(values[spelling]), bool(made_up)
+            refused = sum(bool(check_value(attribute, value)) for value in synthetic)
+            return len(found), is_still_used, -refused, not spelling.is_former, len(values[spelling]), bool(synthetic)
 
         return max(spellings, key=rank)
 

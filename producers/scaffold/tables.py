@@ -115,13 +115,15 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
         if column is None or _holds_secret(name, column.type, values, table.endpoint):
             continue
         if not _is_reverse(inventory, table, column):
-            homes = column.homes or _name_homes(column, catalog.prefix, values)
+            new_field_names = column.new_field_names or _propose_field_names(column, catalog.prefix, values)
             fields = (*column.fields, *name_prefixed_fields(name))
-            columns.append(column.model_copy(update={"homes": homes, "fields": fields}))
+            columns.append(column.model_copy(update={"new_field_names": new_field_names, "fields": fields}))
 
     columns += _read_custom_fields(inventory, table.endpoint, {stem(column.name) for column in columns})
     columns = [column for column in columns if not column.peers or not all(map(inventory.awaits_request, column.peers))]
-    return table.model_copy(update={"columns": (*_separate_homes(columns), *_list_id_column(inventory, table))})
+    return table.model_copy(
+        update={"columns": (*_deduplicate_field_names(columns), *_list_id_column(inventory, table))}
+    )
 
 
 def _list_id_column(inventory: Inventory, table: Table) -> list[Column]:
@@ -130,7 +132,7 @@ def _list_id_column(inventory: Inventory, table: Table) -> list[Column]:
     if table.for_each or not ids or not all(map(has_data, ids)) or inventory.has_repeated_ids(table.endpoint):
         return []
     name = inventory.catalog.id_field
-    return [Column(name=name, value="id", type=_infer_type(ids), derived=True, homes=(name,))]
+    return [Column(name=name, value="id", type=_infer_type(ids), derived=True, new_field_names=(name,))]
 
 
 def _collect_values(rows: Iterable[Row]) -> dict[str, list[Any]]:
@@ -154,26 +156,28 @@ def _holds_secret(name: str, column_type: ColumnType | None, values: Mapping[str
     return find_secret_key(own_values, name) is not None
 
 
-def _name_homes(column: Column, prefix: str, names: Container[str]) -> tuple[str, ...]:
+def _propose_field_names(column: Column, prefix: str, names: Container[str]) -> tuple[str, ...]:
     """Return the names for a new field. A link such as ``role`` can also be named after its peers: ``device_role``."""
     nouns = [name_object(endpoint) for endpoint in column.peers] if len(column.peers) == 1 else []
-    homes = name_fields(column.name, prefix, *(noun for noun in nouns if noun.endswith(f" {column.name}")))
-    is_made_up = column.name == "label" and "name" in names  # Infrahub would fill an empty one from the name.
-    return homes[-1:] if is_made_up else homes
+    new_field_names = name_fields(column.name, prefix, *(noun for noun in nouns if noun.endswith(f" {column.name}")))
+    is_synthetic = column.name == "label" and "name" in names  # Infrahub would fill an empty one from the name.
+    return new_field_names[-1:] if is_synthetic else new_field_names
 
 
-def _separate_homes(columns: Sequence[Column]) -> list[Column]:
+def _deduplicate_field_names(columns: Sequence[Column]) -> list[Column]:
     """Return the columns with a field for each. Of several that ask for one name, that which is spelt so gets it."""
     owners: dict[str, Column] = {}
-    for column in sorted(columns, key=lambda column: column.name != column.homes[0]):
-        owners.setdefault(column.homes[0], column)
+    for column in sorted(columns, key=lambda column: column.name != column.new_field_names[0]):
+        owners.setdefault(column.new_field_names[0], column)
     separated = []
     for column in columns:
-        if owners[column.homes[0]] is column:
+        if owners[column.new_field_names[0]] is column:
             separated.append(column)
         else:
-            home = name_field_apart(column.homes[0], column.name)
-            separated.append(column.model_copy(update={"homes": (home,), "label": column.label or column.name}))
+            field_name = name_field_apart(column.new_field_names[0], column.name)
+            separated.append(
+                column.model_copy(update={"new_field_names": (field_name,), "label": column.label or column.name})
+            )
     return separated
 
 
@@ -215,7 +219,9 @@ def describe_file(inventory: Inventory, table: Table, rows: Sequence[Row], added
     columns = _mark_added(columns, added)
     if columns and columns[0].name == KEY_COLUMN and not any(column.is_name for column in columns):
         columns[0] = columns[0].model_copy(update={"fields": ("name",)})
-    return table.model_copy(update={"columns": (*_separate_homes(columns), *_list_id_column(inventory, table))})
+    return table.model_copy(
+        update={"columns": (*_deduplicate_field_names(columns), *_list_id_column(inventory, table))}
+    )
 
 
 def _mark_added(columns: Sequence[Column], added: Mapping[str, str]) -> list[Column]:
@@ -224,8 +230,12 @@ def _mark_added(columns: Sequence[Column], added: Mapping[str, str]) -> list[Col
     for column in columns:
         field = added.get(column.name, "")
         if not field and not named_fields.isdisjoint(column.list_names()):
-            field = column.homes[-1]  # The user has given the field of its name to another column.
-        changes = {"is_added": column.name in added, "only_field": field, "homes": (field,) if field else column.homes}
+            field = column.new_field_names[-1]  # The user has given the field of its name to another column.
+        changes = {
+            "is_added": column.name in added,
+            "only_field": field,
+            "new_field_names": (field,) if field else column.new_field_names,
+        }
         marked.append(column.model_copy(update=changes))
     return marked
 
@@ -254,7 +264,11 @@ def _list_nested_columns(inventory: Inventory, rows: Sequence[Row], holder: str,
             if full_name.endswith(".name"):  # ``site.name`` is the site.
                 changes["fields"] = (full_name.removesuffix(".name"),)
             column = column.model_copy(update=changes)
-            columns.append(column.model_copy(update={"homes": _name_homes(column, inventory.catalog.prefix, values)}))
+            columns.append(
+                column.model_copy(
+                    update={"new_field_names": _propose_field_names(column, inventory.catalog.prefix, values)}
+                )
+            )
     return columns
 
 
@@ -596,12 +610,12 @@ def _read_custom_fields(inventory: Inventory, endpoint: str, taken_stems: set[st
         if not is_for_endpoint or _holds_secret(name, column_type, values, endpoint):
             continue
         peer_type = definition.get("related_object_type") if custom_type in _LINK_TYPES else None
-        homes = name_fields(name, "cf")
+        new_field_names = name_fields(name, "cf")
         yield Column(
             name=name,
             value=_spell_custom_value(name, definition, values.get(name, ())),
             type=column_type,
-            homes=homes[-1:] if stem(name) in taken_stems else homes,
+            new_field_names=new_field_names[-1:] if stem(name) in taken_stems else new_field_names,
             choices=_read_custom_choices(inventory, definition) if custom_type == "select" else None,
             peers=(_find_endpoint(inventory, peer_type),) if peer_type else (),
             many=custom_type in _LIST_TYPES,

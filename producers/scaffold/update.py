@@ -353,7 +353,7 @@ def _retain_filter_values(old: _Item, new: _Item) -> None:
 
 
 def _widen_field(old: _Item, old_field: _Item, new: _Item, field: CommentedMap, generics: Container[str]) -> None:
-    """Give a field the translations, the peers and the twins that it had."""
+    """Give a field the translations, the peers and the ``qualify`` setting that it had."""
     for old_transform, transform in zip(_find_transforms(old, old_field), _find_transforms(new, field), strict=False):
         joined = _join_tables(old_transform["expression"], transform["expression"])
         if joined != transform["expression"]:

@@ -4,7 +4,7 @@
                 10,Users
 
 Suppose that the schema identifies a VLAN by its group and its number. A file normally gets no placeholder in a key,
-because a port of a made-up device would be another port. A VLAN group only makes numbers unique, however, and many
+because a port of a synthetic device would be another port. A VLAN group only makes numbers unique, however, and many
 networks have none. These VLANs therefore get the group ``unassigned-vlangroup``, provided that:
 
 * They are the only VLANs. Otherwise, VLAN 10 might duplicate one in a real group, or merge with one in another file.
@@ -61,10 +61,10 @@ def allows_placeholder_group(entry: DraftEntry, group: Relationship, files: Sequ
     if entry.table.placeholder_group != "allowed":
         return entry.table.placeholder_group == "kept"
     for other in files:
-        is_rival = other is not entry and other.kind.kind == entry.kind.kind
+        has_same_kind = other is not entry and other.kind.kind == entry.kind.kind
         # One sync cannot both create a group and only update the others.
         only_updates_groups = other.is_update_only and group.peer in (other.kind.kind, *other.kind.inherit_from)
-        if is_rival or only_updates_groups:
+        if has_same_kind or only_updates_groups:
             return False
 
     names = [name for name in list_key_fields(entry.kind) if name != group.name]

@@ -252,7 +252,7 @@ def _build_headers(settings: RestSettings) -> dict[str, str]:
 def _create_oauth(settings: RestSettings, environ: Mapping[str, str]) -> ClientCredentials:
     url = settings.require("token_url")
     client = (settings.require("client_id"), settings.require("client_secret").strip())
-    route = settings.build_route(url, environ).with_places(url=SETTING_PLACE.format("token_url"))
+    route = settings.build_route(url, environ).with_setting_names(url=SETTING_PLACE.format("token_url"))
     params = {"scope": settings.scope, "audience": settings.audience}
     return ClientCredentials(url, route, client, params, timeout=settings.timeout)
 

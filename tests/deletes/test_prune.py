@@ -105,7 +105,7 @@ def get_blocked(run: Plan) -> dict[str, str]:
     return {line.identity["name"]: line.blocker for line in lines if line.blocker}
 
 
-async def test_dependants_go_first_even_around_a_cycle(lab: Lab) -> None:
+async def test_dependents_go_first_even_around_a_cycle(lab: Lab) -> None:
     inventory = HOST | {"Campus": {"ams": {}}, "Address": {"ip": {"card": "c"}}, "Cable": {"w": {"cards": ["c"]}}}
     await load(lab, inventory | {"Host": {"h": {"place": "ams", "address": "ip"}}})
     create, first, *cycle, last = list_writes(await prune(lab, empty(inventory) | {"Campus": {"fra": {}}}))

@@ -64,7 +64,7 @@ async def test_entry_cannot_refer_to_a_deleted_object(lab: DocumentLab) -> None:
 
 @pytest.mark.slow
 @pytest.mark.rules("S35", "S41", "S51", "S66")
-async def test_reconcile_deletes_last_and_dependants_first(lab: DocumentLab) -> None:
+async def test_reconcile_deletes_last_and_dependents_first(lab: DocumentLab) -> None:
     await lab.run(upsert("Site", "old"), upsert("Rack", kept={"site": "#old"}, dropped={"site": "#old"}))
     node_id = lab.find("kept").id
     run = await lab.converge(reconcile("Site", "new"), reconcile("Rack", kept={"site": "#new"}))

@@ -14,7 +14,7 @@ from ledger.events.commit import Policy
 from ledger.plan import read_saved_plan
 from ledger.plan.changes import PlanContent, build_records
 from ledger.plan.manifest import PlanHeader
-from ledger.plan.split import find_dependants, split_plan
+from ledger.plan.split import find_dependents, split_plan
 from ledger.plan.write import write_plan_artifact
 from producers.documents.model import DocumentRefusedError
 from producers.planner.result import Plan
@@ -35,12 +35,12 @@ def read_content(run: Plan) -> PlanContent:
     return read_saved_plan(run.run_dir).artifact.content
 
 
-def list_dependants(run: Plan, action: str, name: str) -> list[str]:
+def list_dependents(run: Plan, action: str, name: str) -> list[str]:
     """Return the changes that need one change, as "action name"."""
     content = read_content(run)
     labels = {line.target: f"{line.action} {line.identity['name']}" for line in content.lines if line.target}
     (target,) = (target for target, label in labels.items() if label == f"{action} {name}")
-    return sorted(labels.get(dependant, "a claim") for dependant in find_dependants(content.changes, [target]))
+    return sorted(labels.get(dependent, "a claim") for dependent in find_dependents(content.changes, [target]))
 
 
 async def apply_in_two_parts(lab: DocumentLab, run: Plan, random: Random) -> None:
@@ -50,7 +50,7 @@ async def apply_in_two_parts(lab: DocumentLab, run: Plan, random: Random) -> Non
     header = PlanHeader(**{name: getattr(run.manifest, name) for name in PlanHeader.model_fields})
     header = header.model_copy(update={"source_snapshot": [], "holds": None})
     position, now = len(lab.pipeline.log), datetime.now(UTC)
-    for part in split_plan(content, held | find_dependants(content.changes, held).keys()):
+    for part in split_plan(content, held | find_dependents(content.changes, held).keys()):
         directory = create_run_directory(run.run_dir.parent, now)
         operations, coverage, claims = build_records(part)
         write_plan_artifact(directory, header, operations, created_at=now, coverage=coverage, claims=claims)
@@ -59,7 +59,7 @@ async def apply_in_two_parts(lab: DocumentLab, run: Plan, random: Random) -> Non
 
 
 @pytest.mark.parametrize(
-    ("document", "change", "dependants"),
+    ("document", "change", "dependents"),
     [
         ([upsert("Host", "c", "d"), upsert("Port", r={"host": "#c"})], "create c", ["create r"]),
         ([update("Host", "a", name="c"), upsert("Port", r={"host": "c"})], "update c", ["create r"]),
@@ -71,11 +71,11 @@ async def apply_in_two_parts(lab: DocumentLab, run: Plan, random: Random) -> Non
     ids=["new peer", "renamed peer", "released key", "first delete", "last delete", "independent"],
 )
 async def test_plan_records_what_each_change_needs(
-    lab: DocumentLab, document: list[Operation], change: str, dependants: list[str]
+    lab: DocumentLab, document: list[Operation], change: str, dependents: list[str]
 ) -> None:
     await lab.run(*BASE, source="git")
-    found = list_dependants(await lab.compile(*document, prune=True), *change.split())
-    assert [label for label in found if label != "a claim"] == dependants
+    found = list_dependents(await lab.compile(*document, prune=True), *change.split())
+    assert [label for label in found if label != "a claim"] == dependents
 
 
 @pytest.mark.slow

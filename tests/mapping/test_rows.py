@@ -247,7 +247,7 @@ async def test_colliding_create_is_rejected_or_skipped(tmp_path: Path) -> None:
     assert run.counts == {"create": 1, "update": 1, "remove": 0, "skip": 2, "none": 0}
 
 
-async def test_skipped_row_keeps_existing_object_and_dependants(tmp_path: Path) -> None:
+async def test_skipped_row_keeps_existing_object_and_dependents(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     destination.add("BuiltinTag", name="t", description="fine")
     sites = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("tags", "tags", "BuiltinTag"))

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from ledger.app.planning.inputs import DocumentSource
-from ledger.app.worker.notifications.collector import collect_news
+from ledger.app.worker.notifications.collector import collect_notifications
 from ledger.app.worker.notifications.outbox import Outbox
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
@@ -56,7 +56,7 @@ async def test_refused_value_is_failed_in_every_view(site: Installation, private
     ledger = await site.context.get_ledger()
     assert [found.run_id for found in await ledger.runs.list_all(RunFilter(status=RunState.FAILED))] == [run.run_id]
     outbox = Outbox(since=run.committed_at)
-    await collect_news(ledger, outbox, ["run_failed"])
+    await collect_notifications(ledger, outbox, ["run_failed"])
     [message] = outbox.pending
     assert f" failed at operation {run.failed_operation}." in message.text
     for text in (*row, sync.error, run.model_dump_json()):

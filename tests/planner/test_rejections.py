@@ -151,7 +151,7 @@ async def test_create_that_was_rejected_with_blank_text_stays_rejected(lab: Docu
     assert list(get_skips(run)) == ["h"]
 
 
-async def test_dependants_of_a_rejected_create_are_skipped(lab: DocumentLab) -> None:
+async def test_dependents_of_a_rejected_create_are_skipped(lab: DocumentLab) -> None:
     rejected = await reject(lab, await lab.plan("git", {"Site": {"s": {}}}))
     assert get_skips(await lab.plan("git", HOST, rejected=rejected)).keys() == {"s", "h", "p"}
 

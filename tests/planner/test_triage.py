@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from producers.planner.model import PlanningContext
-from producers.planner.order.needs import record_needs
+from producers.planner.order.dependencies import record_dependencies
 from producers.planner.pipeline import compute_plan
 from producers.planner.request import LedgerState, PlanOptions
 from producers.planner.triage.division import triage_changes
@@ -22,7 +22,7 @@ def triage(context: PlanningContext, folder: Path, numbers: dict[str, int]) -> l
     selection = Selection(context, computed.matches) if context.options.only else None
     request = build_request(FakeDestination(SCHEMA, namespaces=()), folder)
     plans = []
-    for part in triage_changes(context, computed, record_needs(context, computed), request, selection).parts:
+    for part in triage_changes(context, computed, record_dependencies(context, computed), request, selection).parts:
         causes: dict[str, list[str]] = {}
         for change in part.content.writes:
             assert change.identity is not None

@@ -12,7 +12,7 @@ from ledger.plan.coverage import compare_coverage
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import RemovedObject
-from ledger.plan.split import skip_with_dependants, split_at_holds, split_plan
+from ledger.plan.split import skip_with_dependents, split_at_holds, split_plan
 from tests.support.plans.committed import changed_tag, cover, deleted_tag, tag
 from tests.support.plans.operations import executed_delete, step
 from tests.support.plans.validation import coverage_line
@@ -69,7 +69,7 @@ def test_hand_made_plan_hides_nothing_from_approval_rules() -> None:
     assert build_records(content) == (operations, [], claims)
 
 
-def test_held_change_takes_its_dependants_along_and_records_its_causes() -> None:
+def test_held_change_takes_its_dependents_along_and_records_its_causes() -> None:
     red, *others = PLAN.changes
     holds = [Hold(cause="approval_rule", reason="a rule"), Hold(cause="mass_delete", reason="a guard")]
     safe, held = split_at_holds(replace(PLAN, changes=[replace(red, holds=holds), *others]))
@@ -79,13 +79,13 @@ def test_held_change_takes_its_dependants_along_and_records_its_causes() -> None
     assert list(list_skipped(safe)) == ["invalid"]
 
 
-def test_dependant_of_a_change_that_is_left_out_says_why() -> None:
-    rest = skip_with_dependants(PLAN, {RED.target: "it failed"}, "problem")
+def test_dependent_of_a_change_that_is_left_out_says_why() -> None:
+    rest = skip_with_dependents(PLAN, {RED.target: "it failed"}, "problem")
     assert rest.targets == {GREY_NODE}
     assert list_skipped(rest)["blue"] == "it needs the change to BuiltinTag 'red': it failed"
 
 
 def test_recorded_delete_stays_with_its_line_when_its_release_is_held_or_left_out() -> None:
-    for part in [*split_plan(PLAN, {GREY_NODE}), skip_with_dependants(PLAN, {GREY_NODE: "it is proposed"}, "held")]:
+    for part in [*split_plan(PLAN, {GREY_NODE}), skip_with_dependents(PLAN, {GREY_NODE: "it is proposed"}, "held")]:
         records = build_records(part)
         assert compare_coverage(records.coverage, records.operations) == []

@@ -71,7 +71,7 @@ def test_mixed_values_and_empty_kinds_keep_every_value_and_column(
 @pytest.mark.parametrize(("column", "value"), [("integer", 2.5), ("integer", True), ("integer", 2**63), ("text", 1)])
 def test_value_that_a_column_would_alter_is_a_misfit(path: Path, column: str, value: Any) -> None:
     with SnapshotWriter(path, columns=COLUMNS) as writer:
-        assert writer.list_misfits({"json": value, "boolean": None, column: value}) == [column]
+        assert writer.list_invalid_fields({"json": value, "boolean": None, column: value}) == [column]
 
     assert list(path.parent.iterdir()) == []  # The writer was not closed.
 

@@ -426,7 +426,7 @@ async def test_of_two_new_keys_the_odd_one_is_held(lab: Lab) -> None:
 
 
 @pytest.mark.slow
-async def test_row_that_fits_two_nodes_is_skipped_with_its_dependants(lab: Lab) -> None:
+async def test_row_that_fits_two_nodes_is_skipped_with_its_dependents(lab: Lab) -> None:
     await lab.sync("a", numbered("x"), config=TRACKED)
     await lab.sync("b", {"Host": {"y": {}}})
     run = await lab.sync("a", numbered("y"), config=TRACKED)

@@ -14,7 +14,7 @@ from tests.support.plans.committed import CREATED_AT, cover
 from tests.support.plans.operations import create
 
 
-def test_review_tells_held_changes_from_their_dependants(tmp_path: Path) -> None:
+def test_review_tells_held_changes_from_their_dependents(tmp_path: Path) -> None:
     operations = [create("LabHost", {"name": name}, {"name": name}) for name in ("sw10", "sw9", "needy")]
     *doubted, needy = cover(operations, {})
     coverage = [

@@ -50,7 +50,7 @@ def test_name_of_a_file_says_its_kind(name: str, kind: str | None) -> None:
 )
 def test_heading_may_repeat_the_name_of_the_kind(kind: str, fields: dict[str, str | None]) -> None:
     schema = load_schema()
-    columns = tuple(Column(name=heading, homes=name_fields(heading, "source")) for heading in fields)
+    columns = tuple(Column(name=heading, new_field_names=name_fields(heading, "source")) for heading in fields)
     entry = DraftEntry(Table(name="", endpoint="", columns=columns), schema.parsed.kinds[kind], [])
     read_headings(entry, schema)
 

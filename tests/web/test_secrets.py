@@ -25,7 +25,7 @@ import pytest_asyncio
 from ledger.app.context import Context
 from ledger.app.settings import Settings, Subject
 from ledger.app.tokens import Role
-from ledger.app.worker.notifications.collector import collect_news
+from ledger.app.worker.notifications.collector import collect_notifications
 from ledger.app.worker.notifications.outbox import Outbox
 from ledger.audit.export import export_binding, open_export, verify_export
 from ledger.audit.feed import OperationMessage, iter_feed
@@ -257,7 +257,7 @@ async def test_feed_has_the_reason_of_a_refused_write_but_not_the_secret(trouble
 
 async def test_no_notification_quotes_a_value(trouble: Trouble) -> None:
     outbox = Outbox(since=datetime.fromtimestamp(0, UTC))
-    await collect_news(trouble.server.service.projector, outbox, get_args(Subject))
+    await collect_notifications(trouble.server.service.projector, outbox, get_args(Subject))
     messages = outbox.pending
     assert {"run_failed", "approval_needed", "new_conflict"} <= {message.subject for message in messages}
     assert SECRET not in str(messages)

@@ -58,7 +58,7 @@ from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.narrowing import WaitingParts, narrow_configuration
-from producers.planner.report.mapping_warnings import ColumnWatch, advise_loading, build_waiting_problem
+from producers.planner.report.mapping_warnings import ColumnMonitor, advise_loading, build_waiting_problem
 from producers.planner.sync import compile_with_advice
 from producers.scaffold.catalog import load_catalog
 from producers.scaffold.report import MappingReport, describe_offer
@@ -257,10 +257,10 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
                 yield result
             if in_depth:
                 reader = InfrahubReader(gateway, schema=schema)
-                watch = ColumnWatch(resolved.content)
+                monitor = ColumnMonitor(resolved.content)
                 narrowed = replace(resolved.content, config=config)
-                report = await report_on_mapping(narrowed, mapping, opened, reader, watch)
-                results = _judge_report(report, watch.list_warnings(schema, reader.binding.branch), waiting)
+                report = await report_on_mapping(narrowed, mapping, opened, reader, monitor)
+                results = _judge_report(report, monitor.list_warnings(schema, reader.binding.branch), waiting)
                 for result in (*results, *_judge_requests(resolved.content)):
                     yield result
 

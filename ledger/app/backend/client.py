@@ -127,7 +127,7 @@ class ApiClient:
 
     @cached_property
     def _route(self) -> Route:
-        return Route.from_environment(self._url, os.environ).with_places(url="APPLY_LEDGER_SERVER")
+        return Route.from_environment(self._url, os.environ).with_setting_names(url="APPLY_LEDGER_SERVER")
 
     @cached_property
     def _client_options(self) -> dict[str, Any]:

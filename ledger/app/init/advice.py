@@ -21,12 +21,12 @@ from producers.errors import UnresolvedReferenceError
 from producers.scaffold.catalog import Column, Table, find_synonyms, load_vocabulary, stem
 from producers.scaffold.draft import DraftEntry, Expression, has_data
 from producers.scaffold.existing import is_most
-from producers.scaffold.fits import changes_with_each_poll
+from producers.scaffold.file_columns import changes_with_each_poll
 from producers.scaffold.headings import find_column, find_kind_of_file, list_named_kinds
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.naming import name_fields
 from producers.scaffold.pairing import NO_KIND
-from producers.scaffold.pipeline import Choices, Ends, NoFitError, Scaffold, build_scaffold
+from producers.scaffold.pipeline import Choices, NoFitError, Scaffold, ScaffoldInputs, build_scaffold
 from producers.scaffold.schema import Schema, is_built_in, list_writable_relationships
 from producers.scaffold.tables import describe_file, list_items, list_nested_tables, list_tables
 
@@ -51,12 +51,12 @@ class AdvisedError(ConfigurationError):
         self.choices = choices
 
 
-def check_added(added: Mapping[str, str], ends: Ends) -> None:
+def check_added(added: Mapping[str, str], inputs: ScaffoldInputs) -> None:
     """Raise ``UsageError`` if ``--add`` names no table that a server offers, or a wrong field for a file's column."""
-    if ends.inventory.has_files:
-        _require_known_fields(added, ends.schema)
+    if inputs.inventory.has_files:
+        _require_known_fields(added, inputs.schema)
     else:
-        _require_offered_tables(added, ends.inventory)
+        _require_offered_tables(added, inputs.inventory)
 
 
 def _require_offered_tables(added: Mapping[str, str], inventory: Inventory) -> None:
@@ -89,12 +89,14 @@ def _require_known_fields(added: Mapping[str, str], schema: Schema) -> None:
             )
 
 
-async def advise(error: NoFitError, header: Mapping[str, Any], ends: Ends, choices: Choices) -> ConfigurationError:
+async def advise(
+    error: NoFitError, header: Mapping[str, Any], inputs: ScaffoldInputs, choices: Choices
+) -> ConfigurationError:
     """Return the error to show, with the choices that the headers or the existing objects support, if those work."""
-    if all(map(is_built_in, ends.schema.kinds)):
+    if all(map(is_built_in, inputs.schema.kinds)):
         return ConfigurationError(error.message, next_action="load a schema, because Infrahub has none")
-    tables = [table for table in list_tables(ends.inventory) if _get_pair(choices, table) != NO_KIND]
-    if not ends.inventory.has_files or not tables:
+    tables = [table for table in list_tables(inputs.inventory) if _get_pair(choices, table) != NO_KIND]
+    if not inputs.inventory.has_files or not tables:
         return error
 
     comparison: list[str] = []
@@ -103,11 +105,13 @@ async def advise(error: NoFitError, header: Mapping[str, Any], ends: Ends, choic
         entries = [entry for entry in error.entries if entry.table.endpoint == table.endpoint and not entry.is_derived]
         if error.entries and not entries:
             continue
-        described = describe_file(ends.inventory, table, ends.inventory.read(table.endpoint), choices.added)
-        known = entries[0].kind if entries else ends.schema.parsed.node(_get_pair(choices, table))
-        known = known or find_kind_of_file(table, ends.schema)
-        comparison += _compare(described, [known] if known else _list_mentioned_kinds(described, ends.schema), entries)
-        working = await _find_choices(described, known, entries, header, ends, working or choices) or working
+        described = describe_file(inputs.inventory, table, inputs.inventory.read(table.endpoint), choices.added)
+        known = entries[0].kind if entries else inputs.schema.parsed.node(_get_pair(choices, table))
+        known = known or find_kind_of_file(table, inputs.schema)
+        comparison += _compare(
+            described, [known] if known else _list_mentioned_kinds(described, inputs.schema), entries
+        )
+        working = await _find_choices(described, known, entries, header, inputs, working or choices) or working
 
     if working is not None:
         advice = "check the kind and the columns in this command, and run it"
@@ -164,35 +168,37 @@ async def _find_choices(
     known: Kind | None,
     entries: Sequence[DraftEntry],
     header: Mapping[str, Any],
-    ends: Ends,
+    inputs: ScaffoldInputs,
     choices: Choices,
 ) -> Choices | None:
     """Return the first of the supported choices that maps a file to its ``known`` kind, or else to devices."""
-    kind = known or next(iter(list_named_kinds("device", ends.schema)), None)
+    kind = known or next(iter(list_named_kinds("device", inputs.schema)), None)
     if kind is None:
         return None
     paired = _pair(choices, table, kind.kind)
     proposals: list[Choices] = []
     if entries and entries[0].is_update_only:
-        proposals = _propose_updates(entries, ends, choices)
-    elif recognised := await _recognise_rows(table, header, ends, paired):
+        proposals = _propose_updates(entries, inputs, choices)
+    elif recognised := await _recognise_rows(table, header, inputs, paired):
         # The column that matches must stay the identifier, or ``--create`` would make each object again.
-        paired = _add(paired, _name_identifiers(recognised[0], ends))
-        proposals = [paired, *_propose_updates(recognised, ends, paired)]
+        paired = _add(paired, _name_identifiers(recognised[0], inputs))
+        proposals = [paired, *_propose_updates(recognised, inputs, paired)]
     elif known or (_has_host_name(table) and _has_device_column(table)):
         proposals = [paired, replace(paired, creates=True)]
 
     for proposal in proposals:
-        mapped = await _try_choices(header, ends, proposal)
+        mapped = await _try_choices(header, inputs, proposal)
         if any(entry.table.endpoint == table.endpoint for entry in mapped):
-            return await _prefer_rivals(mapped, header, ends, proposal) or proposal
+            return await _prefer_alternatives(mapped, header, inputs, proposal) or proposal
     return None
 
 
-async def _recognise_rows(table: Table, header: Mapping[str, Any], ends: Ends, paired: Choices) -> list[DraftEntry]:
+async def _recognise_rows(
+    table: Table, header: Mapping[str, Any], inputs: ScaffoldInputs, paired: Choices
+) -> list[DraftEntry]:
     """Return the entries of a file if most of its rows match existing objects of the kind that it is paired with."""
     try:
-        drafted = (await build_scaffold(header, ends, paired)).files
+        drafted = (await build_scaffold(header, inputs, paired)).files
     except ApplyLedgerError as error:
         drafted = error.entries if isinstance(error, NoFitError) else ()
     found = [entry for entry in drafted if entry.table.endpoint == table.endpoint]
@@ -201,14 +207,14 @@ async def _recognise_rows(table: Table, header: Mapping[str, Any], ends: Ends, p
     return []
 
 
-def _propose_updates(entries: Sequence[DraftEntry], ends: Ends, choices: Choices) -> list[Choices]:
+def _propose_updates(entries: Sequence[DraftEntry], inputs: ScaffoldInputs, choices: Choices) -> list[Choices]:
     """Return choices that give something to write to a file whose rows match existing objects."""
     main = entries[0]
     proposals = []
     for nested in list_nested_tables(main.table, main.rows) if len(entries) == 1 else ():
         items, _ = list_items(main.rows, nested.for_each)
         # Columns alone do not tell a host's ports from its disks, so the list or the file must be named after a kind.
-        kinds = list_named_kinds(nested.name, ends.schema)
+        kinds = list_named_kinds(nested.name, inputs.schema)
         if items and kinds and kinds[0].kind != main.kind.kind:
             paired = _pair(choices, main.table, kinds[0].kind)
             proposals += [paired, replace(paired, creates=True)]
@@ -224,19 +230,19 @@ def _propose_updates(entries: Sequence[DraftEntry], ends: Ends, choices: Choices
     return [*proposals, *(_add(choices, {name: ""}) for name in [*spare, *main.doubts][:_MAX_COLUMNS])]
 
 
-def _name_identifiers(entry: DraftEntry, ends: Ends) -> dict[str, str]:
+def _name_identifiers(entry: DraftEntry, inputs: ScaffoldInputs) -> dict[str, str]:
     added = {}
     for field in entry.identifiers:
         column = entry.fields[field].column
-        if column is not None and not ends.schema.is_named_after(column, entry.kind, field):
-            added[_format_column(entry.table, column.name, ends)] = field
+        if column is not None and not inputs.schema.is_named_after(column, entry.kind, field):
+            added[_format_column(entry.table, column.name, inputs)] = field
     return added
 
 
-async def _try_choices(header: Mapping[str, Any], ends: Ends, choices: Choices) -> Sequence[DraftEntry]:
+async def _try_choices(header: Mapping[str, Any], inputs: ScaffoldInputs, choices: Choices) -> Sequence[DraftEntry]:
     """Return the entries that files get with some choices. There are none if ``init`` would fail."""
     try:
-        scaffold = await build_scaffold(header, ends, choices)
+        scaffold = await build_scaffold(header, inputs, choices)
     except ApplyLedgerError:
         return []
     return scaffold.files
@@ -245,67 +251,69 @@ async def _try_choices(header: Mapping[str, Any], ends: Ends, choices: Choices) 
 # Two columns for one field
 
 
-async def require_no_rivals(scaffold: Scaffold, header: Mapping[str, Any], ends: Ends, choices: Choices) -> None:
+async def require_unambiguous_columns(
+    scaffold: Scaffold, header: Mapping[str, Any], inputs: ScaffoldInputs, choices: Choices
+) -> None:
     """Raise ``AdvisedError`` if one column has the name of a field, but another seems to have its values."""
-    preferred = await _prefer_rivals(scaffold.files, header, ends, choices)
+    preferred = await _prefer_alternatives(scaffold.files, header, inputs, choices)
     if preferred is None:
         return
     lines = []
     for entry in scaffold.files:
-        for field, column, rival in _list_rivals(entry):
-            lines.append(f"In {entry.row_set}, {field} could come from {column.name} or from {rival.name}.")
+        for field, column, alternative in _list_alternatives(entry):
+            lines.append(f"In {entry.row_set}, {field} could come from {column.name} or from {alternative.name}.")
     advice = "choose one with --add COLUMN=FIELD, for example"
     raise AdvisedError("Two columns could fill one field.", advice, lines, preferred)
 
 
-async def _prefer_rivals(
-    entries: Sequence[DraftEntry], header: Mapping[str, Any], ends: Ends, choices: Choices
+async def _prefer_alternatives(
+    entries: Sequence[DraftEntry], header: Mapping[str, Any], inputs: ScaffoldInputs, choices: Choices
 ) -> Choices | None:
-    """Return choices that give each rival its field, if there is any and that works."""
+    """Return choices that give each alternative its field, if there is any and that works."""
     added = {}
     for entry in entries:
-        for field, _, rival in _list_rivals(entry):
-            added[_format_column(entry.table, rival.name, ends)] = field
+        for field, _, alternative in _list_alternatives(entry):
+            added[_format_column(entry.table, alternative.name, inputs)] = field
     preferred = _add(choices, added)
-    return preferred if added and await _try_choices(header, ends, preferred) else None
+    return preferred if added and await _try_choices(header, inputs, preferred) else None
 
 
-def _list_rivals(entry: DraftEntry) -> Iterator[tuple[str, Column, Column]]:
-    """Yield each field that an unmapped column may suit better, with its present column and that rival."""
+def _list_alternatives(entry: DraftEntry) -> Iterator[tuple[str, Column, Column]]:
+    """Yield each field that an unmapped column may suit better, with its present column and that alternative."""
     if entry.is_update_only:  # Its columns have been compared with existing values.
         return
     spare = [column for column in entry.table.columns if column.name in entry.unmapped and column.type == "text"]
     for field, mapped in entry.fields.items():
         if mapped.column is None or mapped.column.is_added:
             continue
-        for rival in spare:
+        for alternative in spare:
             if field == "name":
-                is_better = _is_better_name(entry, mapped.column, rival)
+                is_better = _is_better_name(entry, mapped.column, alternative)
             else:
-                is_better = _is_better_type(entry, field, mapped.column, rival)
+                is_better = _is_better_type(entry, field, mapped.column, alternative)
             if is_better:
-                yield field, mapped.column, rival
+                yield field, mapped.column, alternative
                 break
 
 
-def _is_better_name(entry: DraftEntry, column: Column, rival: Column) -> bool:
+def _is_better_name(entry: DraftEntry, column: Column, alternative: Column) -> bool:
     """Return whether new objects would be called "10" or "10.0.0.1", although they have a host name."""
     host_names = tuple(map(stem, load_vocabulary().host_names))
-    is_host_name = rival.name == KEY_COLUMN or stem(rival.name).endswith(host_names)
+    is_host_name = alternative.name == KEY_COLUMN or stem(alternative.name).endswith(host_names)
     if not is_host_name or entry.rows_by_node or stem(column.name) == stem("name"):
         return False
     texts = _collect_texts(entry, column)
-    names, rival_names = _count_names(texts), _count_names(_collect_texts(entry, rival))
-    return names < len(texts) and names < rival_names and is_most(rival_names, len(entry.rows))
+    names, alternative_names = _count_names(texts), _count_names(_collect_texts(entry, alternative))
+    return names < len(texts) and names < alternative_names and is_most(alternative_names, len(entry.rows))
 
 
-def _is_better_type(entry: DraftEntry, field: str, column: Column, rival: Column) -> bool:
+def _is_better_type(entry: DraftEntry, field: str, column: Column, alternative: Column) -> bool:
     """Return whether a "type" may only be a class such as "physical", because a "model" tells as many rows apart."""
     nouns = load_vocabulary().loose_kinds.get(field.replace("_", " "), ())
     endings = tuple(stem(noun + suffix) for noun in nouns for suffix in ("", " name"))
-    if not stem(column.name).endswith(stem("type")) or not stem(rival.name).endswith(endings):
+    if not stem(column.name).endswith(stem("type")) or not stem(alternative.name).endswith(endings):
         return False
-    types, models = _collect_texts(entry, column), _collect_texts(entry, rival)
+    types, models = _collect_texts(entry, column), _collect_texts(entry, alternative)
     return models != types and len(models) >= len(types)
 
 
@@ -330,16 +338,16 @@ def propose_addition(scaffold: Scaffold, entry: DraftEntry, column: Column) -> s
     for link in entry.fields.values():
         if stem(link.name) != stem(column.name):
             continue
-        for place in scaffold.made_up:
+        for place in scaffold.synthetic_values:
             kind, _, field = place.partition(".")
             if kind == link.reference:
                 return f"{column.name}={field}"
     return column.name
 
 
-def _format_column(table: Table, column: str, ends: Ends) -> str:
+def _format_column(table: Table, column: str, inputs: ScaffoldInputs) -> str:
     """Return a column as ``--add`` takes it. Other files may have one of the same name."""
-    return f"{table.endpoint}:{column}" if len(ends.inventory.counts) > 1 else column
+    return f"{table.endpoint}:{column}" if len(inputs.inventory.counts) > 1 else column
 
 
 def _get_pair(choices: Choices, table: Table) -> str:

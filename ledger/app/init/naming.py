@@ -48,7 +48,7 @@ def derive_name(source_name: str, source: Source, file: str = "") -> str:
 
     ``file`` is the name of the only file that the source reads, if the user has named one.
     """
-    if _is_telling(Path(file).stem):
+    if _is_descriptive(Path(file).stem):
         words = split_words(Path(file).stem)
     elif isinstance(source, FileSource):
         words = _describe_folder(Path(source.location), source.list_endpoints())
@@ -58,15 +58,15 @@ def derive_name(source_name: str, source: Source, file: str = "") -> str:
 
 
 def _describe_folder(folder: Path, file_names: list[str]) -> list[str]:
-    telling = next((path for path in (folder, *folder.parents) if _is_telling(path.name)), None)
-    words = split_words(telling.name) if telling else []
-    is_for_this_source = telling == folder and folder != Path.cwd().resolve()
+    descriptive = next((path for path in (folder, *folder.parents) if _is_descriptive(path.name)), None)
+    words = split_words(descriptive.name) if descriptive else []
+    is_for_this_source = descriptive == folder and folder != Path.cwd().resolve()
     if not is_for_this_source and len(file_names) == 1:  # Other sources may be in the same place.
         words += [word for word in split_words(file_names[0]) if word not in words]
     return words
 
 
-def _is_telling(name: str) -> bool:
+def _is_descriptive(name: str) -> bool:
     return any(word not in _GENERIC_FOLDERS and not word.isdigit() for word in split_words(name))
 
 

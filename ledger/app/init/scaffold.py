@@ -16,7 +16,7 @@ from ledger.app.backend import get_backend
 from ledger.app.context import Context, ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, select_destination
 from ledger.app.init import naming
-from ledger.app.init.advice import advise, check_added, require_no_rivals
+from ledger.app.init.advice import advise, check_added, require_unambiguous_columns
 from ledger.core.binding import DestinationBinding
 from ledger.core.connection_settings import FILE_SETTINGS
 from ledger.core.errors import ConfigurationError, UsageError
@@ -33,10 +33,10 @@ from producers.config.model import LoadedConfiguration
 from producers.config.settings import find_secret_settings
 from producers.config.yaml_loader import parse_yaml
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.report.mapping_warnings import ColumnWatch, advise_updating
+from producers.planner.report.mapping_warnings import ColumnMonitor, advise_updating
 from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog, load_vocabulary
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.pipeline import Choices, Ends, NoFitError, Scaffold, build_scaffold
+from producers.scaffold.pipeline import Choices, NoFitError, Scaffold, ScaffoldInputs, build_scaffold
 from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema
 from producers.sources import Source, close_source, get_location, open_source
@@ -164,19 +164,19 @@ async def write_scaffold(context: Context, options: InitOptions, report_progress
     )
     requested = [*options.added, *options.pairs]
     markers = [] if is_server else load_vocabulary().na_values
-    async with open_both_ends(source, options.source, requested, markers, infrahub, owners, report_progress) as ends:
+    async with open_inputs(source, options.source, requested, markers, infrahub, owners, report_progress) as inputs:
         header = {"name": name, **_describe_ends(options, source, binding, config_file, markers)}
-        check_added(options.added, ends)
+        check_added(options.added, inputs)
         try:
-            scaffold = await build_scaffold(header, ends, choices, config_file)
+            scaffold = await build_scaffold(header, inputs, choices, config_file)
         except NoFitError as error:
-            raise await advise(error, header, ends, choices) from None
-        await require_no_rivals(scaffold, header, ends, choices)
+            raise await advise(error, header, inputs, choices) from None
+        await require_unambiguous_columns(scaffold, header, inputs, choices)
         is_checked = uses_sandbox = False
         if scaffold.extension is not None:
             _require_no_other_extension(extension_file, scaffold.extension)
-            is_checked = await check_schema_file(ends.gateway, parse_yaml(scaffold.extension))
-            uses_sandbox = await is_sandbox(ends.gateway)
+            is_checked = await check_schema_file(inputs.gateway, parse_yaml(scaffold.extension))
+            uses_sandbox = await is_sandbox(inputs.gateway)
     owned = await owners.count(scaffold.report.enriched_fields)
 
     # The configuration comes last, because it would block the next attempt if the extension could not be written.
@@ -252,7 +252,7 @@ class OtherOwners:
 
 
 @asynccontextmanager
-async def open_both_ends(
+async def open_inputs(
     source: Source,
     source_name: str,
     requested: Collection[str],
@@ -260,7 +260,7 @@ async def open_both_ends(
     infrahub: InfrahubSettings,
     owners: OtherOwners,
     report_progress: ProgressCallback,
-) -> AsyncIterator[Ends]:
+) -> AsyncIterator[ScaffoldInputs]:
     """Yield the source and the destination as scaffolding reads them, and close both on exit.
 
     Of the endpoints that are only mapped on request, the source then has the ``requested`` ones. ``markers`` are
@@ -279,7 +279,7 @@ async def open_both_ends(
             schema = Schema(await gateway.fetch_schema_document())
             catalog = load_catalog(source_name)
             inventory = await asyncio.to_thread(Inventory, source, catalog, count_row, requested, markers)
-            yield Ends(inventory, schema, gateway, owners.read)
+            yield ScaffoldInputs(inventory, schema, gateway, owners.read)
     finally:
         close_source(source)
 
@@ -342,7 +342,11 @@ def _describe_ends(
 
 
 async def report_on_mapping(
-    loaded: LoadedConfiguration, mapping: CompiledMapping, source: Source, reader: InfrahubReader, watch: ColumnWatch
+    loaded: LoadedConfiguration,
+    mapping: CompiledMapping,
+    source: Source,
+    reader: InfrahubReader,
+    monitor: ColumnMonitor,
 ) -> MappingReport:
     """Read both ends in full, and return what a sync would bring and leave out. Nothing is saved."""
     config = loaded.config
@@ -352,8 +356,8 @@ async def report_on_mapping(
     def observe_rows() -> None:
         for endpoint in endpoints:
             for row in inventory.read(endpoint):
-                watch.observe(endpoint, row)
-        watch.count_rows(source)
+                monitor.observe(endpoint, row)
+        monitor.count_rows(source)
 
     await asyncio.to_thread(observe_rows)
     destination = await read_objects(reader, mapping)

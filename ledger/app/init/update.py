@@ -15,7 +15,7 @@ from pathlib import Path
 from ledger.app.context import Context, ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, resolve_sync_destination
 from ledger.app.init.advice import check_added, propose_addition
-from ledger.app.init.scaffold import InitOptions, OtherOwners, open_both_ends
+from ledger.app.init.scaffold import InitOptions, OtherOwners, open_inputs
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.core.text import escape_text
@@ -41,7 +41,7 @@ from producers.scaffold.inventory import Inventory
 from producers.scaffold.markers import list_filled_rows
 from producers.scaffold.old_comments import list_quoted_columns, remove_examples
 from producers.scaffold.pairing import NEW_KIND, NO_KIND
-from producers.scaffold.pipeline import Choices, Ends, Scaffold, build_scaffold
+from producers.scaffold.pipeline import Choices, Scaffold, ScaffoldInputs, build_scaffold
 from producers.scaffold.render import remove_comments
 from producers.scaffold.schema import Schema
 from producers.scaffold.tables import list_tables
@@ -122,12 +122,12 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
     mapped = [entry.mapping for entry in loaded.config.schema_mapping if entry.mapping]
     requested = [*mapped, *lock.added, *lock.pairs]
     source_name, markers = loaded.config.source.name, _list_markers(loaded.config)
-    async with open_both_ends(source, source_name, requested, markers, infrahub, owners, report_progress) as ends:
-        lock = _forget_removed_tables(lock, ends.inventory, mapped, options)
+    async with open_inputs(source, source_name, requested, markers, infrahub, owners, report_progress) as inputs:
+        lock = _forget_removed_tables(lock, inputs.inventory, mapped, options)
         known_extension = _read_text(extension_file) or lock.extension
-        scaffold, omissions = await _scaffold_again(ends, loaded.config, known_extension, lock, options)
-        generics = {name for kind in ends.schema.kinds for name in kind.inherit_from}
-        empty = {endpoint for endpoint, count in ends.inventory.counts.items() if not count}
+        scaffold, omissions = await _scaffold_again(inputs, loaded.config, known_extension, lock, options)
+        generics = {name for kind in inputs.schema.kinds for name in kind.inherit_from}
+        empty = {endpoint for endpoint, count in inputs.inventory.counts.items() if not count}
         retained = retain_known(lock.configuration, scaffold.configuration, scaffold.added_fields, generics, empty)
         scaffold = replace(scaffold, configuration=retained.text)
 
@@ -143,11 +143,11 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
         changed = {path: text for path, text in new.items() if text != old[path]}
         is_checked = True
         if extension_file in changed:
-            is_checked = await check_schema_file(ends.gateway, parse_yaml(extension.text))
-        uses_sandbox = await is_sandbox(ends.gateway)
+            is_checked = await check_schema_file(inputs.gateway, parse_yaml(extension.text))
+        uses_sandbox = await is_sandbox(inputs.gateway)
 
     # The lock comes last. If it stays behind, the next update finds the same changes, and that the files have them.
-    new_lock = _advance_lock(lock, scaffold, ends.inventory.unreadable)
+    new_lock = _advance_lock(lock, scaffold, inputs.inventory.unreadable)
     _replace_files(changed if new_lock == earlier else {**changed, get_lock_path(config_file): new_lock.render()})
     shown = old | {config_file: cleaned}  # The output may end up in the log of a CI job.
     new_files = [entry for entry in scaffold.files if entry.table.endpoint not in mapped]
@@ -159,7 +159,7 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
         binding=destination.binding,
         diff="".join(_build_diff(path, shown[path], text, loaded) for path, text in reversed(changed.items())),
         conflicts=[*retained.conflicts, *configuration.conflicts, *extension.conflicts],
-        extension_file=None if SchemaExtension(config_file, ends.schema.parsed).is_loaded() else extension_file,
+        extension_file=None if SchemaExtension(config_file, inputs.schema.parsed).is_loaded() else extension_file,
         is_checked=is_checked,
         omissions=omissions,
         offered=scaffold.report.offered,
@@ -258,16 +258,16 @@ def _forget_removed_tables(
 
 
 async def _scaffold_again(
-    ends: Ends, config: SyncConfiguration, extension: str, lock: InitLock, options: InitOptions
+    inputs: ScaffoldInputs, config: SyncConfiguration, extension: str, lock: InitLock, options: InitOptions
 ) -> tuple[Scaffold, list[str]]:
     """Return what ``init`` would write today with the pairs that the file has, and what it has to leave out."""
-    check_added(options.added, ends)
+    check_added(options.added, inputs)
     endpoints = [entry.mapping for entry in config.schema_mapping if entry.mapping]
-    await asyncio.to_thread(ends.inventory.require_files, endpoints)
+    await asyncio.to_thread(inputs.inventory.require_files, endpoints)
 
     can_extend = options.can_extend and lock.can_extend
-    chosen = await asyncio.to_thread(_choose_pairs, ends.inventory, config, lock, options.pairs)
-    pairs = {table: _fit_to_schema(kind, ends.schema, can_extend=can_extend) for table, kind in chosen.items()}
+    chosen = await asyncio.to_thread(_choose_pairs, inputs.inventory, config, lock, options.pairs)
+    pairs = {table: _fit_to_schema(kind, inputs.schema, can_extend=can_extend) for table, kind in chosen.items()}
     pairs |= options.pairs  # As they are, so that a misspelt one is reported.
     settings = {} if config.markers is None else {MARKERS_SETTING: _list_markers(config)}
     source = {"name": config.source.name, "settings": settings}
@@ -275,7 +275,7 @@ async def _scaffold_again(
     creates = options.creates or lock.creates
     # An edit stays in any case, so the lock tells best which spellings init has chosen.
     written = SyncConfiguration.model_validate(parse_yaml(lock.configuration)) if lock.configuration else config
-    update_only = _list_update_only_entries(ends.inventory, config)
+    update_only = _list_update_only_entries(inputs.inventory, config)
     choices = Choices(
         can_extend=can_extend,
         pairs=pairs,
@@ -288,7 +288,7 @@ async def _scaffold_again(
         added_before=lock.added,
         maps_empty_columns=lock.maps_empty_columns,
     )
-    scaffold = await build_scaffold(header, ends, choices)
+    scaffold = await build_scaffold(header, inputs, choices)
 
     omissions = []
     peer_kinds = {entry.name for entry in config.schema_mapping if config.is_peer_entry(entry)}
@@ -299,14 +299,14 @@ async def _scaffold_again(
                 f"{pair.table.endpoint} is left out, because the entry of {pair.kind.kind} only describes peers. "
                 "To map it, remove that entry and update again."
             )
-        scaffold = await build_scaffold(header, ends, replace(choices, pairs=pairs))
+        scaffold = await build_scaffold(header, inputs, replace(choices, pairs=pairs))
 
     # Without these rows, the links to them would look unmappable, and the update would narrow their expressions.
-    mapped = {ends.inventory.find_name(entry.mapping or "") for entry in config.schema_mapping}
-    for endpoint, error in ends.inventory.unreadable.items():
+    mapped = {inputs.inventory.find_name(entry.mapping or "") for entry in config.schema_mapping}
+    for endpoint, error in inputs.inventory.unreadable.items():
         if endpoint in mapped:
             raise error
-    if ends.inventory.has_files:
+    if inputs.inventory.has_files:
         for endpoint, reason in scaffold.unmappable.items():
             if endpoint not in mapped:
                 omissions.append(escape_text(f"{endpoint} is left out, because {reason}."))

@@ -27,7 +27,7 @@ class Composition:
 
     def is_assignment(self, link: Link) -> bool:
         """Return whether a link leads from a lone object, such as an address or a service, to a port or a device."""
-        return self._is_lone(link.holder.kind) and not self._is_lone(link.peer.kind)
+        return self._is_standalone(link.holder.kind) and not self._is_standalone(link.peer.kind)
 
     def is_cable_end(self, link: Link) -> bool:
         """Return whether a link leads from a cable to a port. The number of its ends does not matter."""
@@ -39,18 +39,19 @@ class Composition:
         reverse = self._schema.find_reverse(end, link.peer.kind)
         return end.cardinality == "many" and reverse is not None and reverse.cardinality == "one" and reverse.optional
 
-    def is_whole(self, kind: str) -> bool:
+    def is_composite(self, kind: str) -> bool:
         """Return whether a kind has components without being one, like a device."""
         return self.has_components(kind) and not self.is_component(kind)
 
     def _connects_ports(self, kind: str, name: str, port_kind: str) -> bool:
         ends = self._schema.kinds[kind].relationships[name]
         port_end = self._schema.find_reverse(ends, port_kind)
-        if port_end is None or not self._is_lone(kind):  # A LAG belongs to a device, and a cluster has components.
+        # A LAG belongs to a device, and a cluster has components.
+        if port_end is None or not self._is_standalone(kind):
             return False
         # All possible peers count. A virtual machine is a component of its host, but a platform also lists switches.
         peer_kinds = self._schema.concrete_kinds(ends.peer)
-        if not any(map(self.is_component, peer_kinds)) or any(map(self.is_whole, peer_kinds)):
+        if not any(map(self.is_component, peer_kinds)) or any(map(self.is_composite, peer_kinds)):
             return False
         return not self._has_other_purpose(port_end)
 
@@ -71,7 +72,7 @@ class Composition:
                     return True
         return False
 
-    def _is_lone(self, kind: str) -> bool:
+    def _is_standalone(self, kind: str) -> bool:
         return not self.is_component(kind) and not self.has_components(kind)
 
     def _is_component(self, kind: str) -> bool:

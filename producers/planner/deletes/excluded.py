@@ -21,13 +21,13 @@ from producers.planner.deletes.unlinks import DroppedNodes
 from producers.planner.extract.exclusions import ExcludedRow
 from producers.planner.extract.records import ObjectRef
 from producers.planner.match.peers import PeerIndex
-from producers.planner.model import Matches, Need, PlanningContext, Row, StageHolds, Unlink
+from producers.planner.model import Dependency, Matches, PlanningContext, Row, StageHolds, Unlink
 from producers.planner.problems import Problems
 
 _EXCLUDED = Hold(cause="source_changed", reason="it deletes objects that the source still has, but a filter excludes")
 
 
-def settle_exclusions(context: PlanningContext, index: PeerIndex, matches: Matches, problems: Problems) -> Matches:
+def resolve_exclusions(context: PlanningContext, index: PeerIndex, matches: Matches, problems: Problems) -> Matches:
     """Return the matches with the links to excluded rows decided, and with holds on the deletes of their nodes."""
     exclusions = context.sync.exclusions
     if not exclusions:
@@ -40,10 +40,10 @@ def settle_exclusions(context: PlanningContext, index: PeerIndex, matches: Match
     if not excluded_rows and not linking_rows:
         return matches
 
-    settler = _LinkSettler(context, index, matches, problems)
+    resolver = _LinkResolver(context, index, matches, problems)
     changed = {}
     for row in linking_rows:
-        changed[row] = settler.settle(row)
+        changed[row] = resolver.resolve(row)
         for peer in row.excluded_peers:
             excluded_rows += peer.rows
     node_ids = _find_nodes(context, index, matches, excluded_rows)
@@ -52,7 +52,7 @@ def settle_exclusions(context: PlanningContext, index: PeerIndex, matches: Match
         rows=[changed.get(row, row) for row in matches.rows],
         rows_by_node={node_id: changed.get(row, row) for node_id, row in matches.rows_by_node.items()},
         excluded=node_ids,
-        excluded_links=settler.unlinks,
+        excluded_links=resolver.unlinks,
         holds=matches.holds.merge(StageHolds(deletes=dict.fromkeys(node_ids, _EXCLUDED))),
     )
 
@@ -78,7 +78,7 @@ def protect_waiting_nodes(context: PlanningContext, index: PeerIndex, matches: M
     return replace(matches, protected=matches.protected | node_ids)
 
 
-def iter_parent_needs(context: PlanningContext, matches: Matches, deletes: DeletePlan) -> Iterator[Need]:
+def iter_parent_dependencies(context: PlanningContext, matches: Matches, deletes: DeletePlan) -> Iterator[Dependency]:
     """Yield that the delete of a port needs that of its excluded device, even if the schema has no cascade."""
     for node in matches.unmatched:
         if node.id not in deletes.removed:
@@ -86,7 +86,7 @@ def iter_parent_needs(context: PlanningContext, matches: Matches, deletes: Delet
         for name, peer in node.iter_links():
             is_excluded_delete = peer.id in matches.excluded and peer.id in deletes.removed
             if is_excluded_delete and not context.can_drop_link(node.kind, name):
-                yield Need(dependant=TargetId(node.id), needed=TargetId(peer.id))
+                yield Dependency(dependent=TargetId(node.id), prerequisite=TargetId(peer.id))
 
 
 def _find_nodes(context: PlanningContext, index: PeerIndex, matches: Matches, rows: Iterable[ExcludedRow]) -> set[str]:
@@ -101,7 +101,7 @@ def _find_nodes(context: PlanningContext, index: PeerIndex, matches: Matches, ro
     return {node_id for node_id in node_ids if matches.get_row(node_id) is None}
 
 
-class _LinkSettler:
+class _LinkResolver:
     """Decides what a row says in the fields in which it refers to excluded rows."""
 
     def __init__(self, context: PlanningContext, index: PeerIndex, matches: Matches, problems: Problems) -> None:
@@ -112,7 +112,7 @@ class _LinkSettler:
         self._deletes = DroppedNodes(context, matches, problems)
         self.unlinks: set[Unlink] = set()
 
-    def settle(self, row: Row) -> Row:
+    def resolve(self, row: Row) -> Row:
         peers = dict(row.peers)
         for name in sorted({peer.field for peer in row.excluded_peers}):
             others = peers.pop(name, ())

@@ -19,7 +19,7 @@ from collections.abc import Iterable, Mapping
 from ledger.infrahub.cascades import DeleteGraph
 from ledger.plan.coverage import AFTER_RELEASE
 from ledger.plan.grace import compute_due_date, format_due_date
-from producers.planner.deletes.belonging import find_parts
+from producers.planner.deletes.containment import find_parts
 from producers.planner.deletes.plan import DeletePlan
 from producers.planner.model import PlanningContext
 

@@ -20,12 +20,12 @@ from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_operation_id, identity_bytes
 from ledger.plan.ids import NodeId
 from ledger.plan.model import NODE_ID, PlannedOperation, RemovedObject
-from producers.planner.deletes.belonging import find_parts
+from producers.planner.deletes.containment import find_parts
 from producers.planner.extract.destination import DestinationSide
-from producers.planner.model import Draft, Need, PlanningContext
+from producers.planner.model import Dependency, Draft, PlanningContext
 from producers.planner.problems import RootCause, get_blocked_delete_cause
 from producers.planner.writes.links import is_required_by_peer
-from producers.planner.writes.operations import list_operation_needs
+from producers.planner.writes.operations import list_operation_dependencies
 
 Cascade = list[str]
 """The node ids that one delete removes, starting with the node that it names."""
@@ -47,7 +47,7 @@ class DeletePlan:
         removed: The id of the operation that removes each node, by node id.
         prerequisites: The ids of the writes and deletes that each delete must follow, by its operation id.
         outer_causes: The result of :func:`find_outer_causes` for the blocked roots.
-        needs: The prerequisites, as needs between changes.
+        dependencies: The prerequisites, as dependencies between changes.
         blockers: For each blocked root, the objects that stay although they are in its cascade or refer to it.
         postponed: The due date of each node whose delete only waits for a grace period. It is not ``blocked``.
         early_by_write: The nodes whose grace periods each write cuts short.
@@ -59,7 +59,7 @@ class DeletePlan:
     removed: Mapping[str, str] = field(default_factory=dict)
     prerequisites: Mapping[str, Set[str]] = field(default_factory=dict)
     outer_causes: Mapping[str, RootCause] = field(default_factory=dict)
-    needs: Sequence[Need] = ()
+    dependencies: Sequence[Dependency] = ()
     blockers: Mapping[str, Set[str]] = field(default_factory=dict)
     postponed: Mapping[str, str] = field(default_factory=dict)
     early_by_write: Mapping[Draft, Set[str]] = field(default_factory=dict)
@@ -104,10 +104,10 @@ def plan_deletes(
                 after_writes, cascade, removed, unlinking_writes
             )
             removed.update(dict.fromkeys(cascade, operation.operation_id))
-    needs = list_operation_needs([*operations, *(draft.operation for draft in drafts)], prerequisites)
+    dependencies = list_operation_dependencies([*operations, *(draft.operation for draft in drafts)], prerequisites)
     outer_causes = find_outer_causes(after_writes, blocked)
     blockers = {root: _find_affected(after_writes, root).difference(removed) for root in blocked}
-    return DeletePlan(objects, blocked, operations, removed, prerequisites, outer_causes, needs, blockers)
+    return DeletePlan(objects, blocked, operations, removed, prerequisites, outer_causes, dependencies, blockers)
 
 
 def _find_affected(graph: DeleteGraph, root: str) -> set[str]:

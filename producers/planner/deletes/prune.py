@@ -38,10 +38,10 @@ from producers.planner.deletes.grace import DueDates, find_due_dates, inherit_du
 from producers.planner.deletes.plan import DeletePlan, ExplainKept, plan_deletes
 from producers.planner.extract.records import NodeRecord, SourceRecord
 from producers.planner.match.skipped import find_skipped_nodes
-from producers.planner.model import Draft, Matches, Need, PlanningContext, ReadCascades, StageHolds
+from producers.planner.model import Dependency, Draft, Matches, PlanningContext, ReadCascades, StageHolds
 from producers.planner.problems import Problems
-from producers.planner.writes.dependencies import Dependencies, find_dependencies
 from producers.planner.writes.diff import Diff, is_removable
+from producers.planner.writes.preconditions import Preconditions, find_preconditions
 
 _ADOPTED = Hold(cause="unconfirmed_delete", reason="it replaces objects that this ledger did not create")
 _FOREIGN = Hold(cause="unconfirmed_delete", reason="it replaces objects that another source was the last to map")
@@ -95,8 +95,8 @@ def prepare_prune(
     dropped = own | gone.intersection(diff.matches.displaced)
     drafts = diff.list_planned_drafts(problems)
     drafts += [draft for draft in diff.drafts if draft.record in blocked_replacements]
-    in_the_way = _find_in_the_way(context, diff, drafts, dropped)
-    replaced = {node_id for node_ids in in_the_way.values() for node_id in node_ids}
+    blocking = _find_blocking_nodes(context, diff, drafts, dropped)
+    replaced = {node_id for node_ids in blocking.values() for node_id in node_ids}
     replaced |= _include_attached(context, diff.matches, read_cascades, replaced & dropped, dropped)
 
     pruned = set()
@@ -112,7 +112,7 @@ def prepare_prune(
             graph.remove_links([Link(*kept.unlink)])
     in_grace = _find_blockers_in_grace(context, diff, graph, replaced, not_due)
     early = find_due_dates(context, pruned & replaced)
-    early_by_write = _group_early_nodes(graph, in_the_way, replaced, early)
+    early_by_write = _group_early_nodes(graph, blocking, replaced, early)
     return Prune(graph, dropped, replaced, candidates, not_due, in_grace, early, early_by_write)
 
 
@@ -133,11 +133,11 @@ def plan_prune(context: PlanningContext, diff: Diff, prune: Prune, problems: Pro
     return _plan_candidates(context, diff, prune, problems)
 
 
-def iter_early_delete_needs(prune: Prune, drafts: Sequence[Draft]) -> Iterator[Need]:
+def iter_early_delete_dependencies(prune: Prune, drafts: Sequence[Draft]) -> Iterator[Dependency]:
     """Yield that an early delete needs the writes for which it makes room, so that it is held or rejected with them."""
     for draft in drafts:
         for node_id in prune.early_by_write.get(draft, ()):
-            yield Need(dependant=TargetId(node_id), needed=draft.operation.target)
+            yield Dependency(dependent=TargetId(node_id), prerequisite=draft.operation.target)
 
 
 def _plan_candidates(context: PlanningContext, diff: Diff, prune: Prune, problems: Problems) -> DeletePlan:
@@ -166,13 +166,13 @@ def _plan_candidates(context: PlanningContext, diff: Diff, prune: Prune, problem
     return replace(plan, postponed=postponed)
 
 
-def hold_replacements(context: PlanningContext, prune: Prune, dependencies: Dependencies) -> StageHolds:
+def hold_replacements(context: PlanningContext, prune: Prune, preconditions: Preconditions) -> StageHolds:
     """Return the holds of the deletes that replace an adopted or foreign node, or free a key for another kind."""
     holds = {node_id: _ADOPTED for node_id in prune.replaced if is_protected_as_adopted(context, node_id)}
     holds |= {node_id: _FOREIGN for node_id in prune.replaced if not is_own(context, node_id)}
     if context.options.prune_mode:  # It confirms all other deletes.
         return StageHolds(deletes=holds)
-    for draft, nodes in dependencies.awaited_deletes.items():
+    for draft, nodes in preconditions.awaited_deletes.items():
         for node in nodes:
             has_same_key = node.identity == draft.row.ref.identity
             if draft.node is None and has_same_key and node.kind != draft.row.kind:
@@ -202,21 +202,21 @@ def is_adopted(context: PlanningContext, node_id: str) -> bool:
 # Replaced nodes
 
 
-def _find_in_the_way(
+def _find_blocking_nodes(
     context: PlanningContext, diff: Diff, drafts: Sequence[Draft], dropped: Set[str]
 ) -> dict[Draft, set[str]]:
     """Return the nodes that each draft displaces, and the dropped ones for whose deletes it would wait, if any."""
     awaited: Mapping[Draft, Mapping[NodeRecord, str]] = {}
     if dropped and drafts:
-        awaited = find_dependencies(context, diff, dropped, Problems()).awaited_deletes  # Its errors come again later.
-    in_the_way = {}
+        awaited = find_preconditions(context, diff, dropped, Problems()).awaited_deletes  # Its errors come again later.
+    blocking = {}
     for draft in drafts:
-        namesakes = context.destination.find(draft.row.ref)
-        node_ids: set[str] = {node.id for node in namesakes if node.id in diff.matches.displaced}
+        same_name_nodes = context.destination.find(draft.row.ref)
+        node_ids: set[str] = {node.id for node in same_name_nodes if node.id in diff.matches.displaced}
         node_ids.update(node.id for node in awaited.get(draft, ()))
         if node_ids:
-            in_the_way[draft] = node_ids
-    return in_the_way
+            blocking[draft] = node_ids
+    return blocking
 
 
 def _include_attached(
@@ -237,7 +237,7 @@ def _include_attached(
 
 
 def _group_early_nodes(
-    graph: DeleteGraph, in_the_way: Mapping[Draft, Set[str]], replaced: Set[str], early: DueDates
+    graph: DeleteGraph, blocking: Mapping[Draft, Set[str]], replaced: Set[str], early: DueDates
 ) -> dict[Draft, set[str]]:
     """Return the ``early`` nodes that are in the way of each write, or must go along with a node that is."""
     if not early:
@@ -247,7 +247,7 @@ def _group_early_nodes(
         cascade = graph.get_cascade(node_id)
         referrers = [link.holder.id for link in graph.find_references(cascade)]
         attached[node_id] = [*cascade, *referrers]
-    return {draft: early.keys() & find_reachable(attached, node_ids) for draft, node_ids in in_the_way.items()}
+    return {draft: early.keys() & find_reachable(attached, node_ids) for draft, node_ids in blocking.items()}
 
 
 def _find_blockers_in_grace(

@@ -34,9 +34,9 @@ from producers.planner.deletes.plan import DeletePlan
 from producers.planner.deletes.prune import is_own, is_protected_as_adopted
 from producers.planner.extract.records import NodeRecord
 from producers.planner.match.derived_names import DerivedNames
-from producers.planner.match.renames import has_doubted_id, rests_on_doubted_id
+from producers.planner.match.renames import depends_on_doubted_id, has_doubted_id
 from producers.planner.match.skipped import find_reserved_nodes
-from producers.planner.model import DesiredObject, Draft, Matches, Need, PlanningContext, SkippedUnlink, Unlink
+from producers.planner.model import Dependency, DesiredObject, Draft, Matches, PlanningContext, SkippedUnlink, Unlink
 from producers.planner.ownership.kept_keys import withdraw_renames
 from producers.planner.ownership.resolution import Resolution
 from producers.planner.problems import Problems
@@ -71,11 +71,11 @@ def find_unlinks(
             for rename in _iter_derived_renames(context, matches, names, draft, draft.node, unlinks):
                 candidates[rename] = _Loss.REMOVED
 
-    fates = _Fates(context, matches, dropped, delete_plan, list(candidates))
+    delay_finder = _DelayFinder(context, matches, dropped, delete_plan, list(candidates))
     known = {item.unlink for item in matches.skipped_unlinks}  # Each is skipped only once, so the rounds end.
     planned, skipped = [], []
     for unlink, loss in candidates.items():
-        delay = _IN_DOUBT if unlink.peer.id in doubted else fates.find_delay(unlink.peer.id)
+        delay = _IN_DOUBT if unlink.peer.id in doubted else delay_finder.find_delay(unlink.peer.id)
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
             reason = f"the change to {unlink.field} follows the delete of {peer.label}, which {delay.reason}"
@@ -88,18 +88,20 @@ def find_unlinks(
     return Unlinks(planned, skipped)
 
 
-def list_unlink_needs(context: PlanningContext, drafts: Sequence[Draft], planned: Sequence[Unlink]) -> list[Need]:
+def list_unlink_dependencies(
+    context: PlanningContext, drafts: Sequence[Draft], planned: Sequence[Unlink]
+) -> list[Dependency]:
     """Return that each planned unlink and its delete need each other."""
     if not planned:
         return []
     # If a port moves into a LAG whose update waits, it must stay in its former LAG for as long.
     former_lists = _find_former_lists(context, drafts)
-    needs = []
+    dependencies = []
     for unlink in planned:
         for node_id in find_reachable(former_lists, [unlink.node.id]):
             update, delete = TargetId(node_id), TargetId(unlink.peer.id)
-            needs += [Need(update, delete), Need(delete, update)]
-    return needs
+            dependencies += [Dependency(update, delete), Dependency(delete, update)]
+    return dependencies
 
 
 # What does an update give up?
@@ -151,7 +153,7 @@ class _LossClassifier:
         end = self._context.schema.kinds[link.holder.kind].relationships[link.field]
         limit = 1 if end.cardinality == "one" else end.max_count
         # A new tag replaces no other, and neither does a new device among those of a platform.
-        is_part = self._composition.is_exclusive_member(link) and not self._composition.is_whole(link.peer.kind)
+        is_part = self._composition.is_exclusive_member(link) and not self._composition.is_composite(link.peer.kind)
         is_replaceable = bool(limit) or is_part
         if not peers.gained or not is_replaceable:
             return _Loss.REMOVED
@@ -309,7 +311,7 @@ _BLOCKED = _Delay("has a problem", "problem")
 _IN_DOUBT = _Delay("depends on the decision about a reassigned row id", "held")
 
 
-class _Fates:
+class _DelayFinder:
     """Knows why this pass does not make a delete that the sync wants."""
 
     def __init__(
@@ -349,8 +351,8 @@ class _Fates:
         plan = self._delete_plan
         needed_by = defaultdict(list)  # By operation id.
         for operation_id, prerequisites in plan.prerequisites.items():
-            for prerequisite in prerequisites:
-                needed_by[prerequisite].append(operation_id)
+            for needed in prerequisites:
+                needed_by[needed].append(operation_id)
 
         unlinking = {unlink.node.id for unlink in self._unlinks}
         forbidden = self._context.ledger.decisions.list_forbidden_changes()
@@ -388,7 +390,7 @@ def find_doubted_nodes(matches: Matches) -> dict[str, NodeRecord]:
     doubted = {}
     for node_id, row in matches.rows_by_node.items():
         node = matches.destination.nodes[node_id]
-        if node.ref not in source_refs and rests_on_doubted_id(matches, [row.ref]):
+        if node.ref not in source_refs and depends_on_doubted_id(matches, [row.ref]):
             doubted[node_id] = node
     return doubted
 

@@ -249,7 +249,7 @@ def _identify_nodes(side: DestinationSide, mapping: CompiledMapping) -> None:
     describe = cache(ObjectRef.to_json)  # The children of a parent share one description of it.
     pending = list(side.nodes.values())
     while pending:
-        waiting = [node for node in pending if not _settle_identity(node, side, mapping, describe)]
+        waiting = [node for node in pending if not _resolve_identity(node, side, mapping, describe)]
         if len(waiting) == len(pending):
             for node in waiting:
                 node.unidentified_reason = "its identity depends on itself"
@@ -260,7 +260,7 @@ def _identify_nodes(side: DestinationSide, mapping: CompiledMapping) -> None:
             side.by_ref.setdefault(node.ref, []).append(node)
 
 
-def _settle_identity(
+def _resolve_identity(
     node: NodeRecord, side: DestinationSide, mapping: CompiledMapping, describe: Callable[[ObjectRef], Any]
 ) -> bool:
     """Give a node its ``ref`` or its ``unidentified_reason``. Return False if it must wait for a peer to get either."""

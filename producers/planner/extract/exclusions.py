@@ -72,15 +72,15 @@ def list_key_fields(mapping: CompiledMapping, entry: EntryMapping) -> Sequence[s
 
 
 class Exclusions:
-    """The excluded rows of one read. Call :meth:`add` while reading, and then :meth:`exclude_dependants` once."""
+    """The excluded rows of one read. Call :meth:`add` while reading, and then :meth:`exclude_dependents` once."""
 
     def __init__(self, mapping: CompiledMapping) -> None:
         self._mapping = mapping
         self._list_concrete_kinds = cache(mapping.schema.concrete_kinds)
         self._filtered: dict[str, list[ExcludedRow]] = defaultdict(list)  # By kind, as are the records.
         self._records: dict[str, list[SourceRecord]] = defaultdict(list)
-        self._dependants: dict[SourceRecord, ExcludedRow] = {}
-        self._dependants_by_position: dict[str, list[ExcludedRow]] = defaultdict(list)
+        self._dependents: dict[SourceRecord, ExcludedRow] = {}
+        self._dependents_by_position: dict[str, list[ExcludedRow]] = defaultdict(list)
         self._parents: dict[tuple[int, str], ExcludedRow] = {}  # By entry index and position.
         self._excluded_kinds: set[str] = set()
         # By kind and type of reference. Each is built on demand, because filters often only divide rows among kinds.
@@ -92,7 +92,7 @@ class Exclusions:
     def __iter__(self) -> Iterator[ExcludedRow]:
         for rows in self._filtered.values():
             yield from rows
-        yield from self._dependants.values()
+        yield from self._dependents.values()
 
     # Excluding rows
 
@@ -100,7 +100,7 @@ class Exclusions:
         """Note that a filter has excluded a row. Its record needs only the key fields."""
         self._filtered[record.kind].append(self._exclude(record, failed, ancestor=None))
 
-    def exclude_dependants(self, records: Sequence[SourceRecord]) -> set[SourceRecord]:
+    def exclude_dependents(self, records: Sequence[SourceRecord]) -> set[SourceRecord]:
         """Exclude and return those of all other records that cannot do without an excluded row, directly or not."""
         for record in records:
             self._records[record.kind].append(record)
@@ -111,12 +111,12 @@ class Exclusions:
             changed_kinds = set()
             for entry, name in fields:
                 for record in self._records[entry.kind]:
-                    if record.entry is not entry or record in self._dependants:
+                    if record.entry is not entry or record in self._dependents:
                         continue
                     if parents := self._find_excluded_parents(record, name):
-                        self._add_dependant(record, parents)
+                        self._add_dependent(record, parents)
                         changed_kinds.add(entry.kind)
-        return set(self._dependants)
+        return set(self._dependents)
 
     def exclude_list(self, missing: MissingList) -> bool:
         """Exclude a missing list if its items would be excluded with their parent, and return whether it is."""
@@ -128,12 +128,12 @@ class Exclusions:
                 return True
         return False
 
-    def _add_dependant(self, record: SourceRecord, parents: Sequence[ExcludedRow]) -> None:
+    def _add_dependent(self, record: SourceRecord, parents: Sequence[ExcludedRow]) -> None:
         self._note_parents(parents)
         ancestor = parents[0].ancestor or parents[0]
         excluded = self._exclude(record, ancestor.filter, ancestor)
-        self._dependants[record] = excluded
-        self._dependants_by_position[excluded.position].append(excluded)
+        self._dependents[record] = excluded
+        self._dependents_by_position[excluded.position].append(excluded)
 
     def _exclude(self, record: SourceRecord, failed: FailedFilter, ancestor: ExcludedRow | None) -> ExcludedRow:
         self._excluded_kinds.add(record.kind)
@@ -178,7 +178,7 @@ class Exclusions:
 
     def list_families(self) -> list[ExcludedRow]:
         """Return the rows that are excluded with a parent, and those parents. A row can be listed twice."""
-        return [*self._parents.values(), *self._dependants.values()]
+        return [*self._parents.values(), *self._dependents.values()]
 
     def find_peer(self, record: SourceRecord, name: str, reference: Reference) -> list[ExcludedRow]:
         """Return the excluded rows that a reference in a field can mean, or none if it also fits another row.
@@ -186,10 +186,10 @@ class Exclusions:
         If filters divide ports among three kinds, a port of an excluded device is excluded three times. The exclusion
         with the device then comes first, because it is the one that explains it.
         """
-        if isinstance(reference, UniqueId) and self._dependants:
+        if isinstance(reference, UniqueId) and self._dependents:
             # In a flat sheet, a device means the rack R1 of its own row, and not the R1 of a site that is selected.
             peer_kinds = self._mapping.kinds[record.kind].peer_kinds[name]
-            for row in self._dependants_by_position.get(record.position, ()):
+            for row in self._dependents_by_position.get(record.position, ()):
                 if row.entry.kind in peer_kinds and self.format_unique_id(row) == reference.text:
                     return [row]
         return self._find(record.entry, name, reference)
@@ -201,7 +201,7 @@ class Exclusions:
             return []
         found = []
         for row in self._iter_peers(entry, name, reference):
-            excluded = row if isinstance(row, ExcludedRow) else self._dependants.get(row)
+            excluded = row if isinstance(row, ExcludedRow) else self._dependents.get(row)
             if excluded is None:
                 return []
             found.append(excluded)

@@ -97,7 +97,7 @@ class FieldMapping:
         reference_by: What a plain value in the relationship is, if the configuration says so.
         on_drift: The field's own policy for manual edits, if it has one.
         create_only: Whether only a create sets the field.
-        qualify: Whether twins get qualified values in this field, or the dotted path of such a value.
+        qualify: Whether duplicates get qualified values in this field, or the dotted path of such a value.
         refuses_secrets: Whether a value is an error of its row if it has a key that is named like a secret.
         allows_secrets: Whether the configuration says ``refuse_secrets: false``, which also ends the warning.
         match: How an identifier of an ``update_only`` entry is compared, if not exactly.

@@ -70,7 +70,7 @@ class SnapshotSet:
 
     def _add_source_record(self, record: SourceRecord) -> None:
         attributes = self._mapping.schema.kinds[record.kind].attributes
-        invalid = self._source[record.kind].list_misfits(record.values)
+        invalid = self._source[record.kind].list_invalid_fields(record.values)
         for name in invalid:
             record.errors += (_build_type_error(record, attributes[name], record.values[name]),)
             record.invalid_fields |= {name}
@@ -88,8 +88,8 @@ class SnapshotSet:
             selection = self._mapping.select_fields(node.kind)
             fields = (*selection.attributes, *selection.one, *selection.many)
             self._destination[node.kind] = self._open(TableWriter, DESTINATION_SIDE, node.kind, fields)
-        if misfits := self._destination[node.kind].list_misfits(node.values):
-            name = misfits[0]
+        if invalid_fields := self._destination[node.kind].list_invalid_fields(node.values):
+            name = invalid_fields[0]
             found = f"a value of type {type(node.values[name]).__name__} at the destination, id {node.id}"
             raise build_column_error(node.kind, name, "a value of the attribute's kind, of at most 64 bits", found)
         row: dict[str, Any] = dict(node.values)

@@ -142,8 +142,8 @@ def load_source(
     filter_warnings = _check_filters(filters.values())
 
     # A row that cannot do without an excluded one counts as filtered too.
-    dependants = exclusions.exclude_dependants(records)
-    records = [record for record in records if record not in dependants]
+    dependents = exclusions.exclude_dependents(records)
+    records = [record for record in records if record not in dependents]
     missing_lists = [missing for missing in missing_lists if not exclusions.exclude_list(missing)]
     snapshots.add_source_records(records)
     cleared_choices = clear_missing_choices(mapping, records)
@@ -153,7 +153,7 @@ def load_source(
         filtered=Counter(row.entry.index for row in exclusions),
         has_list_filter=any(entry_filters.crosses_list for entry_filters in filters.values()),
         rows=_count_left_out(row_sets, read, records),
-        without_id=Counter(record.entry.index for record in without_id if record not in dependants),
+        without_id=Counter(record.entry.index for record in without_id if record not in dependents),
         missing_lists=missing_lists,
         unreadable_rows=list(unreadable.values()),
         columns=columns,

@@ -1,7 +1,7 @@
 """Rows that share an identity: merge those that describe one object, and report the others.
 
 A mapping can derive a parent from a column. A thousand hosts in three zones then give a thousand zone rows, which merge
-into three. Two devices that are both called sw1 but differ in another field are an error, and ``twins``
+into three. Two devices that are both called sw1 but differ in another field are an error, and ``duplicate_resolution``
 decides which of them wait.
 
 An entry with ``merge_duplicates`` states that its rows are one object even if they differ. NetBox has a VRRP address
@@ -33,13 +33,13 @@ MAX_LISTED_LOSSES = 10
 """The number of lost values or links that one warning lists."""
 
 OUTGOING_KEY = "outgoing key"
-"""The subject of the problem of a row whose twin is in another source."""
+"""The subject of the problem of a row whose duplicate is in another source."""
 _SAME_IDENTITY = "same identity"
 
 
-def can_merge(namesakes: Sequence[Row], problems: Problems) -> bool:
+def can_merge(same_name_rows: Sequence[Row], problems: Problems) -> bool:
     """Return whether rows that share an identity are one object by the word of their entries, and all are valid."""
-    return all(row.record.entry.merges_duplicates and not problems.is_skipped(row.record) for row in namesakes)
+    return all(row.record.entry.merges_duplicates and not problems.is_skipped(row.record) for row in same_name_rows)
 
 
 def merge_duplicates(
@@ -129,7 +129,8 @@ def merge_identical_rows(rows: Sequence[Row], problems: Problems) -> Sequence[Ro
     groups: dict[Hashable, list[Row]] = defaultdict(list)
     for row in rows:
         content = encode_content(row) if uses[row.ref] > 1 else None  # Encoding is slow, and most rows are unique.
-        own_id = row.record.row_id if waits_for_twin(row, problems) else None  # The eth0 of each twin stays a row.
+        # The eth0 of each duplicate stays a row.
+        own_id = row.record.row_id if waits_for_duplicate(row, problems) else None
         groups[row.ref, content, own_id, problems.is_skipped(row.record)].append(row)
     # If a zone kept the id of its first host, moving that host would rename the zone. The record is changed in place,
     # because ``problems`` already knows it by object identity.
@@ -180,24 +181,24 @@ def skip_rows_with_several_nodes(context: PlanningContext, rows: Sequence[Row], 
             problems.add_error(row.record, error, "several matches")
 
 
-def report_twins(waiting: Sequence[Row], twins: Sequence[Row], problems: Problems) -> None:
-    """Add an error to each of the ``waiting`` rows, which names the other ``twins`` that have its identity."""
-    respelled = _list_respelled_identifiers(twins)
+def report_duplicates(waiting: Sequence[Row], duplicates: Sequence[Row], problems: Problems) -> None:
+    """Add an error to each of the ``waiting`` rows, which names the other ``duplicates`` that have its identity."""
+    respelled = _list_respelled_identifiers(duplicates)
     for row in waiting:
-        _report_twin(row, twins, respelled, problems)
+        _report_duplicate(row, duplicates, respelled, problems)
 
 
-def report_filtered_twin(row: Row, twin: ExcludedRow, problems: Problems) -> None:
+def report_filtered_duplicate(row: Row, duplicate: ExcludedRow, problems: Problems) -> None:
     """Add an error to a new row whose name leads to the node of a row that a filter excludes."""
     error = InvalidRowError(
-        f"{row.label} was synced from another row, which {twin.describe_filter()} now excludes.",
+        f"{row.label} was synced from another row, which {duplicate.describe_filter()} now excludes.",
         next_action="rename or delete that object in Infrahub, or let the new row take it over by syncing once with "
         "track_renames: false",
     )
     problems.add_error(row.record, error, _SAME_IDENTITY)
 
 
-def waits_for_twin(row: Row, problems: Problems) -> bool:
+def waits_for_duplicate(row: Row, problems: Problems) -> bool:
     """Return whether a row is skipped because it, or a row that it needs, has the identity of another row."""
     cause = problems.find_root_cause(row.record) if problems.is_skipped(row.record) else None
     return cause is not None and cause.subject in (_SAME_IDENTITY, OUTGOING_KEY)
@@ -208,7 +209,7 @@ def _list_respelled_identifiers(group: Sequence[Row]) -> list[str]:
     return [name for name in group[0].ref.identity if any(name in row.record.original_values for row in group)]
 
 
-def _report_twin(row: Row, group: Sequence[Row], respelled: Sequence[str], problems: Problems) -> None:
+def _report_duplicate(row: Row, group: Sequence[Row], respelled: Sequence[str], problems: Problems) -> None:
     others = (other for other in group if other is not row)  # With wrong identifiers, there are thousands.
     found = " and ".join(_describe_spelling(other, respelled) for other in islice(others, MAX_LISTED_ROWS))
     unlisted = len(group) - 1 - MAX_LISTED_ROWS

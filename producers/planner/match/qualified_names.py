@@ -1,4 +1,4 @@
-"""Qualifying the names of twins, for the fields that have ``qualify`` (ADR 0058).
+"""Qualifying the names of duplicates, for the fields that have ``qualify`` (ADR 0058).
 
 A row has up to three names: its plain one, the one in the column that ``qualify`` gives, and the plain one with its id.
 Device row 1 is synced as "sw1". Somebody adds row 2, another sw1, which can be "sw1", "sw1 (fra)" or "sw1 #2". Each
@@ -9,7 +9,7 @@ row takes a name that no other object has, by the first of these rules that appl
 3. The plain name, unless another row or an object of another kind has it too.
 4. The first qualified name that is free. So row 2 becomes "sw1 (fra)".
 
-A row that finds no name keeps the plain one, and ``twins`` reports it.
+A row that finds no name keeps the plain one, and ``duplicate_resolution`` reports it.
 
 In a flat sheet, the row of a device also gives the rack that the device refers to by name. Such a record is *derived*,
 even if a filter excludes the device of its row. All rows that give the same rack take one name together, and their
@@ -65,7 +65,7 @@ def list_name_keys(mapping: CompiledMapping, kind: str, field: str) -> list[Name
 
 
 def qualify_names(context: PlanningContext, records: Sequence[SourceRecord]) -> None:
-    """Give twins their qualified names. The records are changed in place, before anything else has read them."""
+    """Give duplicates their qualified names. The records are changed in place, before anything else has read them."""
     fields = {field.name for entry in context.mapping.entries for field in entry.fields if field.qualify}
     if not fields:
         return
@@ -85,7 +85,7 @@ def qualify_names(context: PlanningContext, records: Sequence[SourceRecord]) -> 
 def _group_copies(
     mapping: CompiledMapping, records: Sequence[SourceRecord], derived: _DerivedRecords
 ) -> dict[SourceRecord, list[SourceRecord]]:
-    """Return the records that give the same object, by the first of them. Only own ids make equal records twins."""
+    """Return the records that give the same object, by the first of them. Only own ids tell equal records apart."""
     qualifying = {entry.index for entry in mapping.entries if any(field.qualify for field in entry.fields)}
     groups: dict[Hashable, list[SourceRecord]] = defaultdict(list)
     for record in records:
@@ -173,7 +173,7 @@ class _NameChooser:
         self._distrusted_nodes = find_nodes_with_distrusted_ids(context)
         self._chosen: dict[SourceRecord, str] = {}
         self._taken: set[_Slot] = set()
-        self._namesakes: dict[_Slot, list[SourceRecord]] = defaultdict(list)  # By the slots of their plain names.
+        self._records_by_name: dict[_Slot, list[SourceRecord]] = defaultdict(list)  # By the slots of their plain names.
         self._nodes: dict[tuple[str, Any], list[NodeRecord]] = defaultdict(list)  # By kind and name.
         self._node_texts: dict[tuple[str, str], set[str]] = {}
 
@@ -190,7 +190,7 @@ class _NameChooser:
                 continue
             slots = self._list_slots(record, plain)
             for slot in slots:
-                self._namesakes[slot].append(record)
+                self._records_by_name[slot].append(record)
             if record.entry.index in qualifying:
                 records.append(record)
             else:
@@ -232,10 +232,10 @@ class _NameChooser:
         offers = []
         for record in records:
             plain, *qualified = self._list_names(record)
-            is_twin = bool(self._list_twins(record))
+            is_duplicate = bool(self._list_duplicates(record))
             for rank, name in enumerate([*reversed(qualified), plain]):
                 if (record.kind, name) in self._nodes and not self._is_elsewhere(record, name):
-                    similarity = self._measure_similarity(record, name) if is_twin else 0
+                    similarity = self._measure_similarity(record, name) if is_duplicate else 0
                     offers.append((rank, -similarity, record, name))
         for _, _, record, name in sorted(offers, key=lambda offer: offer[:2]):
             is_plain_name_of_other = name != record.values[self._field] and self._is_plain_name(record, name)
@@ -244,10 +244,10 @@ class _NameChooser:
 
     def _choose_new_name(self, record: SourceRecord) -> None:
         plain, *qualified = self._list_names(record)
-        # Among twins of different kinds, such as a manufacturer and a provider, the earlier entry keeps the name.
-        has_rival = any(twin.kind == record.kind for twin in self._list_twins(record))
-        has_rival = has_rival or self._is_elsewhere(record, plain)
-        if not has_rival and not self._belongs_to_other_kind(record, plain) and self._take(record, plain):
+        # Among duplicates of different kinds, such as a manufacturer and a provider, the earlier entry keeps the name.
+        is_contested = any(duplicate.kind == record.kind for duplicate in self._list_duplicates(record))
+        is_contested = is_contested or self._is_elsewhere(record, plain)
+        if not is_contested and not self._belongs_to_other_kind(record, plain) and self._take(record, plain):
             return
         for name in qualified:
             is_used = self._is_plain_name(record, name) or self._belongs_to_other_kind(record, name)
@@ -279,13 +279,13 @@ class _NameChooser:
         self._chosen[record] = name
         return True
 
-    def _list_twins(self, record: SourceRecord) -> list[SourceRecord]:
+    def _list_duplicates(self, record: SourceRecord) -> list[SourceRecord]:
         """Return some other records with the same plain name. With wrong identifiers, there are thousands."""
         slots = self._list_slots(record, record.values[self._field])
-        return [twin for slot in slots for twin in self._namesakes[slot][:2] if twin is not record]
+        return [duplicate for slot in slots for duplicate in self._records_by_name[slot][:2] if duplicate is not record]
 
     def _is_plain_name(self, record: SourceRecord, name: str) -> bool:
-        return any(slot in self._namesakes for slot in self._list_slots(record, name))
+        return any(slot in self._records_by_name for slot in self._list_slots(record, name))
 
     def _belongs_to_other_kind(self, record: SourceRecord, name: str) -> bool:
         """Return whether a node of another kind has a name. The scope of a node cannot be compared with a row's."""
@@ -327,8 +327,8 @@ class _NameChooser:
         if not references or not isinstance(references[0], UniqueId):
             return False
         mapped = self._context.mapping.kinds[record.kind]
-        is_made_up = field in record.entry.create_only_fields or (current is not None and _is_placeholder(current))
-        if is_made_up and field not in mapped.identifiers:
+        is_synthetic = field in record.entry.create_only_fields or (current is not None and _is_placeholder(current))
+        if is_synthetic and field not in mapped.identifiers:
             return False
         if current is None:
             return True

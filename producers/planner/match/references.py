@@ -25,10 +25,10 @@ from producers.planner.extract.exclusions import ExcludedPeer
 from producers.planner.extract.mapping import NAMESPACE_FIELD, FieldMapping, has_namespace
 from producers.planner.extract.records import LinkPool, NodeRecord, ObjectRef, SourceRecord
 from producers.planner.extract.references import ParentRow, Reference, RowId, UniqueId
+from producers.planner.match.duplicate_resolution import separate_duplicates
 from producers.planner.match.enrichment import EnrichedPeer, Enrichment, NodeFinder
 from producers.planner.match.identities import check_unidentified_values, identify_records
 from producers.planner.match.peers import PeerIndex, format_unique_id
-from producers.planner.match.twins import separate_twins
 from producers.planner.model import PlanningContext, Row
 from producers.planner.problems import Problems
 
@@ -41,7 +41,7 @@ class SourceRows:
 
     Attributes:
         rows: The records of ordinary entries that have an identity, including skipped ones.
-        unidentified: The other records, and those whose identity belongs to a twin. All of them are skipped.
+        unidentified: The other records, and those whose identity belongs to a duplicate. All of them are skipped.
         referenced: The ids of the nodes that references mean, and of their ancestors, each with a referring
             ``Kind.field``. They have no row, but must not be planned as deletes.
         warnings, needs_second_pass: As in ``Matches``.
@@ -96,7 +96,7 @@ def resolve_references(context: PlanningContext, records: Sequence[SourceRecord]
         f"The source refers to {text!r}, which has been renamed to {node.label}. Update the name in the source."
         for (_, text), node in sorted(resolver.renamed_peers.items())
     ]
-    separated, newcomers = separate_twins(context, index, rows, problems)
+    separated, newcomers = separate_duplicates(context, index, rows, problems)
     return SourceRows(
         rows=separated,
         unidentified=[*unidentified, *newcomers],

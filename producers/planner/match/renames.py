@@ -26,7 +26,7 @@ from producers.planner.match.derived_names import DerivedNames
 from producers.planner.match.row_ids import IssuedIds, choose_issuers, find_former_addresses, restate_claim
 from producers.planner.match.similar_keys import hold_other_spellings, hold_similar_keys
 from producers.planner.match.skipped import find_reserved_nodes
-from producers.planner.model import Draft, Matches, Need, PlanningContext, Row, StageHolds
+from producers.planner.model import Dependency, Draft, Matches, PlanningContext, Row, StageHolds
 from producers.planner.problems import Problems
 
 MIN_MASS_RENAMES = 10
@@ -100,7 +100,7 @@ def free_new_keys(
         if staying is None:
             displaced.update(node.id for node in holders)
         elif staying.id in reserved:
-            skip_row_behind(rename.row, reserved[staying.id], problems)
+            skip_row_with_reserved_key(rename.row, reserved[staying.id], problems)
         elif sources := context.claims.list_other_users(staying.id):
             _block_rename(rename, staying, sources, problems)
         else:
@@ -115,7 +115,7 @@ def _can_displace(context: PlanningContext, node: NodeRecord, reserved: Containe
     return had_row_id and context.records_deletes and not may_be_needed
 
 
-def skip_row_behind(row: Row, skipped: SourceRecord, problems: Problems) -> None:
+def skip_row_with_reserved_key(row: Row, skipped: SourceRecord, problems: Problems) -> None:
     """Skip a row that wants the key of a node which belongs to a skipped row."""
     problems.skip(row.record, f"its key still belongs to {skipped.label}, which is not applied", because=skipped)
 
@@ -283,7 +283,7 @@ def _find_doubted_records(matches: Matches) -> set[SourceRecord]:
     return {record for record in matches.holds.writes if has_doubted_id(matches, record)}
 
 
-def rests_on_doubted_id(matches: Matches, refs: Iterable[ObjectRef]) -> bool:
+def depends_on_doubted_id(matches: Matches, refs: Iterable[ObjectRef]) -> bool:
     """Return whether a reassigned row id may have mismatched one of some rows, or one of their ancestors."""
     pending = list(refs)
     while pending:
@@ -323,7 +323,7 @@ def claim_doubted_keys(
     return list(changes_by_node.values())
 
 
-def list_doubted_ancestor_needs(matches: Matches, drafts: Sequence[Draft]) -> list[Need]:
+def list_doubted_ancestor_dependencies(matches: Matches, drafts: Sequence[Draft]) -> list[Dependency]:
     """Return that the change to a row needs the change to each ancestor whose row id is in doubt.
 
     If a device has been matched wrongly, so have its interfaces. Usually they wait for its new name anyway, but the
@@ -337,7 +337,7 @@ def list_doubted_ancestor_needs(matches: Matches, drafts: Sequence[Draft]) -> li
     targets = {row.record: get_node_target(NodeId(node_id)) for node_id, row in matches.rows_by_node.items()}
     targets.update({draft.record: draft.operation.target for draft in drafts})
     rows = {row.ref: row for row in matches.rows if row.record in targets}
-    needs = []
+    dependencies = []
     for row in rows.values():
         pending = list(row.parents)
         if row.record in doubted and matches.holds.writes[row.record].is_guess:
@@ -346,8 +346,8 @@ def list_doubted_ancestor_needs(matches: Matches, drafts: Sequence[Draft]) -> li
             if ancestor := rows.get(pending.pop()):
                 pending += ancestor.parents
                 if ancestor.record in doubted:
-                    needs.append(Need(targets[row.record], targets[ancestor.record]))
-    return needs
+                    dependencies.append(Dependency(targets[row.record], targets[ancestor.record]))
+    return dependencies
 
 
 def _list_parents_of_peers(row: Row, rows: Mapping[ObjectRef, Row]) -> list[ObjectRef]:

@@ -26,7 +26,7 @@ from ledger.plan.claims import ClaimChange
 from ledger.plan.ids import NodeId, get_node_target
 from producers.errors import PlanningError
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
-from producers.planner.match.duplicates import waits_for_twin
+from producers.planner.match.duplicates import waits_for_duplicate
 from producers.planner.match.skipped import find_reserved_nodes
 from producers.planner.model import Matches, PlanningContext, Row
 from producers.planner.problems import Problems
@@ -155,8 +155,8 @@ def _find_new_row_ids(
     skipped = [row for row in matches.rows if problems.is_skipped(row.record)]
     rows_per_name = Counter(row.source_ref for row in skipped)
     new_ids: dict[NodeRecord, dict[str, str]] = {}
-    for namesake in _list_unmatched_namesakes(context, matches, skipped, problems):
-        new_ids[namesake] = {}
+    for same_name_node in _list_unmatched_same_name_nodes(context, matches, skipped, problems):
+        new_ids[same_name_node] = {}
     for row in skipped:
         node = matches.get_node(row)
         # Rows that share a name share its node. Only the one that has taken the node speaks for it.
@@ -167,7 +167,7 @@ def _find_new_row_ids(
             continue
         # The old id is wrong in any case. The new one is in doubt if several rows have the name, or if the name has
         # changed too: the match may then rest on the rename of a parent, which a person can still reject.
-        has_own_name = rows_per_name[row.source_ref] == 1 and not waits_for_twin(row, problems)
+        has_own_name = rows_per_name[row.source_ref] == 1 and not waits_for_duplicate(row, problems)
         is_certain = has_own_name and claim.identity == row.source_ref.identity
         if context.sync.track_renames and is_certain and row.record.row_id is not None:
             new_ids[node] = {row.record.entry.row_set: row.record.row_id}
@@ -176,7 +176,7 @@ def _find_new_row_ids(
     return new_ids
 
 
-def _list_unmatched_namesakes(
+def _list_unmatched_same_name_nodes(
     context: PlanningContext, matches: Matches, skipped: Sequence[Row], problems: Problems
 ) -> list[NodeRecord]:
     """Return the nodes that have the name of an unmatched row, and are claimed with an id which no row has.
@@ -275,7 +275,7 @@ class CorrectedIds:
         self._successors = self._find_successors(rows)
         self._nodes: dict[_RowId, str] = {}
         for row_id in self._rejected:
-            if node_id := self._find_meant_node(row_id):
+            if node_id := self._find_intended_node(row_id):
                 self._nodes[row_id] = node_id
         self.unrecorded = {
             node_id: row_id
@@ -314,7 +314,7 @@ class CorrectedIds:
                 needed |= renames
         return needed
 
-    def _find_meant_node(self, row_id: _RowId) -> str | None:
+    def _find_intended_node(self, row_id: _RowId) -> str | None:
         """Return the node that has the key of the last rejection, unless a claim has recorded the id since."""
         context, rejected = self._context, self._rejected[row_id]
         last, recorded = rejected[-1], self._list_recorded_nodes(row_id)

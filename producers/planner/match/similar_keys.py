@@ -85,14 +85,14 @@ def hold_other_spellings(context: PlanningContext, matches: Matches, new_rows: I
 
     writes = {}
     for kind, rows in by_kind.items():
-        namesakes = _find_namesakes(context, matches, kind, rows)
-        if namesakes:
-            hold = Hold(cause="similar_key", reason=_describe_namesakes(context, namesakes))
-            writes.update({row.record: hold for row in namesakes})
+        similar_nodes = _find_similar_nodes(context, matches, kind, rows)
+        if similar_nodes:
+            hold = Hold(cause="similar_key", reason=_describe_similar_nodes(context, similar_nodes))
+            writes.update({row.record: hold for row in similar_nodes})
     return StageHolds(writes)
 
 
-def _find_namesakes(
+def _find_similar_nodes(
     context: PlanningContext, matches: Matches, kind: str, rows: Sequence[Row]
 ) -> dict[Row, NodeRecord]:
     """Return the node of another source that each row seems to mean, in the order of the rows."""
@@ -144,12 +144,12 @@ def _iter_keys_without_a_domain(key: _Key) -> Iterator[_Key]:
             yield (*key[:index], Spelling(part.stem), *key[index + 1 :])
 
 
-def _describe_namesakes(context: PlanningContext, namesakes: Mapping[Row, NodeRecord]) -> str:
+def _describe_similar_nodes(context: PlanningContext, similar_nodes: Mapping[Row, NodeRecord]) -> str:
     examples = []
-    for row, node in list(namesakes.items())[:MAX_EXAMPLES]:
+    for row, node in list(similar_nodes.items())[:MAX_EXAMPLES]:
         new, existing = format_object(row.kind, row.ref.identity), format_object(node.kind, node.identity or {})
         sources = " and ".join(context.claims.list_other_claimants(node.id))
         examples.append(f"the new {new} looks like {existing} of {sources}")
-    if omitted := len(namesakes) - len(examples):
+    if omitted := len(similar_nodes) - len(examples):
         examples.append(f"and so on for {omitted:,} more")
     return f"{', '.join(examples)} (to enrich existing objects, give the entry update_only and its identifier a match)"

@@ -1,5 +1,5 @@
 """Put the writes and deletes of a plan in an order that Infrahub accepts. Start with ``changes``.
 
 ``graph`` assigns the ``tiers``, and breaks cycles with ``steps``. ``template_order`` delays creates from templates, and
-``needs`` records which changes cannot be applied apart.
+``dependencies`` records which changes cannot be applied apart.
 """

@@ -21,18 +21,24 @@ from dataclasses import dataclass, replace
 from ledger.plan.model import PlannedOperation
 from producers.errors import InvalidRowError
 from producers.planner.deletes.plan import DeletePlan
-from producers.planner.deletes.prune import Prune, hold_replacements, iter_early_delete_needs, plan_prune, prepare_prune
+from producers.planner.deletes.prune import (
+    Prune,
+    hold_replacements,
+    iter_early_delete_dependencies,
+    plan_prune,
+    prepare_prune,
+)
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
-from producers.planner.match.renames import rests_on_doubted_id
+from producers.planner.match.renames import depends_on_doubted_id
 from producers.planner.match.skipped import explain_unreachable, find_skipped_nodes, is_unreachable
-from producers.planner.model import Draft, Matches, Need, PlanningContext, Row, StageHolds
+from producers.planner.model import Dependency, Draft, Matches, PlanningContext, Row, StageHolds
+from producers.planner.order.dependencies import list_referrer_dependencies
 from producers.planner.order.graph import Ordering, order_operations
-from producers.planner.order.needs import list_referrer_needs
 from producers.planner.order.template_order import find_circular_creates
 from producers.planner.problems import Problems, RootCause, get_blocked_delete_cause
-from producers.planner.writes.checks import check_collisions, warn_about_lookalikes
-from producers.planner.writes.dependencies import Dependencies, find_dependencies
+from producers.planner.writes.checks import check_collisions, warn_about_similar_keys
 from producers.planner.writes.diff import Diff, RecordedDelete
+from producers.planner.writes.preconditions import Preconditions, find_preconditions
 from producers.planner.writes.templates import explain_incomplete_copy, find_incomplete_copies
 
 _RowField = tuple[Row, str]
@@ -48,7 +54,7 @@ class OrderedChanges:
         drafts: The drafts that are not skipped.
         recorded: The deletes that are only recorded.
         delete_plan: The deletes that are executed, blocked or postponed.
-        needs: Which operations cannot be applied without which others.
+        dependencies: Which operations cannot be applied without which others.
         untouched: The nodes that stay as they are, claims included, because a change to them is skipped.
         holds: Those of the deletes that make room for a write.
         blocked_replacements: The rows that are skipped, in this round or an earlier one, because the node that they
@@ -59,7 +65,7 @@ class OrderedChanges:
     drafts: Sequence[Draft]
     recorded: Sequence[RecordedDelete]
     delete_plan: DeletePlan
-    needs: Sequence[Need]
+    dependencies: Sequence[Dependency]
     untouched: Set[str]
     holds: StageHolds
     blocked_replacements: Set[SourceRecord]
@@ -75,7 +81,7 @@ class _Order:
 
 
 @dataclass(frozen=True, slots=True)
-class _UnmetNeed:
+class _UnmetDependency:
     """A draft that needs a change which the plan does not make."""
 
     draft: Draft
@@ -85,7 +91,7 @@ class _UnmetNeed:
 
 
 @dataclass(frozen=True, slots=True)
-class _CircularNeed:
+class _CircularDependency:
     """A draft that waits for itself through other changes. ``subject`` is that of its ``RootCause``."""
 
     draft: Draft
@@ -94,7 +100,7 @@ class _CircularNeed:
     refuses_plan: bool = True
 
 
-_Obstacle = _UnmetNeed | _CircularNeed
+_Obstacle = _UnmetDependency | _CircularDependency
 
 
 def order_changes(
@@ -113,19 +119,21 @@ def order_changes(
     # All drafts are checked once. If a write or a delete is skipped later, so is whatever waits for it.
     assumed_gone = _find_assumed_gone(context, diff, prune, problems)
     key_index = check_collisions(context, diff.matches, diff.drafts, assumed_gone, problems)
-    dependencies = find_dependencies(context, diff, assumed_gone, problems)
+    preconditions = find_preconditions(context, diff, assumed_gone, problems)
 
     obstacles: list[_Obstacle] = []
     while True:
-        _skip_dependants(context, diff.matches, dependencies, problems)
-        attempt = _attempt_order(context, diff, prune, dependencies, recorded, problems)
+        _skip_dependents(context, diff.matches, preconditions, problems)
+        attempt = _attempt_order(context, diff, prune, preconditions, recorded, problems)
         if isinstance(attempt, _Order):
             break
         for obstacle in attempt:
             _skip_draft(obstacle, problems)
         obstacles += attempt
     ordering = attempt.ordering
-    newly_blocked = {item.draft.record for item in obstacles if isinstance(item, _UnmetNeed) and item.needs_delete}
+    newly_blocked = {
+        item.draft.record for item in obstacles if isinstance(item, _UnmetDependency) and item.needs_delete
+    }
 
     # A node that a skipped row may describe is not missing from the source, so its delete is not even recorded.
     untouched = find_skipped_nodes(context, diff.matches, problems)
@@ -136,11 +144,11 @@ def order_changes(
         drafts=drafts,
         recorded=[delete for delete in recorded if delete.node.id not in untouched],
         delete_plan=replace(attempt.delete_plan, early_by_write=prune.early_by_write),
-        needs=[*ordering.needs, *iter_early_delete_needs(prune, drafts)],
+        dependencies=[*ordering.dependencies, *iter_early_delete_dependencies(prune, drafts)],
         untouched=untouched,
-        holds=hold_replacements(context, prune, dependencies),
+        holds=hold_replacements(context, prune, preconditions),
         blocked_replacements=blocked_replacements | newly_blocked,
-        warnings=warn_about_lookalikes(key_index, diff.drafts, problems),
+        warnings=warn_about_similar_keys(key_index, diff.drafts, problems),
     )
 
 
@@ -160,7 +168,7 @@ def _attempt_order(
     context: PlanningContext,
     diff: Diff,
     prune: Prune,
-    dependencies: Dependencies,
+    preconditions: Preconditions,
     recorded: Sequence[RecordedDelete],
     problems: Problems,
 ) -> _Order | Sequence[_Obstacle]:
@@ -173,23 +181,23 @@ def _attempt_order(
 
     incomplete = find_incomplete_copies(context, matches, drafts, problems)
     if incomplete:
-        return [_UnmetNeed(draft, explain_incomplete_copy(row), row.record) for draft, row in incomplete.items()]
+        return [_UnmetDependency(draft, explain_incomplete_copy(row), row.record) for draft, row in incomplete.items()]
 
     delete_plan = plan_prune(context, diff, prune, problems)  # A row that is skipped no longer unlinks anything.
-    waiting = _find_writes_after_blocked_deletes(drafts, dependencies, delete_plan)
+    waiting = _find_writes_after_blocked_deletes(drafts, preconditions, delete_plan)
     if waiting:
         return waiting
 
-    ordering = order_operations(context, matches, drafts, dependencies, recorded, delete_plan)
+    ordering = order_operations(context, matches, drafts, preconditions, recorded, delete_plan)
     if ordering.cycles:
-        return [obstacle for cycle in ordering.cycles for obstacle in _diagnose_cycle(cycle, matches, dependencies)]
+        return [obstacle for cycle in ordering.cycles for obstacle in _diagnose_cycle(cycle, matches, preconditions)]
 
-    referrer_needs = list_referrer_needs(prune.graph, delete_plan.operations)
-    ordering = replace(ordering, needs=[*ordering.needs, *referrer_needs])
+    referrer_dependencies = list_referrer_dependencies(prune.graph, delete_plan.operations)
+    ordering = replace(ordering, dependencies=[*ordering.dependencies, *referrer_dependencies])
     # A document's deletes are still missing here, so its planner looks for circular creates once it has them.
     circular = find_circular_creates(context, matches, drafts, ordering) if context.is_sync else {}
     if circular:
-        return [_CircularNeed(draft, error, "needed by its template") for draft, error in circular.items()]
+        return [_CircularDependency(draft, error, "needed by its template") for draft, error in circular.items()]
 
     return _Order(ordering, delete_plan)
 
@@ -199,7 +207,7 @@ def _attempt_order(
 
 def _skip_draft(obstacle: _Obstacle, problems: Problems) -> None:
     record = obstacle.draft.record
-    if isinstance(obstacle, _UnmetNeed):
+    if isinstance(obstacle, _UnmetDependency):
         problems.skip(record, obstacle.reason, because=obstacle.because)
     elif obstacle.refuses_plan:
         problems.add_error(record, obstacle.error, obstacle.subject)
@@ -207,8 +215,8 @@ def _skip_draft(obstacle: _Obstacle, problems: Problems) -> None:
         problems.block(record, obstacle.error, obstacle.subject)
 
 
-def _skip_dependants(
-    context: PlanningContext, matches: Matches, dependencies: Dependencies, problems: Problems
+def _skip_dependents(
+    context: PlanningContext, matches: Matches, preconditions: Preconditions, problems: Problems
 ) -> None:
     """Skip every row that needs the write of a skipped row, directly or not. An optional link is no such need."""
     pending = [row for row in matches.rows if problems.is_skipped(row.record)]
@@ -216,7 +224,7 @@ def _skip_dependants(
         return
     referrers = _index_referrers(matches)
     waiting: dict[Row, list[_RowField]] = defaultdict(list)  # By the row that must release something for them.
-    for draft, awaited in dependencies.awaited_writes.items():
+    for draft, awaited in preconditions.awaited_writes.items():
         for name, releaser in awaited:
             waiting[releaser.row].append((draft.row, name))
     while pending:
@@ -246,15 +254,15 @@ def _index_referrers(matches: Matches) -> dict[ObjectRef, list[_RowField]]:
 
 
 def _find_writes_after_blocked_deletes(
-    drafts: Sequence[Draft], dependencies: Dependencies, delete_plan: DeletePlan
-) -> list[_UnmetNeed]:
+    drafts: Sequence[Draft], preconditions: Preconditions, delete_plan: DeletePlan
+) -> list[_UnmetDependency]:
     obstacles = []
     for draft in drafts:
-        for node, name in dependencies.awaited_deletes.get(draft, {}).items():
+        for node, name in preconditions.awaited_deletes.get(draft, {}).items():
             if node.id not in delete_plan.removed:
                 reason = _explain_missing_release(name, node.label)
                 cause = delete_plan.outer_causes.get(node.id) or get_blocked_delete_cause(node.kind)
-                obstacles.append(_UnmetNeed(draft, reason, cause, needs_delete=True))
+                obstacles.append(_UnmetDependency(draft, reason, cause, needs_delete=True))
     return obstacles
 
 
@@ -262,19 +270,21 @@ def _explain_missing_release(name: str, holder: str) -> str:
     return f"{name} must first be given up by {holder}, whose change is not applied"
 
 
-def _diagnose_cycle(cycle: Sequence[Draft], matches: Matches, dependencies: Dependencies) -> Iterator[_CircularNeed]:
+def _diagnose_cycle(
+    cycle: Sequence[Draft], matches: Matches, preconditions: Preconditions
+) -> Iterator[_CircularDependency]:
     """Yield an error that says what to do for each of some writes that wait for each other."""
     path = " -> ".join(draft.row.label for draft in [*cycle, cycle[0]])
     has_only_creates = all(draft.node is None for draft in cycle)
     doubts_row_ids = any(_may_be_mismatched(draft, matches) for draft in cycle)
-    replaced = _find_replaced_in_cycle(cycle, dependencies)
+    replaced = _find_replaced_in_cycle(cycle, preconditions)
     for draft in cycle:
         if has_only_creates:
             error = InvalidRowError(
                 f"{draft.row.label} is part of a cycle of mandatory references: {path}.",
                 next_action="make a reference optional in the schema, or remove one of them",
             )
-            yield _CircularNeed(draft, error, "cycle of creates")
+            yield _CircularDependency(draft, error, "cycle of creates")
         elif doubts_row_ids:
             error = InvalidRowError(
                 f"{draft.row.label} swaps its key with another object: {path}.",
@@ -282,21 +292,21 @@ def _diagnose_cycle(cycle: Sequence[Draft], matches: Matches, dependencies: Depe
                 "otherwise give one of the objects a temporary key in Infrahub",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.
-            yield _CircularNeed(draft, error, "swap", refuses_plan=False)
+            yield _CircularDependency(draft, error, "swap", refuses_plan=False)
         elif replaced is not None:
             error = InvalidRowError(
                 f"{replaced.label} is still in use, so it cannot be deleted before its replacement is written: {path}.",
                 next_action="in Infrahub, change the key or unique value that its replacement takes, and plan again",
             )
-            yield _CircularNeed(draft, error, "replaced while in use")
+            yield _CircularDependency(draft, error, "replaced while in use")
         else:
-            names = sorted({name for name, other in dependencies.awaited_writes.get(draft, ()) if other in cycle})
+            names = sorted({name for name, other in preconditions.awaited_writes.get(draft, ()) if other in cycle})
             swapped = f"its {' and '.join(names)}" if names else "a unique value or a peer"
             error = InvalidRowError(
                 f"{draft.row.label} swaps {swapped} with another object, and neither can be left empty: {path}.",
                 next_action="give one of the objects a temporary value in Infrahub, and plan again",
             )
-            yield _CircularNeed(draft, error, "swap")
+            yield _CircularDependency(draft, error, "swap")
 
 
 def _may_be_mismatched(draft: Draft, matches: Matches) -> bool:
@@ -307,12 +317,12 @@ def _may_be_mismatched(draft: Draft, matches: Matches) -> bool:
     refs = [draft.row.ref]
     for name in draft.list_changed_links():
         refs += draft.desired.peers[name]
-    return rests_on_doubted_id(matches, refs)
+    return depends_on_doubted_id(matches, refs)
 
 
-def _find_replaced_in_cycle(cycle: Sequence[Draft], dependencies: Dependencies) -> NodeRecord | None:
+def _find_replaced_in_cycle(cycle: Sequence[Draft], preconditions: Preconditions) -> NodeRecord | None:
     """Return a node whose delete closes a cycle, as when devices move from a site to the one that takes its name."""
-    awaited_writes = {write.draft for draft in cycle for write in dependencies.awaited_writes.get(draft, ())}
+    awaited_writes = {write.draft for draft in cycle for write in preconditions.awaited_writes.get(draft, ())}
     if not awaited_writes.isdisjoint(cycle):  # The drafts swap something, whatever else they wait for.
         return None
-    return next((node for draft in cycle for node in dependencies.awaited_deletes.get(draft, ())), None)
+    return next((node for draft in cycle for node in preconditions.awaited_deletes.get(draft, ())), None)

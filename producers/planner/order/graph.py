@@ -30,7 +30,7 @@ from ledger.plan.model import PlannedOperation
 from ledger.plan.split import find_reachable
 from producers.planner.deletes.plan import DeletePlan
 from producers.planner.extract.records import ObjectRef
-from producers.planner.model import Draft, Matches, Need, PlanningContext
+from producers.planner.model import Dependency, Draft, Matches, PlanningContext
 from producers.planner.order.steps import (
     Split,
     TemporaryRename,
@@ -40,9 +40,9 @@ from producers.planner.order.steps import (
     split_draft,
 )
 from producers.planner.order.tiers import Edge, Graph, assign_tiers, follow_positions
-from producers.planner.writes.dependencies import AwaitedWrite, Dependencies
 from producers.planner.writes.diff import RecordedDelete
-from producers.planner.writes.operations import list_operation_needs
+from producers.planner.writes.operations import list_operation_dependencies
+from producers.planner.writes.preconditions import AwaitedWrite, Preconditions
 from producers.planner.writes.unique import UniqueValue
 
 _Operations = dict[str, PlannedOperation]
@@ -50,10 +50,10 @@ _Operations = dict[str, PlannedOperation]
 
 @dataclass(frozen=True, slots=True)
 class Ordering:
-    """Either all operations with their tiers and needs, or the drafts of each cycle that cannot be broken."""
+    """Either all operations with their tiers and dependencies, or the drafts of each cycle that cannot be broken."""
 
     operations: Sequence[PlannedOperation] = ()
-    needs: Sequence[Need] = ()
+    dependencies: Sequence[Dependency] = ()
     cycles: Sequence[Sequence[Draft]] = ()
 
 
@@ -68,7 +68,7 @@ def order_operations(
     context: PlanningContext,
     matches: Matches,
     drafts: Sequence[Draft],
-    dependencies: Dependencies,
+    preconditions: Preconditions,
     recorded: Sequence[RecordedDelete],
     delete_plan: DeletePlan,
 ) -> Ordering:
@@ -76,7 +76,7 @@ def order_operations(
 
     ``delete_plan`` has the executed deletes, which must include every one that the ``drafts`` wait for.
     """
-    writes = _WriteGraphBuilder(context, matches, drafts, dependencies, delete_plan).build()
+    writes = _WriteGraphBuilder(context, matches, drafts, preconditions, delete_plan).build()
     merged = _merge(writes, _build_recorded_deletes(drafts, recorded), _build_awaited_deletes(writes, delete_plan))
     positions = _find_positions(merged, context.mapping.order)
     graph, deferred_by_order = _apply_kind_order(merged, positions)
@@ -85,7 +85,7 @@ def order_operations(
     if result.deferred and not result.cycles:
         to_split = [draft for draft in drafts if draft.operation_id in result.deferred]
         splits = [
-            split_draft(context, matches, dependencies, draft, result.deferred[draft.operation_id])
+            split_draft(context, matches, preconditions, draft, result.deferred[draft.operation_id])
             for draft in to_split
         ]
         graph = _add_steps(graph, result.tiers, splits, delete_plan)
@@ -96,7 +96,7 @@ def order_operations(
     tiers = result.tiers
     if positions:
         tiers = follow_positions(graph.edges, tiers, positions, len(context.mapping.order))
-    return Ordering(_set_tiers(graph, delete_plan, tiers), _list_needs(graph, delete_plan))
+    return Ordering(_set_tiers(graph, delete_plan, tiers), _list_dependencies(graph, delete_plan))
 
 
 def _merge(*graphs: _OperationGraph) -> _OperationGraph:
@@ -118,12 +118,12 @@ class _WriteGraphBuilder:
         context: PlanningContext,
         matches: Matches,
         drafts: Sequence[Draft],
-        dependencies: Dependencies,
+        preconditions: Preconditions,
         delete_plan: DeletePlan,
     ) -> None:
         self._context = context
         self._matches = matches
-        self._dependencies = dependencies
+        self._preconditions = preconditions
         self._delete_plan = delete_plan
         self._drafts = {draft.desired.id: draft for draft in drafts}
         self._renamed = {draft.desired.id: draft for draft in drafts if _changes_key(context, draft)}
@@ -133,7 +133,7 @@ class _WriteGraphBuilder:
         drafts = list(self._drafts.values())
         operations: _Operations = {draft.operation_id: draft.operation for draft in drafts}
         edges: Graph = {draft.operation_id: self._list_edges(draft) for draft in drafts}
-        for rename in find_temporary_renames(self._context, self._dependencies, drafts):
+        for rename in find_temporary_renames(self._context, self._preconditions, drafts):
             vertex, key_taker = rename.operation.operation_id, rename.key_taker.operation_id
             operations[vertex] = rename.operation
             edges[vertex] = self._list_temporary_rename_edges(rename)
@@ -143,7 +143,7 @@ class _WriteGraphBuilder:
 
     def _list_edges(self, draft: Draft) -> list[Edge]:
         """Return an edge to each operation that a draft must follow, and a soft one to each that it should follow."""
-        awaited = list(self._dependencies.awaited_writes.get(draft, ()))  # They release what the draft takes.
+        awaited = list(self._preconditions.awaited_writes.get(draft, ()))  # They release what the draft takes.
         if self._renamed:  # Most plans rename nothing, so save the search.
             awaited += self._list_peer_renames(draft)
         soft_edges = []
@@ -154,7 +154,7 @@ class _WriteGraphBuilder:
                 soft_edges.append(Edge(peer.operation_id, name, soft=True))
 
         waiting_fields = {write.field for write in awaited}
-        deferrable = {name for name in waiting_fields if can_defer(self._context, self._dependencies, draft, name)}
+        deferrable = {name for name in waiting_fields if can_defer(self._context, self._preconditions, draft, name)}
         write_edges = [Edge(earlier.operation_id, name, deferrable=name in deferrable) for name, earlier in awaited]
         return [*write_edges, *self._list_delete_edges(draft), *soft_edges]
 
@@ -169,7 +169,7 @@ class _WriteGraphBuilder:
         return [AwaitedWrite(name, rename) for name in draft.links for rename in self._iter_renamed(peers[name])]
 
     def _list_delete_edges(self, draft: Draft) -> list[Edge]:
-        awaited = self._dependencies.awaited_deletes.get(draft, {})
+        awaited = self._preconditions.awaited_deletes.get(draft, {})
         return [Edge(self._delete_plan.removed[node.id], name) for node, name in awaited.items()]
 
     def _iter_renamed(self, refs: Collection[ObjectRef]) -> Iterator[Draft]:
@@ -197,7 +197,7 @@ class _WriteGraphBuilder:
         return edge
 
     def _waits_for_key(self, draft: Draft, edge: Edge) -> bool:
-        key_edges = list_key_edges(self._context, self._dependencies, draft)
+        key_edges = list_key_edges(self._context, self._preconditions, draft)
         return not edge.soft and any(edge.field == key.field and edge.target == key.target for key in key_edges)
 
 
@@ -345,6 +345,6 @@ def _set_tiers(graph: _OperationGraph, delete_plan: DeletePlan, tiers: Mapping[s
     return [item.model_copy(update={"tier": final_tiers[item.operation_id]}) for item in operations]
 
 
-def _list_needs(graph: _OperationGraph, delete_plan: DeletePlan) -> list[Need]:
+def _list_dependencies(graph: _OperationGraph, delete_plan: DeletePlan) -> list[Dependency]:
     awaited = {vertex: [edge.target for edge in edges if not edge.soft] for vertex, edges in graph.edges.items()}
-    return [*delete_plan.needs, *list_operation_needs(graph.operations.values(), awaited)]
+    return [*delete_plan.dependencies, *list_operation_dependencies(graph.operations.values(), awaited)]

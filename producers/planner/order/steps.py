@@ -35,9 +35,9 @@ from ledger.plan.values import check_value
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Draft, Matches, PlanningContext
 from producers.planner.order.tiers import Edge, assign_tiers
-from producers.planner.writes.dependencies import Dependencies
 from producers.planner.writes.links import list_link_changes
 from producers.planner.writes.operations import build_operation
+from producers.planner.writes.preconditions import Preconditions
 from producers.planner.writes.unique import UniqueValue
 
 # Deferred fields
@@ -59,19 +59,19 @@ class Split:
     keeps_old_links: bool
 
 
-def can_defer(context: PlanningContext, dependencies: Dependencies, draft: Draft, name: str) -> bool:
+def can_defer(context: PlanningContext, preconditions: Preconditions, draft: Draft, name: str) -> bool:
     """Return whether Infrahub accepts the state that :func:`split_draft` leaves until a step writes a field."""
     if name in context.mapping.kinds[draft.row.kind].identifiers:
         return False
     if name in draft.desired.values:
-        return dependencies.unique_values.can_be_null(draft, name)
-    if dependencies.unique_values.is_constrained(draft.row.kind, name):
+        return preconditions.unique_values.can_be_null(draft, name)
+    if preconditions.unique_values.is_constrained(draft.row.kind, name):
         return False  # The state in between could collide, and only attributes are checked for that.
 
     relationship = draft.desired.kind.relationships[name]
     if draft.node is None:  # A new object has no peers in between. Only its create copies a template.
         return relationship.optional and name != TEMPLATE_FIELD
-    if not _must_unlink_early(dependencies, draft, name):  # It stays as it is.
+    if not _must_unlink_early(preconditions, draft, name):  # It stays as it is.
         return True
     # In between, it has only the peers that stay. Those must be enough, and no other peer may require the link.
     minimum = max(relationship.min_count, 0 if relationship.optional else 1)
@@ -80,7 +80,7 @@ def can_defer(context: PlanningContext, dependencies: Dependencies, draft: Draft
 
 
 def split_draft(
-    context: PlanningContext, matches: Matches, dependencies: Dependencies, draft: Draft, deferred: Set[str]
+    context: PlanningContext, matches: Matches, preconditions: Preconditions, draft: Draft, deferred: Set[str]
 ) -> Split:
     """Split a draft into its main operation and a step. :func:`can_defer` must hold for the ``deferred`` fields."""
     interim = draft.desired  # The object between the two operations.
@@ -90,7 +90,7 @@ def split_draft(
         if name in draft.desired.values:  # An attribute releases its unique value by becoming null.
             interim = interim.with_field(name, None)
             nulled.append(name)
-        elif _must_unlink_early(dependencies, draft, name):
+        elif _must_unlink_early(preconditions, draft, name):
             # This write does not wait for their renames, so their new names may still be those of other nodes.
             staying = tuple(matches.name_peer(peer) for peer in draft.list_staying_peers(name))
             interim = interim.with_field(name, staying)
@@ -101,13 +101,13 @@ def split_draft(
         deferred=deferred,
         main=build_operation(interim, main_fields, context.schema),
         step=build_operation(draft.desired, deferred, context.schema, step=1),
-        null_values=dependencies.unique_values.list_values_if_null(draft, nulled),
+        null_values=preconditions.unique_values.list_values_if_null(draft, nulled),
         keeps_old_links=bool(omitted),
     )
 
 
-def _must_unlink_early(dependencies: Dependencies, draft: Draft, name: str) -> bool:
-    return draft.node is not None and (draft.desired.id, name) in dependencies.ends_to_unlink_early
+def _must_unlink_early(preconditions: Preconditions, draft: Draft, name: str) -> bool:
+    return draft.node is not None and (draft.desired.id, name) in preconditions.ends_to_unlink_early
 
 
 # Keys that are swapped
@@ -122,14 +122,14 @@ class TemporaryRename(NamedTuple):
 
 
 def find_temporary_renames(
-    context: PlanningContext, dependencies: Dependencies, drafts: Sequence[Draft]
+    context: PlanningContext, preconditions: Preconditions, drafts: Sequence[Draft]
 ) -> list[TemporaryRename]:
     """Return a temporary rename for each cycle of drafts that take each other's keys, if the schema allows one.
 
     An object that is in several cycles may appear several times, with the same operation.
     """
-    waiting: dict[str, Draft] = {draft.operation_id: draft for draft in drafts if draft in dependencies.awaited_writes}
-    key_graph = {vertex: list_key_edges(context, dependencies, draft) for vertex, draft in waiting.items()}
+    waiting: dict[str, Draft] = {draft.operation_id: draft for draft in drafts if draft in preconditions.awaited_writes}
+    key_graph = {vertex: list_key_edges(context, preconditions, draft) for vertex, draft in waiting.items()}
     renames = []
     for cycle in assign_tiers(key_graph).cycles:
         first, last = waiting[cycle[0]], waiting[cycle[-1]]  # Each waits for the next, and the last for the first.
@@ -139,10 +139,10 @@ def find_temporary_renames(
     return renames
 
 
-def list_key_edges(context: PlanningContext, dependencies: Dependencies, draft: Draft) -> list[Edge]:
+def list_key_edges(context: PlanningContext, preconditions: Preconditions, draft: Draft) -> list[Edge]:
     """Return an edge to each write that must release a part of a draft's new key."""
     identifiers = context.mapping.kinds[draft.row.kind].identifiers
-    awaited = dependencies.awaited_writes.get(draft, ())
+    awaited = preconditions.awaited_writes.get(draft, ())
     return [Edge(releaser.operation_id, name) for name, releaser in awaited if name in identifiers]
 
 

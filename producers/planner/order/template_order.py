@@ -8,7 +8,7 @@ change itself needs sw1, as when the template links to it. Such a create is *cir
 a sync skips that row, and a document is refused. A revert never creates an object from a template.
 
 A change is named by its *target*: the node id or, for a new object, the operation id of its create. In a *template
-need*, the ``dependant`` is a create, and the ``needed`` change is one to its template.
+dependency*, the ``dependent`` is a create, and the ``prerequisite`` is a change to its template.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import find_reachable
 from producers.errors import InvalidRowError, PlanningError
-from producers.planner.model import ComputedPlan, Draft, Matches, Need, ObjectId, PlanningContext, shift_tiers
+from producers.planner.model import ComputedPlan, Dependency, Draft, Matches, ObjectId, PlanningContext, shift_tiers
+from producers.planner.order.dependencies import group_dependencies
 from producers.planner.order.graph import Ordering
-from producers.planner.order.needs import group_needs
 from producers.planner.writes.templates import TemplateTree, get_template_id, list_parent_fields, list_templated_creates
 
 _CIRCULAR = "must be created after a change to its template, but that change needs it."
@@ -34,14 +34,20 @@ _ADVICE = "leave out the link that leads from that change to this object, and ad
 def find_circular_creates(
     context: PlanningContext, matches: Matches, drafts: Sequence[Draft], ordering: Ordering
 ) -> dict[Draft, InvalidRowError]:
-    """Return the error of each circular create. ``ordering`` must have all operations of the plan, with their needs."""
-    template_needs = _list_template_needs(context, matches, drafts, ordering.operations)
-    unmet = _compute_delays(ordering.operations, template_needs)
+    """Return the error of each circular create. ``ordering`` must have all the plan's operations and dependencies."""
+    template_dependencies = _list_template_dependencies(context, matches, drafts, ordering.operations)
+    unmet = _compute_delays(ordering.operations, template_dependencies)
     if not unmet:
         return {}
-    needs = group_needs(join_records(ordering.operations), [*ordering.needs, *template_needs])
-    prerequisites = {change: find_reachable(needs, [change]) for change in {need.needed for need in unmet}}
-    circular = {need.dependant for need in unmet if need.dependant in prerequisites[need.needed]}
+    dependencies = group_dependencies(
+        join_records(ordering.operations), [*ordering.dependencies, *template_dependencies]
+    )
+    prerequisites = {
+        change: find_reachable(dependencies, [change]) for change in {dependency.prerequisite for dependency in unmet}
+    }
+    circular = {
+        dependency.dependent for dependency in unmet if dependency.dependent in prerequisites[dependency.prerequisite]
+    }
     return {
         draft: InvalidRowError(f"{draft.row.label} {_CIRCULAR}", next_action=_ADVICE)
         for draft in drafts
@@ -55,23 +61,28 @@ def order_after_templates(context: PlanningContext, computed: ComputedPlan) -> C
     This takes the finished plan, because a document's deletes are planned apart from its writes. A circular create,
     which the caller should have skipped, raises ``PlanningError``.
     """
-    template_needs = _list_template_needs(context, computed.matches, computed.drafts, computed.operations)
-    plan = replace(computed, needs=[*computed.needs, *template_needs]) if template_needs else computed
+    template_dependencies = _list_template_dependencies(context, computed.matches, computed.drafts, computed.operations)
+    plan = (
+        replace(computed, dependencies=[*computed.dependencies, *template_dependencies])
+        if template_dependencies
+        else computed
+    )
     # Suppose that sw1 is created from template A and sw2 from B, and that the change to B links to sw1. The first round
     # moves sw1 behind the change to A, but takes the change to B along, so sw2 needs a second round.
-    delays = _compute_delays(plan.operations, template_needs)
+    delays = _compute_delays(plan.operations, template_dependencies)
     while delays:
         plan = shift_tiers(plan, max(delays.values()), _find_moved_changes(context, plan, delays.keys()))
-        remaining = _compute_delays(plan.operations, template_needs)
-        if len(remaining) >= len(delays):  # A need that is met stays met, so only a circular create stops the progress.
+        remaining = _compute_delays(plan.operations, template_dependencies)
+        # A dependency that is met stays met, so only a circular create stops the progress.
+        if len(remaining) >= len(delays):
             raise PlanningError(f"An object {_CIRCULAR}", next_action=_ADVICE)
         delays = remaining
     return plan
 
 
-def _list_template_needs(
+def _list_template_dependencies(
     context: PlanningContext, matches: Matches, drafts: Sequence[Draft], operations: Sequence[PlannedOperation]
-) -> list[Need]:
+) -> list[Dependency]:
     """Return that each create from a template needs every change to that template and to its components, by target."""
     creates = list_templated_creates(drafts)
     if not creates:
@@ -81,10 +92,10 @@ def _list_template_needs(
     for target, object_ids in _find_changed_templates(context, drafts, operations).items():
         for template_id in tree.find_templates(object_ids):
             changes[template_id].append(target)
-    needs = []
+    dependencies = []
     for draft in creates:
-        needs += [Need(draft.operation.target, target) for target in changes[get_template_id(draft)]]
-    return needs
+        dependencies += [Dependency(draft.operation.target, target) for target in changes[get_template_id(draft)]]
+    return dependencies
 
 
 def _find_changed_templates(
@@ -101,34 +112,36 @@ def _find_changed_templates(
     return changed
 
 
-def _compute_delays(operations: Sequence[PlannedOperation], needs: Collection[Need]) -> dict[Need, int]:
-    """Return the needs that the order does not meet, each with the number of tiers by which its create is too early."""
-    if not needs:
+def _compute_delays(
+    operations: Sequence[PlannedOperation], dependencies: Collection[Dependency]
+) -> dict[Dependency, int]:
+    """Return the unmet dependencies, each with the number of tiers by which its create is too early."""
+    if not dependencies:
         return {}
     tiers: dict[TargetId, list[int]] = defaultdict(list)
     for operation in operations:
         tiers[operation.target].append(operation.tier)
     delays = {}
-    for need in needs:
-        delay = max(tiers[need.needed]) + 1 - min(tiers[need.dependant])
+    for dependency in dependencies:
+        delay = max(tiers[dependency.prerequisite]) + 1 - min(tiers[dependency.dependent])
         if delay > 0:
-            delays[need] = delay
+            delays[dependency] = delay
     return delays
 
 
-def _find_moved_changes(context: PlanningContext, plan: ComputedPlan, unmet: Collection[Need]) -> set[TargetId]:
+def _find_moved_changes(context: PlanningContext, plan: ComputedPlan, unmet: Collection[Dependency]) -> set[TargetId]:
     """Return the creates that are too early, and the changes that must move by as much to keep their order."""
     # Claims are left out. They have no tier, so what they need says nothing about the order.
-    needs = group_needs(join_records(plan.operations), plan.needs)
-    dependants: dict[TargetId, list[TargetId]] = defaultdict(list)
-    for dependant, targets in needs.items():
+    dependencies = group_dependencies(join_records(plan.operations), plan.dependencies)
+    dependents: dict[TargetId, list[TargetId]] = defaultdict(list)
+    for dependent, targets in dependencies.items():
         for target in targets:
-            dependants[target].append(dependant)
+            dependents[target].append(dependent)
 
-    early_creates = {need.dependant for need in unmet}
+    early_creates = {dependency.dependent for dependency in unmet}
     # The deletes at the end must move too in order to stay last, except those that have to precede an early create.
-    before_creates = find_reachable(needs, {need.needed for need in unmet})
-    return find_reachable(dependants, early_creates | (_find_trailing_deletes(context, plan) - before_creates))
+    before_creates = find_reachable(dependencies, {dependency.prerequisite for dependency in unmet})
+    return find_reachable(dependents, early_creates | (_find_trailing_deletes(context, plan) - before_creates))
 
 
 def _find_trailing_deletes(context: PlanningContext, plan: ComputedPlan) -> set[TargetId]:

@@ -3,7 +3,7 @@
 This runs last, because a skipped row must neither claim nor release anything. The writer records the result when it
 applies the plan.
 
-Each claim is built anew from the planned rows, and ``silence`` adds what the source only fails to repeat. A row
+Each claim is built anew from the planned rows, and ``unstated`` adds what the source only fails to repeat. A row
 can add to the claim on its peer: a site that lists device sw1 claims the ``site`` of sw1.
 
 A problem is no evidence that the source has dropped something, so three things are claimed again:
@@ -35,12 +35,16 @@ from producers.planner.match.row_ids import choose_issuers
 from producers.planner.model import DesiredObject, ObjectId, PlanningContext
 from producers.planner.ownership.edits import EditFinder
 from producers.planner.ownership.resolution import Resolution
-from producers.planner.ownership.silence import SilenceFinder
+from producers.planner.ownership.unstated import UnstatedValueFinder
 from producers.planner.problems import Problems
 
 
 def build_claim_changes(
-    context: PlanningContext, resolution: Resolution, silence: SilenceFinder, untouched: Set[str], problems: Problems
+    context: PlanningContext,
+    resolution: Resolution,
+    unstated_finder: UnstatedValueFinder,
+    untouched: Set[str],
+    problems: Problems,
 ) -> list[ClaimChange]:
     """Return the claims that are new, different or released, or that take over a field.
 
@@ -48,7 +52,7 @@ def build_claim_changes(
     """
     claims = context.claims
     planned = _PlannedClaims(context, resolution, problems)
-    builder = _ChangeBuilder(context, resolution, planned, silence, untouched)
+    builder = _ChangeBuilder(context, resolution, planned, unstated_finder, untouched)
     unseen = _find_unseen_nodes(context)  # The merge of this branch must not release them.
     # A person may have removed a released value, in a field that no other source reads.
     released = sorted((claims.released - claims.dropped) & context.destination.nodes.keys())
@@ -64,7 +68,7 @@ def build_claim_changes(
 
     # The row of a peer can deny a link that the source has released on an object that it has dropped.
     for node_id in sorted(claims.released.difference(objects, untouched)):
-        retracted = silence.find_retracted(node_id, claim=None)
+        retracted = unstated_finder.find_retracted(node_id, claim=None)
         if retracted is not None:
             kind = context.destination.nodes[node_id].kind
             changes.append(ClaimChange(kind=kind, node=TargetId(node_id), retracted=retracted))
@@ -135,13 +139,13 @@ class _ChangeBuilder:
         context: PlanningContext,
         resolution: Resolution,
         planned: _PlannedClaims,
-        silence: SilenceFinder,
+        unstated_finder: UnstatedValueFinder,
         untouched: Set[str],
     ) -> None:
         self._context = context
         self._forced = resolution.forced
         self._planned = planned
-        self._silence = silence
+        self._unstated_finder = unstated_finder
         self._untouched = untouched
         self._edits = EditFinder(context, resolution.matches)
         self._with_blanks = _find_blanks_to_release(context)
@@ -158,8 +162,8 @@ class _ChangeBuilder:
             if previous is not None and self._untouched:
                 claim = _carry_over(context, object_id, previous, stated, self._untouched)
             claim = _keep_earlier_values(claim, previous, self._planned.get_skipped_values(object_id))
-            claim = self._silence.keep_unstated(object_id, claim, stated)
-            claim = self._silence.remember_unmapped(object_id, claim)
+            claim = self._unstated_finder.keep_unstated(object_id, claim, stated)
+            claim = self._unstated_finder.remember_unmapped(object_id, claim)
             is_repeated = _is_same(claim, previous)
 
         # A field changes its owner only when a claim is recorded, so a takeover records even an unchanged claim.
@@ -176,13 +180,13 @@ class _ChangeBuilder:
         agreed, found, retracted = [], None, None
         if state is not None and node is not None and object_id not in self._untouched:
             if is_changed or object_id in context.claims.released:
-                retracted = self._silence.find_retracted(object_id, claim)
+                retracted = self._unstated_finder.find_retracted(object_id, claim)
             after = state
             if is_changed:
                 after = state.model_copy(update={name: copy(value) for name, value in state})
                 after.set_claim(context.source, claim, context.claims.precedence, forced + replaced, vacated=vacated)
             if after.baseline_overrides.fields:
-                protected = self._silence.find_protected_fields(node, after)
+                protected = self._unstated_finder.find_protected_fields(node, after)
                 agreed = self._edits.list_agreed_fields(node, after, ignored=protected)
                 found = self._edits.find_agreed_lists(node, after, ignored=protected)
         elif state is not None and node is None and state.kind in self._enriched_kinds:

@@ -27,7 +27,7 @@ LinkKey = tuple[ObjectId, str, ObjectId]
 """A link as a row gives it: the row's object, the relationship and the peer."""
 
 
-class Settlement(NamedTuple):
+class ConflictOutcome(NamedTuple):
     """The result of all conflicts.
 
     Attributes:
@@ -57,13 +57,13 @@ class _Conflict(NamedTuple):
     details: FieldConflict
 
 
-def settle_conflicts(
+def decide_conflicts(
     context: PlanningContext, matches: Matches, objects: Mapping[ObjectId, DesiredObject], problems: Problems
-) -> Settlement:
+) -> ConflictOutcome:
     """Decide which values of the objects are written. A new object that loses a link which it needs is skipped."""
     if not context.claims.has_other_sources:
-        return Settlement(objects, forced={}, lost_links={})
-    settled = {}
+        return ConflictOutcome(objects, forced={}, lost_links={})
+    decided = {}
     forced: dict[ObjectId, set[str]] = defaultdict(set)
     lost_links: dict[LinkKey, set[End]] = defaultdict(set)
     for item in objects.values():
@@ -76,8 +76,8 @@ def settle_conflicts(
                 lost_links[item.id, conflict.row_field, matches.get_id(conflict.peer)].add(conflict.end)
         item = _attach_conflicts(context, matches, item, conflicts)
         item = _skip_nulls_over_other_sources(context, item)
-        settled[item.id] = _skip_lost_values(item, conflicts, problems)
-    return Settlement(settled, dict(forced), dict(lost_links))
+        decided[item.id] = _skip_lost_values(item, conflicts, problems)
+    return ConflictOutcome(decided, dict(forced), dict(lost_links))
 
 
 def would_lose(context: PlanningContext, matches: Matches, row: Row, node_id: str, name: str) -> bool:

@@ -45,7 +45,16 @@ from ledger.plan.values import is_blank, same_value
 from producers.planner.extract.mapping import FieldMapping
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
 from producers.planner.match.missing_nodes import find_recreated_nodes
-from producers.planner.model import DesiredObject, Draft, Matches, Need, ObjectId, PlanningContext, Row, StageHolds
+from producers.planner.model import (
+    Dependency,
+    DesiredObject,
+    Draft,
+    Matches,
+    ObjectId,
+    PlanningContext,
+    Row,
+    StageHolds,
+)
 from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
 from producers.planner.ownership.kept_edits import KeptEdits
 
@@ -69,13 +78,13 @@ class UndoneEdits:
     Attributes:
         notes: What the write of each row undoes, for the reviewer: fields, or the deletion.
         holds: Those of the writes that ``on_drift`` does not allow without a decision.
-        needs: For each object that is created again, that the release of its old claim needs the create.
+        dependencies: For each object that is created again, that the release of its old claim needs the create.
         fields: The edited fields of existing objects.
     """
 
     notes: Mapping[SourceRecord, Set[str]]
     holds: StageHolds
-    needs: Sequence[Need]
+    dependencies: Sequence[Dependency]
     fields: Sequence[EditedField] = ()
 
 
@@ -154,7 +163,7 @@ def keep_edits(context: PlanningContext, matches: Matches, drafts: Sequence[Draf
 def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> UndoneEdits:
     """Return the edits that the final writes undo. Unless they are a sync's, only protected edits count."""
     if not context.is_sync and not any(context.claims.drift_policies.values()):
-        return UndoneEdits(notes={}, holds=StageHolds(), needs=())
+        return UndoneEdits(notes={}, holds=StageHolds(), dependencies=())
     notes: dict[SourceRecord, set[str]] = {}
     holds: dict[SourceRecord, Hold] = {}
     fields = []
@@ -171,7 +180,7 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
             if verdict in (Verdict.HOLD, Verdict.KEEP):
                 holds[draft.record] = _HOLD
 
-    needs = []
+    dependencies = []
     recreated = find_recreated_nodes(context, drafts) if context.is_sync else {}
     for draft, deleted_id in recreated.items():
         notes.setdefault(draft.record, set()).add(DELETION)
@@ -183,8 +192,8 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
             holds[draft.record] = _HOLD
         # Only the claim on the old node shows the deletion, so it must not be released before the create.
         if not context.overwrites_drift:  # What a restore has lost is no edit, even if its create is skipped.
-            needs.append(Need(get_node_target(NodeId(deleted_id)), draft.operation.target))
-    return UndoneEdits(notes, StageHolds(writes=holds), needs, fields)
+            dependencies.append(Dependency(get_node_target(NodeId(deleted_id)), draft.operation.target))
+    return UndoneEdits(notes, StageHolds(writes=holds), dependencies, fields)
 
 
 def note_kept(item: DesiredObject, name: str) -> DesiredObject:

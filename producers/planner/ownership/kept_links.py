@@ -58,7 +58,7 @@ class _Moves:
             if object_id in claims.shared or object_id in claims.unstated_by_others or is_far_end_of_one_to_one:
                 self.new_peers[object_id, field] = new_peer
 
-    def takes_away(self, peer_end: End | None, node: NodeRecord) -> bool:
+    def reassigns_peer(self, peer_end: End | None, node: NodeRecord) -> bool:
         """Return whether the single end of a node's peer, if it has one, gets another object than that node."""
         return peer_end is not None and self.new_peers.get(peer_end, node.id) != node.id
 
@@ -98,7 +98,7 @@ class LinkAdjuster:
             is_withheld = name not in item.peers and (name in item.row.peers or name in item.record.null_references)
             if peer is None or not is_withheld:
                 continue
-            is_moved_away = self._moves.takes_away(self._find_single_peer_end(node, name, peer), node)
+            is_moved_away = self._moves.reassigns_peer(self._find_single_peer_end(node, name, peer), node)
             is_replaced = (node.id, name) in self._moves.new_peers  # By the row at the other end.
             if is_moved_away and not is_replaced and item.kind.relationships[name].optional:
                 item = item.with_field(name, ())
@@ -140,7 +140,7 @@ class LinkAdjuster:
         """Return whether an existing link stays, for one of the four reasons at the top of this module."""
         claims = self._context.claims
         peer_end = self._find_single_peer_end(node, name, peer)
-        if self._moves.takes_away(peer_end, node):
+        if self._moves.reassigns_peer(peer_end, node):
             return False
         if peer.id in listed_by_others or (peer_end is not None and claims.is_claimed_by_others(*peer_end)):
             return True

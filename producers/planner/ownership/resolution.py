@@ -14,7 +14,7 @@ from collections.abc import Mapping, Set
 from dataclasses import dataclass
 
 from producers.planner.model import DesiredObject, End, Matches, ObjectId, PlanningContext
-from producers.planner.ownership.conflicts import LinkKey, settle_conflicts
+from producers.planner.ownership.conflicts import LinkKey, decide_conflicts
 from producers.planner.ownership.desired import build_desired_objects
 from producers.planner.ownership.kept_keys import align_fields_with_name, keep_current_names
 from producers.planner.ownership.kept_links import LinkAdjuster
@@ -46,18 +46,18 @@ def resolve_ownership(context: PlanningContext, source_matches: Matches, problem
     matches = keep_current_names(context, source_matches, problems)
     claimed = build_desired_objects(context, matches, problems)
 
-    # Which links an object keeps depends on those that all the others have won, so conflicts are settled first.
-    settled = settle_conflicts(context, matches, claimed, problems)
-    links = LinkAdjuster(context, matches, claimed.values(), settled.lost_links.keys(), problems)
+    # Which links an object keeps depends on those that all the others have won, so conflicts are decided first.
+    decided = decide_conflicts(context, matches, claimed, problems)
+    links = LinkAdjuster(context, matches, claimed.values(), decided.lost_links.keys(), problems)
 
     written = {}
-    for object_id, item in settled.objects.items():
+    for object_id, item in decided.objects.items():
         item = align_fields_with_name(item)
         item = links.unlink_moved_peers(item)
         item = links.add_kept_peers(item)
         has_key = context.is_sync and not item.record.entry.update_only
         written[object_id] = item if has_key else _add_undeclared_key(item)
-    return Resolution(matches, claimed, written, settled.forced, settled.lost_links)
+    return Resolution(matches, claimed, written, decided.forced, decided.lost_links)
 
 
 def _add_undeclared_key(item: DesiredObject) -> DesiredObject:

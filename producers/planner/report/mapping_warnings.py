@@ -7,16 +7,16 @@ it. That field then waits (see ``extract.narrowing``), and :func:`advise_loading
 
 *Behind the source.* When ``init`` ran, no device had an ``asset_tag``, so it mapped no such field. Its lock file
 records that the column was empty. A month later, a row has an asset tag. Only a sync reads all rows, so each sync shows
-them to a :class:`ColumnWatch`, which warns that ``init --update`` would now map the column. It has three steps:
+them to a :class:`ColumnMonitor`, which warns that ``init --update`` would now map the column. It has three steps:
 
-1. Read from the lock what ``init`` saw of each entry. Without a usable lock, nothing is watched.
+1. Read from the lock what ``init`` saw of each entry. Without a usable lock, nothing is monitored.
 2. Note the columns that are *filled*, which were empty or unknown and now have a value. Also note those that are
    *outgrown*, which are mapped and now have a value that does not fit their field. An incremental read shows
    only the changed rows, so it also recalls what the earlier reads have noted.
 3. Warn about both, with an example of each, except where the user has decided about the column by editing the mapping.
    The same columns go into the status of the sync without their examples, for its notification and its metric.
 
-The lock also lists the endpoints that had no rows. The watch counts those, and also warns about a *first row*.
+The lock also lists the endpoints that had no rows. The monitor counts those, and also warns about a *first row*.
 """
 
 from __future__ import annotations
@@ -147,7 +147,7 @@ def _list_choice_columns(config: SyncConfiguration, schema: DestinationSchema) -
     return sorted(columns)
 
 
-# Watching the columns of the source
+# Monitoring the columns of the source
 
 
 def list_columns(row: Mapping[str, Any], *, is_text: bool) -> dict[str, Any]:
@@ -172,7 +172,7 @@ def _is_group_of_columns(name: str, value: Any, *, is_text: bool) -> bool:
 
 
 @dataclass(slots=True)
-class _WatchedEntry:
+class _MonitoredEntry:
     """An entry that ``init`` wrote, and what its rows have shown since.
 
     Attributes:
@@ -197,10 +197,10 @@ class _WatchedEntry:
     outgrown: dict[str, str] = field(default_factory=dict)
 
 
-class ColumnWatch:
+class ColumnMonitor:
     """Notices the values for which ``init`` added no field, because no row had any such value.
 
-    Show it the rows while they are read, and then ask for its warnings. It watches nothing without a usable lock,
+    Show it the rows while they are read, and then ask for its warnings. It monitors nothing without a usable lock,
     because a mapping that was written by hand leaves out what it does not need.
     """
 
@@ -209,14 +209,14 @@ class ColumnWatch:
         self._is_text = loaded.config.source.name in ("csv", "xlsx")
         self._is_server = loaded.config.source.name in ("netbox", "nautobot")
         self._lock = _read_usable_lock(loaded.path)
-        self._entries: dict[str, list[_WatchedEntry]] = {}  # By endpoint.
+        self._entries: dict[str, list[_MonitoredEntry]] = {}  # By endpoint.
         for position, entry in enumerate(loaded.config.schema_mapping):
             # An entry that only updates leaves columns out on purpose.
             if not entry.mapping or entry.for_each or loaded.config.is_update_only(entry):
                 continue
-            watched = self._watch(entry, position, entry.mapping)
-            if watched is not None:
-                self._entries.setdefault(entry.mapping, []).append(watched)
+            monitored = self._monitor(entry, position, entry.mapping)
+            if monitored is not None:
+                self._entries.setdefault(entry.mapping, []).append(monitored)
 
         mapped = {normalize_endpoint(entry.mapping or "") for entry in loaded.config.schema_mapping}
         self._empty_endpoints = [name for name in self._lock.empty_endpoints if normalize_endpoint(name) not in mapped]
@@ -224,8 +224,8 @@ class ColumnWatch:
 
     # Step 1: what init saw
 
-    def _watch(self, entry: EntryTable, position: int, endpoint: str) -> _WatchedEntry | None:
-        """Return what to watch for an entry, or None if ``init`` did not write it or it does not compile."""
+    def _monitor(self, entry: EntryTable, position: int, endpoint: str) -> _MonitoredEntry | None:
+        """Return what to monitor for an entry, or None if ``init`` did not write it or it does not compile."""
         if endpoint not in self._lock.kinds:  # The user may have added a query.
             endpoint = normalize_endpoint(endpoint)
         columns = self._find_known_columns(endpoint)
@@ -249,7 +249,7 @@ class ColumnWatch:
             for parts in find_transform_paths(test):
                 tested_columns.add(parts[0])
         empty = set(columns.empty.get(entry.name, ()))
-        return _WatchedEntry(entry, position, filters, set(columns.names), empty, compiled_tests, tested_columns)
+        return _MonitoredEntry(entry, position, filters, set(columns.names), empty, compiled_tests, tested_columns)
 
     def _find_known_columns(self, endpoint: str) -> KnownColumns | None:
         columns = self._lock.columns.get(endpoint)
@@ -269,43 +269,43 @@ class ColumnWatch:
         fields = {}
         for endpoint, entries in self._entries.items():
             names = {_CUSTOM_FIELDS}
-            for watched in entries:
-                for path in watched.empty:
+            for monitored in entries:
+                for path in monitored.empty:
                     names.add(path.partition(".")[0])
-                names.update(watched.tested_columns)
+                names.update(monitored.tested_columns)
             fields[endpoint] = names
         return fields
 
     def observe(self, endpoint: str, row: Mapping[str, Any]) -> None:
-        """Note the watched columns that have a value in a row. Of the row, only its name is kept."""
+        """Note the monitored columns that have a value in a row. Of the row, only its name is kept."""
         if endpoint not in self._entries:
             return
         columns = list_columns(row, is_text=self._is_text)
         possibly_new = self._list_possibly_new_columns(row, columns)
-        for watched in self._entries[endpoint]:
-            filled = _find_filled_columns(watched, columns, possibly_new)
-            if filled and self._is_selected(watched, row):
+        for monitored in self._entries[endpoint]:
+            filled = _find_filled_columns(monitored, columns, possibly_new)
+            if filled and self._is_selected(monitored, row):
                 for path in filled:
                     if not _holds_secret(endpoint, columns, path):
-                        watched.filled[path] = self._name_row(watched.entry, columns)
+                        monitored.filled[path] = self._name_row(monitored.entry, columns)
 
-            outgrown = _find_outgrown_columns(watched, row)
-            if outgrown and self._is_selected(watched, row):
+            outgrown = _find_outgrown_columns(monitored, row)
+            if outgrown and self._is_selected(monitored, row):
                 for path in outgrown:
-                    watched.outgrown[path] = self._name_row(watched.entry, columns)
+                    monitored.outgrown[path] = self._name_row(monitored.entry, columns)
 
     def recall(self, columns: Iterable[LostColumn]) -> None:
         """Note what an earlier read with the same mapping has found, unless the lock has changed for that column."""
         for column in columns:
             if column.cause == "first_row" and column.endpoint in self._empty_endpoints:
                 self._with_first_rows.add(column.endpoint)
-            for watched in self._entries.get(column.endpoint, ()):
-                if watched.position != column.entry:
+            for monitored in self._entries.get(column.endpoint, ()):
+                if monitored.position != column.entry:
                     continue
-                if column.cause == "filled" and (column.path in watched.empty or column.path not in watched.known):
-                    watched.filled.setdefault(column.path, column.example)
-                elif column.cause == "outgrown" and any(test.field == column.path for test in watched.misfit_tests):
-                    watched.outgrown.setdefault(column.path, column.example)
+                if column.cause == "filled" and (column.path in monitored.empty or column.path not in monitored.known):
+                    monitored.filled.setdefault(column.path, column.example)
+                elif column.cause == "outgrown" and any(test.field == column.path for test in monitored.misfit_tests):
+                    monitored.outgrown.setdefault(column.path, column.example)
 
     def count_rows(self, source: Source, changed_types: Collection[str] | None = None) -> None:
         """Note which of the endpoints that were empty have rows now. This blocks. Call it after :meth:`recall`.
@@ -326,11 +326,11 @@ class ColumnWatch:
         """Return all that is noted, for :meth:`recall` in the next read."""
         columns = [LostColumn(endpoint=endpoint, cause="first_row") for endpoint in sorted(self._with_first_rows)]
         for endpoint, entries in self._entries.items():
-            for watched in entries:
-                build_column = partial(LostColumn, endpoint=endpoint, entry=watched.position)
-                for path, example in watched.filled.items():
+            for monitored in entries:
+                build_column = partial(LostColumn, endpoint=endpoint, entry=monitored.position)
+                for path, example in monitored.filled.items():
                     columns.append(build_column(path=path, cause="filled", example=example))
-                for path, example in watched.outgrown.items():
+                for path, example in monitored.outgrown.items():
                     columns.append(build_column(path=path, cause="outgrown", example=example))
         return columns
 
@@ -362,10 +362,10 @@ class ColumnWatch:
         custom_fields = row.get(_CUSTOM_FIELDS) or ()
         return {CUSTOM_PREFIX + name for name in custom_fields}
 
-    def _is_selected(self, watched: _WatchedEntry, row: Mapping[str, Any]) -> bool:
+    def _is_selected(self, monitored: _MonitoredEntry, row: Mapping[str, Any]) -> bool:
         convert = convert_for_filter if self._is_text else None
         try:
-            return all(condition.matches(row, convert) for condition in watched.filters)
+            return all(condition.matches(row, convert) for condition in monitored.filters)
         except ApplyLedgerError:  # The plan reports this row.
             return False
 
@@ -398,14 +398,14 @@ class ColumnWatch:
         """Return the columns to report, sorted, each with the name of a row that has such a value."""
         examples = {UnmappedColumn(table=endpoint, cause="first_row"): "" for endpoint in self._with_first_rows}
         for endpoint, entries in self._entries.items():
-            for watched in entries:
-                kind = schema.kinds.get(watched.entry.name) or Kind(watched.entry.name)  # It may not be loaded yet.
-                for path, example in watched.filled.items():
-                    is_mappable = path in watched.empty or self._can_map(kind, path)
-                    if is_mappable and not self._is_decided(watched.entry, path):
+            for monitored in entries:
+                kind = schema.kinds.get(monitored.entry.name) or Kind(monitored.entry.name)  # It may not be loaded yet.
+                for path, example in monitored.filled.items():
+                    is_mappable = path in monitored.empty or self._can_map(kind, path)
+                    if is_mappable and not self._is_decided(monitored.entry, path):
                         examples.setdefault(UnmappedColumn(table=endpoint, name=path, cause="filled"), example)
-                for path, example in watched.outgrown.items():
-                    if not self._is_decided(watched.entry, path):
+                for path, example in monitored.outgrown.items():
+                    if not self._is_decided(monitored.entry, path):
                         examples.setdefault(UnmappedColumn(table=endpoint, name=path, cause="outgrown"), example)
         return {column: examples[column] for column in sorted(examples, key=attrgetter("table", "name", "cause"))}
 
@@ -446,20 +446,20 @@ def _read_usable_lock(config_file: Path) -> InitLock:
         return InitLock()
 
 
-def _find_filled_columns(watched: _WatchedEntry, columns: Mapping[str, Any], possibly_new: Set[str]) -> list[str]:
+def _find_filled_columns(monitored: _MonitoredEntry, columns: Mapping[str, Any], possibly_new: Set[str]) -> list[str]:
     """Return the empty or unknown columns for which a row has the first value."""
-    unknown = possibly_new - watched.known
+    unknown = possibly_new - monitored.known
     filled = []
-    for path in watched.empty.union(unknown):
-        if path not in watched.filled and _has_value(columns.get(path)):
+    for path in monitored.empty.union(unknown):
+        if path not in monitored.filled and _has_value(columns.get(path)):
             filled.append(path)
     return filled
 
 
-def _find_outgrown_columns(watched: _WatchedEntry, row: Mapping[str, Any]) -> list[str]:
+def _find_outgrown_columns(monitored: _MonitoredEntry, row: Mapping[str, Any]) -> list[str]:
     outgrown = []
-    for test in watched.misfit_tests:
-        if test.field not in watched.outgrown and _is_misfit(test, row):
+    for test in monitored.misfit_tests:
+        if test.field not in monitored.outgrown and _is_misfit(test, row):
             outgrown.append(test.field)
     return outgrown
 

@@ -55,17 +55,17 @@ def list_problems(source: str, computed: ComputedPlan) -> list[Problem]:
         *_iter_blocked_deletes(computed.coverage, computed.matches.displaced),
         *_iter_open_conflicts(source, computed.coverage),
     ]
-    return group_occurrences(occurrences, computed.problems.count_dependants(), computed.problems.count_unlinked())
+    return group_occurrences(occurrences, computed.problems.count_dependents(), computed.problems.count_unlinked())
 
 
 def require_valid_rows(source: str, computed: ComputedPlan) -> None:
     """Raise ``PlanRefusedError`` with the problems of all rows, if any row is invalid."""
     if not computed.findings:
         return
-    dependants, unlinked = computed.problems.count_dependants(), computed.problems.count_unlinked()
+    dependents, unlinked = computed.problems.count_dependents(), computed.problems.count_unlinked()
     raise PlanRefusedError(
         f"Some rows of {source} cannot be planned.",
-        findings=group_occurrences(_iter_row_faults(computed), dependants, unlinked),
+        findings=group_occurrences(_iter_row_faults(computed), dependents, unlinked),
         next_action="correct the source or the mapping, or plan the rest with --continue-on-error",
     )
 
@@ -133,9 +133,9 @@ def _describe_conflict(source: str, line: CoverageLine, conflict: FieldConflict)
 
 
 def group_occurrences(
-    occurrences: Iterable[Occurrence], dependants: Mapping[str, int] = {}, unlinked: Mapping[str, int] = {}
+    occurrences: Iterable[Occurrence], dependents: Mapping[str, int] = {}, unlinked: Mapping[str, int] = {}
 ) -> list[Problem]:
-    """Return one problem for each key. ``dependants`` and ``unlinked`` count the affected objects by key."""
+    """Return one problem for each key. ``dependents`` and ``unlinked`` count the affected objects by key."""
     groups: dict[str, list[Occurrence]] = defaultdict(list)
     for occurrence in occurrences:
         groups[occurrence.key].append(occurrence)
@@ -147,7 +147,7 @@ def group_occurrences(
             key=key,
             count=len(labels),
             examples=labels[:MAX_EXAMPLES],
-            held_back=dependants.get(key, 0),
+            held_back=dependents.get(key, 0),
             unlinked=unlinked.get(key, 0),
             occurrences=tuple(_iter_findings(group)),
         )

@@ -27,7 +27,7 @@ from ledger.plan.grace import GraceSummary, summarise_grace
 from ledger.plan.holds import HOLD_CAUSES, Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.report import Omissions, Problem
-from ledger.plan.split import find_dependants, find_held, skip_with_dependants
+from ledger.plan.split import find_dependents, find_held, skip_with_dependents
 from producers.errors import PlanningError
 from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.report.coverage import record_remaining_differences
@@ -70,7 +70,7 @@ class Triage(NamedTuple):
     standing: StandingRequest | None = None
 
 
-class _Judgement(NamedTuple):
+class _RemainingChanges(NamedTuple):
     """The changes that remain of the full plan, with their holds.
 
     Attributes:
@@ -96,7 +96,7 @@ def triage_changes(
     request: PlanRequest,
     selection: Selection | None,
 ) -> Triage:
-    """Divide ``content``, which has all changes of the ``computed`` plan with their needs."""
+    """Divide ``content``, which has all changes of the ``computed`` plan with their dependencies."""
     wanted = WantedPlan(context, computed, record_remaining_differences(computed, content))
     earlier = collect_earlier_changes(context.ledger.decisions)
     rejections = find_rejections(wanted, earlier)
@@ -214,17 +214,17 @@ def _judge_full_plan(
     queue: ProposalQueue,
     request: PlanRequest,
     selection: Selection | None,
-) -> _Judgement:
+) -> _RemainingChanges:
     """Skip what was rejected, is on its way or keeps failing, and give the other changes their holds."""
     content = rejections.skip(wanted.content)
-    content = skip_with_dependants(content, queue.find_queued(), "held")
+    content = skip_with_dependents(content, queue.find_queued(), "held")
 
     # A pass reports only the failures of the changes that it was asked to make.
     attempted = content if selection is None else selection.narrow_changes(content)
     retries = find_retries(attempted, request)
     content = _skip_as_problems(content, retries.skipped)
     if request.retry_policy.only_relinks:
-        content = skip_with_dependants(
+        content = skip_with_dependents(
             content, dict.fromkeys(content.targets, "the pass has stopped at a failed write"), "problem"
         )
     content = restore_links(wanted, content, attempted, retries.skipped)
@@ -247,7 +247,9 @@ def _judge_full_plan(
     content = _add_holds(content, holds)
     changes = [record_held_loss(wanted.context, change, wanted.losses) for change in content.changes]
     content = replace(content, changes=changes)
-    return _Judgement(content, attempted, retries, waived, postpones_deletes=relinked is not None, standing=standing)
+    return _RemainingChanges(
+        content, attempted, retries, waived, postpones_deletes=relinked is not None, standing=standing
+    )
 
 
 # What is held
@@ -370,9 +372,9 @@ def _find_forbidden_deletes(context: PlanningContext, content: PlanContent) -> d
 def _group_problems(
     content: PlanContent, reported: Iterable[Occurrence], skipped: Mapping[TargetId, Occurrence]
 ) -> list[Problem]:
-    """Return one problem per root cause. It counts the dependants of the reported changes that are ``skipped``."""
-    dependants = Counter(skipped[needed].key for needed in find_dependants(content.changes, skipped).values())
-    return group_occurrences(reported, dependants)
+    """Return one problem per root cause. It counts the dependents of the reported changes that are ``skipped``."""
+    dependents = Counter(skipped[target].key for target in find_dependents(content.changes, skipped).values())
+    return group_occurrences(reported, dependents)
 
 
 def _skip_as_problems(content: PlanContent, occurrences: Mapping[TargetId, Occurrence]) -> PlanContent:
@@ -387,4 +389,4 @@ def _skip_as_problems(content: PlanContent, occurrences: Mapping[TargetId, Occur
         else:
             changes.append(change)
     reasons = {target: occurrence.finding.message for target, occurrence in occurrences.items()}
-    return skip_with_dependants(replace(content, changes=changes), reasons, "problem")
+    return skip_with_dependents(replace(content, changes=changes), reasons, "problem")

@@ -2,7 +2,7 @@
 
 Suppose that cables are exempt, and that a source drops switch sw1 with its cable.
 
-* If the plan deletes both, the cable's delete needs that of sw1 (see ``belonging``), and so waits or is rejected with
+* If the plan deletes both, the cable's delete needs that of sw1 (see ``containment``), and so waits or is rejected with
   it. That is the usual case, and needs nothing from this module.
 * The plan can also lack the delete of sw1. For example, sw1 is in its grace period, but the cable must go now because a
   new one takes its other port. There is then nothing to need, so the cable loses its exemption.
@@ -19,8 +19,8 @@ from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
-from producers.planner.deletes.belonging import iter_wholes
 from producers.planner.deletes.composition import Composition
+from producers.planner.deletes.containment import iter_containers
 from producers.planner.deletes.prune import is_protected_as_adopted
 from producers.planner.deletes.unlinks import DroppedNodes, find_doubted_nodes
 from producers.planner.triage.wanted import WantedPlan
@@ -51,5 +51,5 @@ def hold_parts_of_dropped_objects(wanted: WantedPlan, content: PlanContent) -> I
     for change in content.changes:
         if not is_exempt_delete(change, exempt_kinds):
             continue
-        if any(may_be_deleted_later(whole.id) for whole in iter_wholes(context, composition, change)):
+        if any(may_be_deleted_later(container.id) for container in iter_containers(context, composition, change)):
             yield change.target, _PART_OF_DROPPED

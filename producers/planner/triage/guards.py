@@ -22,7 +22,7 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
     holds = []
     deletes = content.deletes
     if deletes:
-        for hold in _doubt_all_deletes(context):
+        for hold in _hold_all_deletes(context):
             holds += [(delete.target, hold) for delete in deletes]
     if changed_settings := describe_changed_settings(context):
         hold = Hold(cause="source_changed", reason=f"{changed_settings}, so missing rows may only be hidden")
@@ -42,7 +42,7 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
     return holds
 
 
-def _doubt_all_deletes(context: PlanningContext) -> Iterator[Hold]:
+def _hold_all_deletes(context: PlanningContext) -> Iterator[Hold]:
     if not context.options.prune_mode:
         yield Hold(cause="unconfirmed_delete", reason="it deletes without --prune")
     if context.sync.incomplete_read:

@@ -233,8 +233,8 @@ def hold_mass_losses(
             if loss.field is not None and (loss.kind, loss.field) in lost_nodes:
                 lost_nodes[loss.kind, loss.field].add(loss.node_id)
     doubts = [
-        *_doubt_lost_objects(context, computed, content, lost_nodes),
-        *_doubt_lost_values(context, computed.matches, lost_nodes),
+        *_hold_lost_objects(context, computed, content, lost_nodes),
+        *_hold_lost_values(context, computed.matches, lost_nodes),
     ]
 
     holds = []
@@ -246,7 +246,7 @@ def hold_mass_losses(
     return holds
 
 
-def _doubt_lost_objects(
+def _hold_lost_objects(
     context: PlanningContext, computed: ComputedPlan, content: PlanContent, lost_nodes: _LostNodes
 ) -> Iterator[Hold]:
     """Yield a hold for each kind of which too many objects are lost."""
@@ -298,7 +298,7 @@ def _find_mapped_nodes(context: PlanningContext, matches: Matches, kind: str) ->
     return mapped - context.ledger.decisions.find_spared_nodes()
 
 
-def _doubt_lost_values(context: PlanningContext, matches: Matches, lost_nodes: _LostNodes) -> Iterator[Hold]:
+def _hold_lost_values(context: PlanningContext, matches: Matches, lost_nodes: _LostNodes) -> Iterator[Hold]:
     """Yield a hold for each field of a kind that loses too many of its values."""
     fields_by_kind: dict[str, list[str]] = defaultdict(list)
     for (kind, field), lost in lost_nodes.items():

@@ -14,11 +14,11 @@ from ledger.lifecycle.held_changes import HeldItem
 from ledger.lifecycle.proposals import Backlog
 from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
-from ledger.plan.split import find_dependants, split_at_holds
+from ledger.plan.split import find_dependents, split_at_holds
 from producers.planner.match.row_ids import claim_new_row_ids, find_nodes_with_distrusted_ids
 from producers.planner.model import PlanningContext
 from producers.planner.ownership.drift import collect_drift_policies
-from producers.planner.ownership.silence import silence_waiting_deletes
+from producers.planner.ownership.unstated import mark_waiting_deletes_unstated
 from producers.planner.triage.earlier_changes import EarlierChanges, find_withdrawals
 from producers.planner.triage.fingerprints import select_fingerprints
 from producers.planner.triage.proposals import QueueReport
@@ -63,8 +63,8 @@ def divide_changes(
         safe_content = _replace_distrusted_ids(context, safe_content, held_content)
         is_held_as_a_whole = context.ledger.destination_change is not None
         if context.is_sync and not context.options.only and not is_held_as_a_whole:
-            silent = silence_waiting_deletes(context, wanted.content, safe_content)
-            safe_content = replace(safe_content, changes=[*safe_content.changes, *silent])
+            unstated = mark_waiting_deletes_unstated(context, wanted.content, safe_content)
+            safe_content = replace(safe_content, changes=[*safe_content.changes, *unstated])
 
     safe = PlanPart(
         safe_content,
@@ -102,7 +102,7 @@ def _replace_distrusted_ids(context: PlanningContext, safe: PlanContent, held: P
     for change in held.changes:
         if any(hold.cause in ("reassigned_ids", "similar_key", "destination_changed") for hold in change.holds):
             doubted.add(change.target)
-    doubted.update(find_dependants(held.changes, doubted))
+    doubted.update(find_dependents(held.changes, doubted))
     certain = [change for change in held.writes if change.target in distrusted and change.target not in doubted]
     return replace(safe, changes=[*safe.changes, *claim_new_row_ids(context, certain)])
 

@@ -28,7 +28,7 @@ from ledger.lifecycle.proposals import Backlog, Proposal
 from ledger.plan.changes import PlanContent
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation, collect_removed
-from ledger.plan.split import find_dependants, find_held, skip_with_dependants
+from ledger.plan.split import find_dependents, find_held, skip_with_dependents
 from producers.planner.model import PlanningContext
 from producers.planner.triage.wanted import WantedPlan
 
@@ -86,7 +86,7 @@ class ProposalQueue:
     def skip_unready(self, content: PlanContent) -> QueueReport:
         """Skip the changes that must wait for a later pass, and return the effect of the others."""
         ledger = self._context.ledger
-        ready = skip_with_dependants(content, self._find_unready(content), "held")
+        ready = skip_with_dependents(content, self._find_unready(content), "held")
         written = ready.written_targets
 
         if self._outdated:
@@ -178,7 +178,7 @@ def _skip_until_merged(content: PlanContent, in_held_plan: Set[TargetId]) -> dic
     """Skip the held changes that need the safe plan, because the default branch lacks that until it is merged."""
     if content.written_targets <= in_held_plan:  # The safe plan writes nothing, so it is not proposed.
         return {}
-    need_safe_plan = find_dependants(content.changes, content.targets - in_held_plan)
+    need_safe_plan = find_dependents(content.changes, content.targets - in_held_plan)
     return dict.fromkeys(need_safe_plan, "it is held, and needs a change that must be merged first")
 
 
@@ -191,7 +191,7 @@ def _skip_mixed_writes(
         return {}
     unproposable = _add_inseparable(content, agnostic)
     ordinary = content.written_targets - unproposable
-    dependent = unproposable.intersection(find_dependants(content.changes, ordinary))
+    dependent = unproposable.intersection(find_dependents(content.changes, ordinary))
     reasons = dict.fromkeys(dependent, "it is branch-agnostic, and needs a change that must be merged first")
     can_any_go_now = bool(unproposable - dependent)
     if can_any_go_now:
@@ -209,7 +209,7 @@ def _add_inseparable(content: PlanContent, agnostic: Set[TargetId]) -> set[Targe
 
     graph = nx.DiGraph()
     for change in content.changes:
-        graph.add_edges_from((change.target, needed) for needed in change.needs)
+        graph.add_edges_from((change.target, prerequisite) for prerequisite in change.needs)
     together = set(agnostic)
     for component in nx.strongly_connected_components(graph):
         if not agnostic.isdisjoint(component):

@@ -85,7 +85,7 @@ def _follows_delete(matches: Matches, item: DesiredObject, name: str, rejection:
     if item.node is None or name not in item.peers:
         return False
     nodes = matches.destination.nodes
-    needs_delete = any(needed in nodes and matches.get_row(needed) is None for needed in rejection.change.needs)
+    needs_delete = any(target in nodes and matches.get_row(target) is None for target in rejection.change.needs)
     return needs_delete and any(matches.get_row(peer.id) is None for peer in item.node.get_pointers(name))
 
 

@@ -19,7 +19,7 @@ from ledger.lifecycle.held_changes import HeldChange, HeldItem
 from ledger.plan.changes import PlanContent
 from ledger.plan.derived import omit_derived
 from ledger.plan.ids import TargetId
-from ledger.plan.split import explain_dependants, find_dependants, skip_changes
+from ledger.plan.split import explain_dependents, find_dependents, skip_changes
 from producers.planner.triage.earlier_changes import EarlierChanges, iter_rejected_repeats
 from producers.planner.triage.wanted import WantedPlan
 
@@ -66,14 +66,14 @@ def find_rejections(wanted: WantedPlan, earlier: EarlierChanges) -> Rejections:
         return Rejections({}, {}, rejected_by_run, {})
 
     # Whatever needs a kept delete stays too. For a create or an update, that leaves Infrahub behind its source.
-    for dependant, needed in find_dependants(changes, keeping_runs).items():
-        keeping_runs[dependant] = keeping_runs[needed]
+    for dependent, prerequisite in find_dependents(changes, keeping_runs).items():
+        keeping_runs[dependent] = keeping_runs[prerequisite]
     for change in changes:
         is_blocked_write = change.target in keeping_runs and change.action in ("create", "update")
         if is_blocked_write and change.target not in rejected:
             rejected.add(change.target)
             rejected_by_run[keeping_runs[change.target]] += 1
-    rejected.update(find_dependants(changes, rejected))
+    rejected.update(find_dependents(changes, rejected))
 
     keeping_runs = {target: run_id for target, run_id in keeping_runs.items() if target not in rejected}
     kept_nodes = _find_kept_nodes(wanted.content, keeping_runs)
@@ -82,7 +82,7 @@ def find_rejections(wanted: WantedPlan, earlier: EarlierChanges) -> Rejections:
         if skipped.delays_new_peers and skipped.unlink.peer.id in kept_nodes:
             rejected_by_run[kept_nodes[skipped.unlink.peer.id]] += 1
 
-    reasons = explain_dependants(wanted.content, reasons)
+    reasons = explain_dependents(wanted.content, reasons)
     return Rejections(
         rejected={target: reason for target, reason in reasons.items() if target in rejected},
         kept={target: reason for target, reason in reasons.items() if target not in rejected},

@@ -19,7 +19,7 @@ from ledger.plan.changes import Change, PlanContent
 from ledger.plan.coverage import CoverageLine, Difference
 from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
-from ledger.plan.split import find_dependants, skip_with_dependants
+from ledger.plan.split import find_dependents, skip_with_dependents
 from producers.planner.extract.records import NodeRecord
 from producers.planner.model import Draft, Matches, PlanningContext
 from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
@@ -35,7 +35,7 @@ def restore_links(
 ) -> PlanContent:
     """Return ``content`` with an update for each object that was unlinked from a node whose delete is now skipped.
 
-    ``attempted`` is the plan before the ``failed`` changes and their dependants were skipped.
+    ``attempted`` is the plan before the ``failed`` changes and their dependents were skipped.
     """
     return _add_repairs(content, _build_repairs(wanted, content, attempted, failed))
 
@@ -53,9 +53,9 @@ def restore_links_before_holding(
     """
     if not content.deletes:
         return None
-    waiting = {*held, *find_dependants(content.changes, held)}
+    waiting = {*held, *find_dependents(content.changes, held)}
     reasons = {delete.target: _POSTPONED for delete in content.deletes if delete.target in waiting}
-    without_deletes = skip_with_dependants(content, reasons, "held")
+    without_deletes = skip_with_dependents(content, reasons, "held")
     repairs = _build_repairs(wanted, without_deletes, content, failed=())
     if not repairs:
         return None
@@ -72,8 +72,8 @@ def _build_repairs(
     if not staying:
         return []
     finder = _UnlinkFinder(context, matches, staying)
-    dependants = (attempted.targets - content.targets).difference(failed)
-    lines = {change.target: change.line for change in attempted.changes if change.target in dependants}
+    dependents = (attempted.targets - content.targets).difference(failed)
+    lines = {change.target: change.line for change in attempted.changes if change.target in dependents}
 
     repairs = []
     for draft in wanted.computed.drafts:

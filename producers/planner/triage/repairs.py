@@ -28,7 +28,7 @@ def record_unrepaired_values(wanted: WantedPlan, queue: QueueReport) -> PlanCont
     """Return ``queue.ready`` with new baselines for the source's fields that it leaves different, if it is a repair."""
     context, content = wanted.context, queue.ready
     ledger = context.ledger
-    if ledger.destination_change is None or not context.is_sync or _is_repair_on_its_way(context, queue):
+    if ledger.destination_change is None or not context.is_sync or _is_repair_pending(context, queue):
         return content
     hold = Hold(cause="destination_changed", reason=ledger.destination_change)
     rejected = ledger.decisions.list_rejected_items()
@@ -47,7 +47,7 @@ def record_unrepaired_values(wanted: WantedPlan, queue: QueueReport) -> PlanCont
     return replace(content, changes=list(changes.values()))
 
 
-def _is_repair_on_its_way(context: PlanningContext, queue: QueueReport) -> bool:
+def _is_repair_pending(context: PlanningContext, queue: QueueReport) -> bool:
     """Return whether an approved repair, which has these baselines, is proposed or waits for its turn."""
     decisions, backlog = context.ledger.decisions, queue.backlog
     ahead = decisions.list_changes_ahead(backlog.approved_run, with_proposal=backlog.proposal is not None)

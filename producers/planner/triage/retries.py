@@ -22,7 +22,7 @@ from ledger.plan.describe import format_object
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation, is_placeholder
 from ledger.plan.report import FAILED_WRITE_PREFIX
-from ledger.plan.split import find_dependants
+from ledger.plan.split import find_dependents
 from producers.errors import PlanningError
 from producers.planner.match.row_ids import claim_new_row_ids
 from producers.planner.model import PlanningContext
@@ -172,8 +172,8 @@ def order_retries_last(content: PlanContent, retries: Sequence[Retry]) -> PlanCo
 
 
 def _move_to_end(content: PlanContent, targets: Collection[TargetId]) -> PlanContent:
-    """Give some changes and their dependants later tiers than all others, without changing their own order."""
-    moved = {*targets, *find_dependants(content.changes, targets)}
+    """Give some changes and their dependents later tiers than all others, without changing their own order."""
+    moved = {*targets, *find_dependents(content.changes, targets)}
     operations = list(_iter_operations(content.changes))
     first_free_tier = 1 + max(operation.tier for operation in [*operations, *content.recorded_deletes])
     first_moved_tier = min(operation.tier for operation in operations if operation.target in moved)

@@ -19,7 +19,7 @@ from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
 from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
-from ledger.plan.split import drop_unwritten_links, find_dependants, find_needed, skip_changes
+from ledger.plan.split import drop_unwritten_links, find_dependents, find_prerequisites, skip_changes
 from producers.planner.model import ComputedPlan, Matches, PlanningContext
 from producers.planner.triage.earlier_changes import EarlierChanges
 from producers.planner.triage.named_objects import find_named_objects, get_line_key
@@ -75,13 +75,13 @@ class Selection:
         """Return the selected changes with those that they need, and the lines of the other selected objects."""
         selected = {change.target for change in full.changes if self.selects(change)}
         releases = [change for change in full.changes if change.starts_grace_period]
-        selected.update(find_dependants(releases, selected))  # They stand for the cascade of a selected delete.
+        selected.update(find_dependents(releases, selected))  # They stand for the cascade of a selected delete.
         skipped = self._find_skipped(full, selected)
         waiting = full.targets.intersection(self.left_waiting)
-        held = {target: skipped[target] for target in (*waiting, *find_dependants(full.changes, waiting))}
+        held = {target: skipped[target] for target in (*waiting, *find_dependents(full.changes, waiting))}
         content = skip_changes(full, held, "held")
         content = skip_changes(content, skipped, "left_alone")
-        included = find_needed(content.changes, selected - skipped.keys())
+        included = find_prerequisites(content.changes, selected - skipped.keys())
         included |= self._find_following_claims(content, included)
         changes = drop_unwritten_links(content, [change for change in content.changes if change.target in included])
         return content.select(changes, [line for line in content.other_lines if self._selects_line(line)])
@@ -95,8 +95,8 @@ class Selection:
         reasons = dict(removals)  # The description of a removal also serves as its reason.
         for target, run_id in waiting.items():
             reasons[target] = f"it waits in run {run_id}, along with changes that are not selected"
-        for dependant, obstacle in find_dependants(content.changes, obstacles).items():
-            reasons[dependant] = f"it needs {obstacles[obstacle]}"
+        for dependent, obstacle in find_dependents(content.changes, obstacles).items():
+            reasons[dependent] = f"it needs {obstacles[obstacle]}"
         return reasons
 
     def _describe_unselected_removals(self, content: PlanContent, selected: Set[TargetId]) -> dict[TargetId, str]:
@@ -138,8 +138,8 @@ class Selection:
 
         To withdraw a change also withdraws those that need it, and this pass would not ask for an unselected one again.
         """
-        dependants = [item for item in self._context.ledger.decisions.waiting if item.change.needs]
-        return {item.approval.run_id for item in dependants if not self.selects(item.change)}
+        dependents = [item for item in self._context.ledger.decisions.waiting if item.change.needs]
+        return {item.approval.run_id for item in dependents if not self.selects(item.change)}
 
     @cached_property
     def left_waiting(self) -> dict[TargetId, str]:

@@ -33,7 +33,7 @@ from ledger.lifecycle.held_changes import HeldChange, HeldClaim, HeldItem
 from ledger.plan.canonical import same_bytes
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.ids import TargetId
-from ledger.plan.split import find_dependants, find_held, skip_changes
+from ledger.plan.split import find_dependents, find_held, skip_changes
 from producers.planner.triage.wanted import WantedPlan
 
 
@@ -204,7 +204,7 @@ def _group_changes(
             if changes[target].operation is None:
                 requested.add(target)
 
-    waiting.update(find_dependants(content.changes, waiting))
+    waiting.update(find_dependents(content.changes, waiting))
     return StandingRequest(run_id, requested, postponed=waiting - requested)
 
 

@@ -15,7 +15,7 @@ from producers.planner.model import PlanningContext
 from producers.planner.triage.division import Triage
 
 
-def count_standing_differences(context: PlanningContext, triage: Triage) -> Triage:
+def count_persistent_differences(context: PlanningContext, triage: Triage) -> Triage:
     """Return the plans of a pass, reduced to counts for the objects that they neither write, claim nor release."""
     if not context.options.ignore_unclaimed:  # ``plan`` and ``diff`` record everything.
         return triage

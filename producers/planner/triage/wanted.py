@@ -36,7 +36,7 @@ class WantedPlan:
 
     Attributes:
         computed: How the plan came about.
-        content: Its changes, with their needs.
+        content: Its changes, with their dependencies.
         losses: What those changes delete, release or clear.
     """
 
@@ -139,9 +139,10 @@ class WantedPlan:
     def _list_involved(self, earlier: HeldChange, repeat: Change) -> set[str]:
         """Return the objects that this plan must write or delete to make an earlier change."""
         if repeat.target != earlier.target or repeat.observed.keys() != earlier.change.observed.keys():
-            return set()  # The source asks for more by now, and the needs may be those of the addition.
-        needed = {target for target in repeat.needs if target in self._writes}
-        return {*needed, *(member.id for member in omit_derived(repeat.cascade))}
+            # The source asks for more by now, and the dependencies may be those of the addition.
+            return set()
+        prerequisites = {target for target in repeat.needs if target in self._writes}
+        return {*prerequisites, *(member.id for member in omit_derived(repeat.cascade))}
 
     # Could this pass have asked for it?
 

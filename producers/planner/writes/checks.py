@@ -159,7 +159,7 @@ def _add_final_state(index: CollisionIndex, matches: Matches, node: NodeRecord, 
 # Warnings
 
 
-def warn_about_lookalikes(index: CollisionIndex, drafts: Sequence[Draft], problems: Problems) -> list[str]:
+def warn_about_similar_keys(index: CollisionIndex, drafts: Sequence[Draft], problems: Problems) -> list[str]:
     """Return warnings about the keys that only look alike, among the objects that exist after the plan."""
     skipped = [draft.row for draft in drafts if draft.node is None and problems.is_skipped(draft.record)]
     return index.find_near_misses(ignored={identity_bytes(row.kind, row.ref.identity) for row in skipped})

@@ -154,19 +154,19 @@ def _select_new_objects(context: PlanningContext, resolution: Resolution, proble
     for item in resolution.written.values():
         if item.node is not None:
             continue
-        if namesake := _find_namesake(context, resolution.matches, unmatched, item):
-            _report_namesake(item, namesake, _find_new_parent(resolution, item), problems)
+        if same_name_node := _find_same_name_node(context, resolution.matches, unmatched, item):
+            _report_same_name_node(item, same_name_node, _find_new_parent(resolution, item), problems)
         else:
             selected.append(item)
     return selected
 
 
-def _find_namesake(
+def _find_same_name_node(
     context: PlanningContext, matches: Matches, unmatched: Set[NodeRecord], item: DesiredObject
 ) -> NodeRecord | None:
     """Return the node because of which a row without a node must not be created, if there is one."""
     # A create is an upsert, so it would overwrite a node that has the row's name and keeps it. Matching leaves such a
-    # node without a row when it cannot choose between namesakes, of the object itself or of a parent.
+    # node without a row when it cannot choose between nodes of the same name, for the object or for a parent.
     for node in context.destination.find(item.row.ref):
         is_renamed = matches.get_row(node.id) is not None  # It belongs to another row, and takes that row's name.
         # A node with the name of a row counts as unmatched only if it loses that name: it is deleted to make room for
@@ -177,8 +177,8 @@ def _find_namesake(
     return None
 
 
-def _report_namesake(
-    item: DesiredObject, namesake: NodeRecord, parent: SourceRecord | None, problems: Problems
+def _report_same_name_node(
+    item: DesiredObject, same_name_node: NodeRecord, parent: SourceRecord | None, problems: Problems
 ) -> None:
     if problems.is_skipped(item.record):  # An earlier stage has found the cause.
         return
@@ -187,14 +187,14 @@ def _report_namesake(
         problems.skip(item.record, reason, because=parent)
         return
     error = PlanningError(
-        f"{item.row.label} has the name of {namesake.label}, but it or its parent matches several objects.",
+        f"{item.row.label} has the name of {same_name_node.label}, but it or its parent matches several objects.",
         next_action="rename or delete the wrong object in Infrahub",
     )
     problems.block(item.record, error, "namesake")
 
 
 def _find_new_parent(resolution: Resolution, item: DesiredObject) -> SourceRecord | None:
-    """Return a parent that has no node either. If that one has a problem, the child counts as its dependant."""
+    """Return a parent that has no node either. If that one has a problem, the child counts as its dependent."""
     for object_id in resolution.matches.get_ids(item.row.parents):
         parent = resolution.written.get(object_id)
         if parent is not None and parent.node is None:

@@ -5,7 +5,7 @@ sets its *own end*, and Infrahub changes the *peer's end* to match.
 
 Suppose that the source now lists the address under port q instead of p. That makes two :class:`LinkChange` objects: p
 removes the address, and q adds it. Both change the address's ``port``, which has room for only one link, and a
-:class:`LimitedEnd` brings them together. This module only describes them. ``dependencies`` applies Infrahub's rules.
+:class:`LimitedEnd` brings them together. This module only describes them. ``preconditions`` applies Infrahub's rules.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.ids import TargetId
 from ledger.plan.model import DECODED, PlannedOperation, RelationshipReference
 from producers.planner.extract.records import NodeRecord
-from producers.planner.model import DesiredObject, Need
+from producers.planner.model import Dependency, DesiredObject
 
 
 def build_operation(
@@ -82,10 +82,17 @@ def build_recorded_delete(node: NodeRecord) -> PlannedOperation:
     return PlannedOperation(operation_id=operation_id, action="delete", kind=node.kind, identity=identity, tier=0)
 
 
-def list_operation_needs(operations: Iterable[PlannedOperation], awaited: Mapping[str, Iterable[str]]) -> list[Need]:
-    """Return the needs that follow from an order. ``awaited`` has what the ``operations`` wait for, by their ids."""
+def list_operation_dependencies(
+    operations: Iterable[PlannedOperation], awaited: Mapping[str, Iterable[str]]
+) -> list[Dependency]:
+    """Return the dependencies that follow from an order.
+
+    ``awaited`` has what the ``operations`` wait for, by their ids.
+    """
     targets: dict[str, TargetId] = {operation.operation_id: operation.target for operation in operations}
-    needs = []
+    dependencies = []
     for operation_id, earlier_ids in awaited.items():
-        needs += [Need(targets[operation_id], targets[earlier]) for earlier in earlier_ids if earlier in targets]
-    return needs
+        dependencies += [
+            Dependency(targets[operation_id], targets[earlier]) for earlier in earlier_ids if earlier in targets
+        ]
+    return dependencies

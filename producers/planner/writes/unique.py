@@ -2,7 +2,7 @@
 
 This takes the destination and the plan's writes and deletes, and gives a :class:`UniqueValues` index. Suppose that
 serial numbers are unique, device a changes its serial from 1 to 2, and device b from 2 to 3. The index then says that
-a *takes* the value 2, and that b *releases* it. ``dependencies`` concludes that a must wait for b.
+a *takes* the value 2, and that b *releases* it. ``preconditions`` concludes that a must wait for b.
 
 As in Infrahub, a null attribute counts as a value, so two nulls collide. A relationship without a peer does not.
 """

@@ -1,5 +1,5 @@
 # What scaffolding knows about Nautobot 2 and 3. See Catalog in catalog.py. Other endpoints and columns are matched by
-# name. Keep the made-up names in step with netbox.yml. Those in lower case match NetBox's former ones, which had slugs.
+# name. Keep the synthetic names in step with netbox.yml. Those in lower case match NetBox's former ones, which had slugs.
 title: Nautobot
 prefix: nautobot
 
@@ -15,7 +15,7 @@ withheld: [extras.config-contexts, extras.image-attachments, extras.notes, extra
            local_config_context_data]
 # An app can hold anything, such as configuration backups with their keys. Contacts are personal data.
 on_request: [plugins.*, extras.contact*, extras.team*]
-specialist_columns: ["*:breakout_*", "*:*_image", "*:*_image_files", "*-templates:*", "*:contact_*", "*:*_contact"]
+rarely_used_columns: ["*:breakout_*", "*:*_image", "*:*_image_files", "*-templates:*", "*:contact_*", "*:*_contact"]
 owners: [device, virtual_machine, device_type, power_panel, circuit, provider, location, manufacturer]
 
 # The definition of a column that a table lists without one, or does not list.
@@ -123,7 +123,7 @@ tables:
     columns:
       {name, serial, asset_tag, status, platform, rack: {peers: [dcim.racks], fields: [location]}, location,
        primary_ip, tenant, tags, device_type: {peers: [dcim.device-types], fields: [model, type]},
-       role: {peers: [extras.roles], choices: [], fields: [function], homes: [role, device_role, nautobot_role]},
+       role: {peers: [extras.roles], choices: [], fields: [function], new_field_names: [role, device_role, nautobot_role]},
        position: {quantity: rack position, unit: U, is_usual_unit: true, fields: [rack_position, rack_unit]},
        face: {choices: [front, rear]}, virtual_chassis: {peers: [dcim.virtual-chassis]}}
 

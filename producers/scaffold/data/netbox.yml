@@ -1,5 +1,5 @@
 # What scaffolding knows about NetBox 4. See Catalog in catalog.py. Other endpoints and columns are matched by name.
-# Keep the made-up names in step with nautobot.yml.
+# Keep the synthetic names in step with nautobot.yml.
 title: NetBox
 prefix: netbox
 foreign_endpoints: {extras.statuses: Nautobot}
@@ -18,7 +18,7 @@ withheld: [extras.config-contexts, extras.config-templates, extras.image-attachm
            local_context_data]
 # A plug-in can hold anything, such as configuration backups with their keys. Contacts are personal data.
 on_request: [plugins.*, tenancy.contact*]
-specialist_columns: ["*:rf_*", "*:tx_power", "*:wireless_lans", "*:poe_*", "*:cooling_*", "*:channel*", "*:qinq_*",
+rarely_used_columns: ["*:rf_*", "*:tx_power", "*:wireless_lans", "*:poe_*", "*:cooling_*", "*:channel*", "*:qinq_*",
                      "*:vlan_translation_policy", "*:*_image", "*-templates:*"]
 owners: [device, virtual_machine, device_type, power_panel, circuit, virtual_circuit, provider, site, manufacturer]
 

@@ -99,7 +99,7 @@ def already_cascaded(t: Session) -> None:
 
 @case("delete")
 def two_blockers_of_one_kind(t: Session) -> None:
-    """Of the dependants with the same relationship, only one is named."""
+    """Of the dependents with the same relationship, only one is named."""
     site = create_site(t)
     for label in "ab":
         t.alias(_create(t, "ProbeDevice", label, site=peer(site)), "either device")

@@ -58,7 +58,7 @@ _KINDS = _RUN_KINDS | OWNERSHIP_KINDS | {EventKind.POLICY_CHANGED}
 """The events that can bring or end a failure, a request for approval or a conflict."""
 
 
-async def collect_news(ledger: Ledger, outbox: Outbox, subjects: Collection[Subject]) -> None:
+async def collect_notifications(ledger: Ledger, outbox: Outbox, subjects: Collection[Subject]) -> None:
     """Add to an outbox what is new about these subjects, and each recovery. The caller saves the outbox."""
     await _drop_obsolete_requests(ledger, outbox)
     rows = await ledger.bindings.list_without_proposals()
@@ -188,14 +188,14 @@ class _Collector:
         # The base class names no cause. It is also the code of every error that was stored before codes were.
         cause = None if sync.error_code == ApplyLedgerError.code else sync.error_code
         known_causes: set[str] = set()
-        is_news = True
+        is_new = True
         if record.outage is not None and record.outage.includes(sync):
             known_causes = record.outage.error_codes
-            is_news = cause is not None and bool(known_causes) and cause not in known_causes
+            is_new = cause is not None and bool(known_causes) and cause not in known_causes
 
         causes = known_causes if cause is None else known_causes | {cause}
         record.outage = Outage(failing_since=sync.failing_since, last_success=sync.last_success, error_codes=causes)
-        if not is_news:
+        if not is_new:
             return
         if "sync_failing" in self.subjects and record.recovers_after is None:
             record.recovers_after = sync.last_success or NEVER

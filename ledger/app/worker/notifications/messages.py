@@ -37,9 +37,9 @@ _ZERO_WIDTH_SPACE = "\u200b"
 
 def describe_request(row: BindingRow, approval: Approval, run: Run | None) -> Notification:
     """Return the message for a run that waits for approval."""
-    title = f"{_defuse_markup(run.title)}. " if run else ""
+    title = f"{_escape_markup(run.title)}. " if run else ""
     labels = ", ".join(dict.fromkeys(hold.label for hold in approval.request.holds))
-    reasons = _defuse_markup("; ".join(approval.request.reasons))
+    reasons = _escape_markup("; ".join(approval.request.reasons))
     return Notification(
         subject="approval_needed",
         about=approval.request.source,
@@ -112,7 +112,7 @@ def describe_unmapped(sync: SyncStatus, new: Sequence[UnmappedColumn], config_fi
     if len(new) > _MAX_LISTED_COLUMNS:
         lines.append(f"and {len(new) - _MAX_LISTED_COLUMNS:,} more")
     # Invisible spaces would break the command for whoever copies it.
-    path = config_file if _PLAIN_PATH.fullmatch(config_file) else _defuse_markup(config_file)
+    path = config_file if _PLAIN_PATH.fullmatch(config_file) else _escape_markup(config_file)
     lines.append(f"To map them, run: {format_update_command(path, sync.branch)}")
     return _describe_sync("values_not_mapped", sync, "\n".join(lines))
 
@@ -157,10 +157,10 @@ def _describe_sync(subject: Subject, sync: SyncStatus, predicate: str, run_id: s
 
 
 def _quote_name(name: str) -> str:
-    return _defuse_markup(shorten_text(name, _MAX_NAME_LENGTH))
+    return _escape_markup(shorten_text(name, _MAX_NAME_LENGTH))
 
 
-def _defuse_markup(text: str) -> str:
+def _escape_markup(text: str) -> str:
     """Return a text that names objects, in a form that looks the same but has no link or mention.
 
     Escapes differ from chat to chat, and do not keep one from linking ``example.com``. Invisible spaces work in all.

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import structlog
 
 from ledger.app.settings import NotificationSettings
-from ledger.app.worker.notifications.collector import collect_news
+from ledger.app.worker.notifications.collector import collect_notifications
 from ledger.app.worker.notifications.outbox import Notification, Outbox
 from ledger.app.worker.notifications.upgrade import upgrade_outbox
 from ledger.core.cancellation import wait_unless_stopped
@@ -73,7 +73,7 @@ class Notifier:
             outbox = await upgrade_outbox(ledger, stored)
         else:
             outbox = Outbox(since=self._started)
-        await collect_news(ledger, outbox, self._receiver.subjects)
+        await collect_notifications(ledger, outbox, self._receiver.subjects)
         if outbox != saved:
             await ledger.workers.save_outbox(self._receiver.name, version + 1, outbox.model_dump_json())
 

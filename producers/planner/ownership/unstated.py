@@ -1,4 +1,4 @@
-"""Silence: tell what a source fails to repeat from what it takes back or lets go of (ADR 0081).
+"""Unstated values: tell what a source fails to repeat from what it takes back or lets go of (ADR 0081).
 
 Suppose that a sheet has supplied the serial of sw1, and that its next export does not state it:
 
@@ -12,7 +12,7 @@ An ordinary entry has no row, and the object is to stay.    It *lets go*.
 The field has left the mapping.                             It lets go.
 ==========================================================  =====================================================
 
-Silence keeps the value in the claim, as an unstated one. In the other cases it leaves the claim, and the ledger takes
+A silent source's value stays in the claim as *unstated*. In the other cases it leaves the claim, and the ledger takes
 it for released if it stays in Infrahub. So if another source states a value that is taken back, the plan *retracts* it.
 Otherwise the same blank would take it back again as soon as that source is silent.
 """
@@ -38,7 +38,7 @@ from producers.planner.ownership.resolution import Resolution
 from producers.planner.problems import Problems
 
 
-class SilenceFinder:
+class UnstatedValueFinder:
     """Sorts what a source no longer states. It changes nothing.
 
     Args:
@@ -75,8 +75,8 @@ class SilenceFinder:
         if node is None or previous is None or not self._context.is_sync:  # A document lets go of what it omits.
             return claim
         missing = set(previous.all_fields).difference(stated.all_fields if stated else ())
-        silent = [name for name in missing if self._is_silent_about(node, name, previous)]
-        if not silent:
+        omitted = [name for name in missing if self._is_unstated(node, name, previous)]
+        if not omitted:
             return claim
 
         if claim is None:  # What is left keeps nobody from deleting the object.
@@ -84,8 +84,8 @@ class SilenceFinder:
         if not claim.has_row:  # A row that returns finds its object again, unless it has found another by now.
             row_keys = [key for key in previous.row_keys if (node.kind, key) not in self._planned_row_keys]
             claim = claim.model_copy(update={"row_keys": row_keys})
-        claim = claim.add_unstated(previous.select(silent))
-        return claim.with_unstated([*claim.unstated, *silent])
+        claim = claim.add_unstated(previous.select(omitted))
+        return claim.with_unstated([*claim.unstated, *omitted])
 
     def remember_unmapped(self, node_id: str, claim: Claim | None) -> Claim | None:
         """Return the new claim on a node, with what the source last said in the fields that it has let go of.
@@ -151,7 +151,7 @@ class SilenceFinder:
                 keys.update({(item.row.kind, key.text) for key in item.record.row_keys})
         return keys
 
-    def _is_silent_about(self, node: NodeRecord, name: str, previous: Claim) -> bool:
+    def _is_unstated(self, node: NodeRecord, name: str, previous: Claim) -> bool:
         """Return whether the source is silent about a field of its previous claim that no planned row states."""
         if name in previous.values:
             return self._lacks_cell(node.id, name)
@@ -285,8 +285,8 @@ class SilenceFinder:
         return reverse is not None and self._has_cell(peer.id, reverse)
 
 
-def silence_waiting_deletes(context: PlanningContext, wanted: PlanContent, safe: PlanContent) -> list[Change]:
-    """Return a change that records the source's silence, for each object whose delete is not in the safe plan.
+def mark_waiting_deletes_unstated(context: PlanningContext, wanted: PlanContent, safe: PlanContent) -> list[Change]:
+    """Return a change that marks the values as unstated, for each object whose delete is not in the safe plan.
 
     The source keeps such an object until it is deleted. Only a rival needs to know that it has no row, so this
     leaves out the kinds that no other source has.

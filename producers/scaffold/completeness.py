@@ -51,7 +51,7 @@ class Share:
 
 
 @dataclass(slots=True)
-class Delivery:
+class Completeness:
     """The values and links of a source. Of the rows that arrive, the lost values are counted by endpoint and column.
 
     Attributes:
@@ -83,13 +83,13 @@ class _Reader:
         return [get_path_value(transformed, path) for path in self.mapped.paths]
 
 
-class DeliveryCounter:
-    """Compares rows with what a plan makes of their records, and adds the result to ``delivery``."""
+class CompletenessCounter:
+    """Compares rows with what a plan makes of their records, and adds the result to ``completeness``."""
 
     def __init__(
         self, config: SyncConfiguration, mapping: CompiledMapping, computed: ComputedPlan, inventory: Inventory
     ) -> None:
-        self.delivery = Delivery()
+        self.completeness = Completeness()
         self._is_counted = cache(inventory.catalog.is_counted)
         self._catalog = inventory.catalog
         self._has_cells = inventory.yields_text
@@ -107,11 +107,11 @@ class DeliveryCounter:
 
     def count(self, endpoint: str, row: Row, records: Sequence[SourceRecord]) -> None:
         """Count the values of a row. ``records`` is empty if the row does not arrive."""
-        delivery = self.delivery
+        completeness = self.completeness
         for column, value in self._list_values(endpoint, row):
             peers = _list_peers(value)
-            delivery.values.total += 1
-            delivery.links.total += len(peers)
+            completeness.values.total += 1
+            completeness.links.total += len(peers)
             if not records:
                 continue
 
@@ -125,18 +125,18 @@ class DeliveryCounter:
             filled = [(record, reader) for record, reader in readers if self._is_filled(record, reader.mapped)]
             if items and not filled:  # A nested list counts as one value, which is delivered if no item has a problem.
                 is_delivered = not any(map(self._problems.is_skipped, items))
-                delivery.links.arriving += len(peers) if is_delivered else 0
+                completeness.links.arriving += len(peers) if is_delivered else 0
             elif peers:
                 linked = [peer for peer in peers if any(self._holds(*item, peer, row, column) for item in filled)]
-                delivery.links.arriving += len(linked)
+                completeness.links.arriving += len(linked)
                 is_delivered = len(linked) == len(peers)
             else:
                 is_delivered = any(_depends_on(reader, row, column) for _, reader in filled)
 
             if is_delivered:
-                delivery.values.arriving += 1
+                completeness.values.arriving += 1
             else:
-                losses = delivery.discarded if readers or items else delivery.unmapped
+                losses = completeness.discarded if readers or items else completeness.unmapped
                 losses[endpoint][".".join(column)] += 1
 
     def get_main_record(self, record: SourceRecord) -> SourceRecord:
@@ -161,7 +161,7 @@ class DeliveryCounter:
                 yield path, value
 
     def _select_readers(self, entry_index: int, column: ColumnPath) -> list[_Reader]:
-        columns = [column, *((name,) for name in self._catalog.list_repeaters(column[0]))]
+        columns = [column, *((name,) for name in self._catalog.list_derived_columns(column[0]))]
         return [reader for reader in self._readers[entry_index] if any(map(reader.reads, columns))]
 
     def _is_filled(self, record: SourceRecord, mapped: FieldMapping) -> bool:

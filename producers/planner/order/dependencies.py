@@ -1,4 +1,4 @@
-"""What each change needs: the other changes without which it would fail, or do something that nobody asked for.
+"""Dependencies: the other changes without which a change would fail, or do something that nobody asked for.
 
 A new interface needs the create of its device. The plan records this, so that it can be divided later
 (``ledger.plan.split``): if the device is held, so is the interface. Most needs are the edges by which the operations
@@ -19,13 +19,13 @@ from ledger.plan.claims import Claim
 from ledger.plan.describe import is_reference
 from ledger.plan.ids import NodeId, TargetId, get_node_target
 from ledger.plan.model import PlannedOperation, collect_removed
-from producers.planner.deletes.belonging import iter_belonging_needs
 from producers.planner.deletes.composition import Composition
+from producers.planner.deletes.containment import iter_containment_dependencies
 from producers.planner.extract.records import NodeRecord
-from producers.planner.model import ComputedPlan, Draft, Need, PlanningContext
+from producers.planner.model import ComputedPlan, Dependency, Draft, PlanningContext
 from producers.planner.problems import Problems
-from producers.planner.writes.dependencies import find_dependencies
 from producers.planner.writes.diff import Diff
+from producers.planner.writes.preconditions import find_preconditions
 
 
 class _Relink(NamedTuple):
@@ -35,23 +35,23 @@ class _Relink(NamedTuple):
     peer: TargetId
 
 
-def record_needs(context: PlanningContext, computed: ComputedPlan) -> PlanContent:
-    """Return the changes of a plan, each with its needs."""
+def record_dependencies(context: PlanningContext, computed: ComputedPlan) -> PlanContent:
+    """Return the changes of a plan, each with its dependencies."""
     content = join_records(computed.operations, computed.coverage, computed.claims)
     relinks = _find_relinks(computed.drafts)
     # If both ends write one link, either write alone would make the other's change too.
-    both_ends = [Need(writer, peer) for writer, peer in relinks if _Relink(writer=peer, peer=writer) in relinks]
-    claim_needs = {*_iter_link_needs(context, content, relinks), *_iter_rename_needs(content)}
+    both_ends = [Dependency(writer, peer) for writer, peer in relinks if _Relink(writer=peer, peer=writer) in relinks]
+    claim_dependencies = {*_iter_link_dependencies(context, content, relinks), *_iter_rename_dependencies(content)}
     if context.is_sync:
-        claim_needs -= _find_cables_of_new_ports(context, content, relinks)
-    belonging = iter_belonging_needs(context, content) if context.is_sync else ()
-    needs = group_needs(content, [*computed.needs, *both_ends, *claim_needs, *belonging])
-    changes = [replace(change, needs=needs.get(change.target, ())) for change in content.changes]
+        claim_dependencies -= _find_cables_of_new_ports(context, content, relinks)
+    containment = iter_containment_dependencies(context, content) if context.is_sync else ()
+    dependencies = group_dependencies(content, [*computed.dependencies, *both_ends, *claim_dependencies, *containment])
+    changes = [replace(change, needs=dependencies.get(change.target, ())) for change in content.changes]
     return replace(content, changes=changes)
 
 
-def group_needs(content: PlanContent, needs: Iterable[Need]) -> dict[TargetId, list[TargetId]]:
-    """Return the sorted needs of each change. Needs of objects that the plan does not change are dropped."""
+def group_dependencies(content: PlanContent, dependencies: Iterable[Dependency]) -> dict[TargetId, list[TargetId]]:
+    """Return the sorted dependencies of each change, except those of objects that the plan does not change."""
     targets = content.targets
     deleted_by = {}
     grouped: dict[TargetId, set[TargetId]] = defaultdict(set)
@@ -60,12 +60,12 @@ def group_needs(content: PlanContent, needs: Iterable[Need]) -> dict[TargetId, l
             member = get_node_target(NodeId(item.id))
             deleted_by[member] = change.target
             grouped[member].add(change.target)  # Only that delete may release the member's claim.
-    for need in needs:
-        dependant = deleted_by.get(need.dependant, need.dependant)
-        needed = deleted_by.get(need.needed, need.needed)
-        if needed in targets and needed != dependant:
-            grouped[dependant].add(needed)
-    return {target: sorted(needed) for target, needed in grouped.items()}
+    for dependency in dependencies:
+        dependent = deleted_by.get(dependency.dependent, dependency.dependent)
+        prerequisite = deleted_by.get(dependency.prerequisite, dependency.prerequisite)
+        if prerequisite in targets and prerequisite != dependent:
+            grouped[dependent].add(prerequisite)
+    return {target: sorted(prerequisite) for target, prerequisite in grouped.items()}
 
 
 def _find_relinks(drafts: Sequence[Draft]) -> set[_Relink]:
@@ -81,7 +81,9 @@ def _find_relinks(drafts: Sequence[Draft]) -> set[_Relink]:
     return relinks
 
 
-def _iter_link_needs(context: PlanningContext, content: PlanContent, relinks: set[_Relink]) -> Iterator[Need]:
+def _iter_link_dependencies(
+    context: PlanningContext, content: PlanContent, relinks: set[_Relink]
+) -> Iterator[Dependency]:
     """Yield that a claim on a link needs the change which makes or removes that link.
 
     That may be the change to the peer. If a site's row lists a device, the site's update writes the link, but it is
@@ -94,24 +96,24 @@ def _iter_link_needs(context: PlanningContext, content: PlanContent, relinks: se
             continue
         claim = change.claim.claim
         claimed_peers = map(TargetId, claim.list_peers() if claim else [])
-        yield from (Need(change.target, peer) for peer in claimed_peers if peer in created)
+        yield from (Dependency(change.target, peer) for peer in claimed_peers if peer in created)
         is_to_be_deleted = change.target in removed or change.starts_grace_period  # That is up to ``unlinks``.
-        is_pruned = is_to_be_deleted and context.is_sync  # Then ``belonging`` says which deletes it needs.
+        is_pruned = is_to_be_deleted and context.is_sync  # Then ``containment`` says which deletes it needs.
         is_let_go = context.claims.is_release(change.claim) and not is_to_be_deleted
         for peer in _list_changed_peers(claim, context.claims.get_own_claim(change.target)):
             is_written_by_peer = _Relink(writer=peer, peer=change.target) in relinks
             is_written_by_itself = _Relink(writer=change.target, peer=peer) in relinks
             is_lost_with_peer = peer in removed and not is_written_by_itself  # Only the peer's delete ends the link.
             if is_written_by_peer or (is_lost_with_peer and not is_pruned):
-                yield Need(dependant=change.target, needed=peer)
+                yield Dependency(dependent=change.target, prerequisite=peer)
             # The peer may write the link only once it is taken over. Nor may a cable lose a port that the source
             # still claims, as it does while a guard doubts that the port's row is gone.
             if is_written_by_peer and (change.claim.contested or is_let_go):
-                yield Need(dependant=peer, needed=change.target)
+                yield Dependency(dependent=peer, prerequisite=change.target)
 
 
-def _find_cables_of_new_ports(context: PlanningContext, content: PlanContent, relinks: set[_Relink]) -> set[Need]:
-    """Return the needs that a new port would have only because its claim names the cable that lists it.
+def _find_cables_of_new_ports(context: PlanningContext, content: PlanContent, relinks: set[_Relink]) -> set[Dependency]:
+    """Return the dependencies that a new port would have only because its claim names the cable that lists it.
 
     Without them, the port arrives with its switch. If the cable stays behind, ``drop_unwritten_links`` takes it out of
     that claim. A LAG differs from a cable in being a component itself.
@@ -126,7 +128,7 @@ def _find_cables_of_new_ports(context: PlanningContext, content: PlanContent, re
         only_port_is_component = composition.is_component(port.kind) and not composition.is_component(cable.kind)
         is_written_by_port = _Relink(writer=peer, peer=writer) in relinks
         if only_port_is_component and not is_written_by_port:
-            needless.add(Need(dependant=port.target, needed=cable.target))
+            needless.add(Dependency(dependent=port.target, prerequisite=cable.target))
     return needless
 
 
@@ -137,7 +139,7 @@ def _list_changed_peers(claim: Claim | None, previous: Claim | None) -> set[Targ
     return {TargetId(peer) for _, peer in before.items() ^ after.items()}
 
 
-def _iter_rename_needs(content: PlanContent) -> Iterator[Need]:
+def _iter_rename_dependencies(content: PlanContent) -> Iterator[Dependency]:
     """Yield that the claim on a child needs the rename of its parent, whose new name is part of its identity."""
     renames = {}  # The target of each rename, by the encoded new name.
     for change in content.changes:
@@ -150,7 +152,7 @@ def _iter_rename_needs(content: PlanContent) -> Iterator[Need]:
         identity = claim.identity if claim else None
         for name in _iter_ancestors(identity or {}):
             if name in renames:
-                yield Need(change.target, renames[name])
+                yield Dependency(change.target, renames[name])
 
 
 def _iter_ancestors(identity: Mapping[str, Any]) -> Iterator[bytes]:
@@ -161,22 +163,22 @@ def _iter_ancestors(identity: Mapping[str, Any]) -> Iterator[bytes]:
                 yield from _iter_ancestors(item["identity"])
 
 
-# Needs that other stages add to a plan
+# Dependencies that other stages add to a plan
 
 
-def list_referrer_needs(graph: DeleteGraph, deletes: Iterable[PlannedOperation]) -> list[Need]:
+def list_referrer_dependencies(graph: DeleteGraph, deletes: Iterable[PlannedOperation]) -> list[Dependency]:
     """Return that each delete needs the changes to the objects that refer to it. ``graph`` is the observed one."""
-    needs = []
+    dependencies = []
     for delete in deletes:
         members = [item.id for item in delete.cascade or ()]
         for link in graph.find_references(members):
-            needs.append(Need(delete.target, get_node_target(NodeId(link.holder.id))))
-    return needs
+            dependencies.append(Dependency(delete.target, get_node_target(NodeId(link.holder.id))))
+    return dependencies
 
 
-def list_first_delete_needs(
+def list_first_delete_dependencies(
     context: PlanningContext, diff: Diff, planned: Iterable[Draft], deleted: Sequence[NodeRecord]
-) -> list[Need]:
+) -> list[Dependency]:
     """Return the ``planned`` writes that take a key, a unique value or a peer from a node that is deleted first.
 
     The writes were planned against a destination that lacks these nodes, so this puts them back to find out.
@@ -184,12 +186,12 @@ def list_first_delete_needs(
     if not deleted:
         return []
     context = replace(context, destination=context.destination.including(deleted))
-    dependencies = find_dependencies(context, diff, {node.id for node in deleted}, Problems())
+    preconditions = find_preconditions(context, diff, {node.id for node in deleted}, Problems())
     deleted_by_ref = {node.ref: node for node in deleted}
-    needs = []
+    dependencies = []
     for draft in planned:
-        awaited = list(dependencies.awaited_deletes.get(draft, ()))
+        awaited = list(preconditions.awaited_deletes.get(draft, ()))
         if draft.row.ref in deleted_by_ref:
             awaited.append(deleted_by_ref[draft.row.ref])
-        needs += [Need(draft.operation.target, get_node_target(NodeId(node.id))) for node in awaited]
-    return needs
+        dependencies += [Dependency(draft.operation.target, get_node_target(NodeId(node.id))) for node in awaited]
+    return dependencies

@@ -72,7 +72,7 @@ async def compare_with_existing(entry: DraftEntry, existing: ExistingObjects, re
     candidates = _list_candidates(existing.schema, entry, [*list_writable_attributes(kind), *links])
     names = sorted({name for _, name in candidates})
     owners = await read_owners(entry.rows_by_node.keys())
-    entry.present = await _read_present(existing, kind, names, owners)
+    entry.present = await _read_current_values(existing, kind, names, owners)
 
     for column, name in candidates:
         if name not in links or not entry.is_update_only or name in entry.fields or entry.reads(column):
@@ -88,7 +88,7 @@ async def compare_with_existing(entry: DraftEntry, existing: ExistingObjects, re
             entry.doubts.setdefault(column.name, str(doubt))
 
 
-async def _read_present(
+async def _read_current_values(
     existing: ExistingObjects, kind: Kind, names: Collection[str], owners: Mapping[str, Mapping[str, str]]
 ) -> dict[str, dict[str, Any]]:
     """Return the values of some fields by field and node id. A default only counts if a source owns it."""
@@ -169,7 +169,7 @@ async def _fit_link(entry: DraftEntry, column: Column, link: Relationship, exist
     return peers.build_link(link)
 
 
-def map_clear_fits(entry: DraftEntry, mapper: AttributeMapper) -> None:
+def map_matching_columns(entry: DraftEntry, mapper: AttributeMapper) -> None:
     """Add a field for each free attribute that a column clearly fits, or that the user has asked for."""
     for column, name in _list_candidates(mapper.schema, entry, list_writable_attributes(entry.kind)):
         is_held = any(mapped.column == column and not mapped.is_lossy for mapped in entry.fields.values())
@@ -201,7 +201,7 @@ async def map_empty_columns(
         same_kind = [other for other in entries if other.kind.kind == kind.kind]
         candidates = _list_empty_candidates(schema, entry)
         unread = {name for _, name in candidates} - entry.present.keys()
-        present = entry.present | await _read_present(existing, kind, unread, owners={})
+        present = entry.present | await _read_current_values(existing, kind, unread, owners={})
         for column, name in candidates:
             if name in entry.fields or entry.reads(column):
                 continue
@@ -248,7 +248,9 @@ def _list_candidates(schema: Schema, entry: DraftEntry, fields: Sequence[str]) -
         for name in fields:
             if schema.is_named_after(column, entry.kind, name) and name not in entry.key_fields:
                 candidates.append((column, name))
-    return sorted(candidates, key=lambda pair: (not pair[0].is_added, stem(pair[0].homes[0]) != stem(pair[1])))
+    return sorted(
+        candidates, key=lambda pair: (not pair[0].is_added, stem(pair[0].new_field_names[0]) != stem(pair[1]))
+    )
 
 
 def _list_filled_rows(entry: DraftEntry, column: Column, field: str = "", kept: Sequence[str] = ()) -> list[Row]:
@@ -426,20 +428,22 @@ def _find_prefixes(entry: DraftEntry) -> list[str]:
 def remove_prefixes(entry: DraftEntry, source_prefix: str) -> None:
     """Let each unmapped column of an entry also answer to its name without the tool's prefix."""
     prefixes = _find_prefixes(entry)
-    used_homes = {column.homes[0] for column in entry.table.columns}
+    used_names = {column.new_field_names[0] for column in entry.table.columns}
     for column in entry.table.columns:
         prefix = next((prefix for prefix in prefixes if column.name.startswith(prefix)), "")
         short_name = column.name.removeprefix(prefix)
-        homes = name_fields(short_name, source_prefix)
-        if prefix and homes[0] not in used_homes and not column.only_field and not entry.reads(column):
-            used_homes.add(homes[0])
-            entry.change_column(column, homes=homes, fields=tuple(sorted(find_synonyms(short_name))))
+        new_field_names = name_fields(short_name, source_prefix)
+        if prefix and new_field_names[0] not in used_names and not column.only_field and not entry.reads(column):
+            used_names.add(new_field_names[0])
+            entry.change_column(
+                column, new_field_names=new_field_names, fields=tuple(sorted(find_synonyms(short_name)))
+            )
 
 
 # The entries
 
 
-def drop_idle(entries: Sequence[DraftEntry]) -> list[DraftEntry]:
+def drop_unused_entries(entries: Sequence[DraftEntry]) -> list[DraftEntry]:
     """Return the entries that create objects or write a value, and those that their nested tables refer to.
 
     A second nested table with the same ports may describe something else, such as their neighbours. Each kind only gets
@@ -448,12 +452,12 @@ def drop_idle(entries: Sequence[DraftEntry]) -> list[DraftEntry]:
     chosen: list[DraftEntry] = []
     for entry in sorted(entries, key=lambda entry: (not entry.table.for_each, entry.is_derived, -len(entry.fields))):
         siblings = [other for other in chosen if other.table.endpoint == entry.table.endpoint]
-        rivals = [other for other in siblings if other.kind is entry.kind and other.table.for_each]
+        alternatives = [other for other in siblings if other.kind is entry.kind and other.table.for_each]
         is_useful = not entry.is_update_only or len(entry.fields) > len(entry.identifiers)
         if not entry.table.for_each:
             is_useful = is_useful or any(map(_refers_to_parent, siblings))
-        elif rivals and not entry.is_derived:
-            taken = {column.name for other in rivals for column in other.table.columns}
+        elif alternatives and not entry.is_derived:
+            taken = {column.name for other in alternatives for column in other.table.columns}
             is_useful = any(column.is_added and column.name not in taken for column in entry.table.columns)
         if is_useful:
             chosen.append(entry)

@@ -1,8 +1,8 @@
-"""Preparing the entries for twins: rows that have the same value for one of the schema's keys.
+"""Preparing the entries for duplicates: rows that have the same value for one of the schema's keys.
 
 NetBox allows a device "con" in each site, for example. If the schema needs unique names, the field gets ``qualify``,
 with an expression that gives "con (ams)" and "con (fra)". The planner decides in each sync which rows need it, so it
-does not matter whether there are twins yet.
+does not matter whether there are duplicates yet.
 
 An address has no name to qualify, and is the same address wherever it is used. Its entry gets ``merge_duplicates``.
 """
@@ -21,7 +21,7 @@ _ADDRESS_KINDS = ("IPHost", "MacAddress")
 """A prefix is not among them: the same one at two sites is two networks."""
 
 
-def prepare_for_twins(entries: Sequence[DraftEntry], mapping: CompiledMapping, chooser: SpellingChooser) -> None:
+def prepare_for_duplicates(entries: Sequence[DraftEntry], mapping: CompiledMapping, chooser: SpellingChooser) -> None:
     """Change the entries so that rows which have the same key still arrive. ``mapping`` is their compiled form."""
     for entry in entries:
         entry.merges_duplicates = _is_keyed_by_address(entry)
@@ -30,7 +30,7 @@ def prepare_for_twins(entries: Sequence[DraftEntry], mapping: CompiledMapping, c
             keys = list_name_keys(mapping, entry.kind.kind, field.name)
             if name is None or not keys:
                 continue
-            # In a key with a scope, such as the site, the peers that could qualify a name are the same for its twins.
+            # In a key with a scope, such as the site, the peers that could qualify a name are equal for duplicates.
             templates = _list_templates(entry, [key for key in keys if not key.scope], mapping)
             spellings = list_spellings(templates, name, entry.rows)
             plain_names = set(name.evaluate(entry.rows))

@@ -7,8 +7,8 @@ A source drops switch sw1 with its port, the port's address and the port's VLAN:
 * The port only *uses* the VLAN. If that stays, the delete of sw1 is still a question of its own.
 
 A held or rejected delete also keeps whatever has a mandatory link to its object, as a site keeps its devices
-(:func:`iter_belonging_needs`). A blocked one keeps only its parts (:func:`find_parts`), or a single device made by hand
-would keep all others of its site.
+(:func:`iter_containment_dependencies`). A blocked one keeps only its parts (:func:`find_parts`), or a single device
+made by hand would keep all others of its site.
 
 Both go by the links in Infrahub. Claims would not do, because a grace period ends them long before the delete.
 """
@@ -24,7 +24,7 @@ from ledger.plan.changes import Change, PlanContent
 from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
 from producers.planner.deletes.composition import Composition
-from producers.planner.model import Need, PlanningContext
+from producers.planner.model import Dependency, PlanningContext
 
 
 def find_parts(graph: DeleteGraph, roots: Collection[str]) -> dict[str, list[str]]:
@@ -52,7 +52,7 @@ def find_parts(graph: DeleteGraph, roots: Collection[str]) -> dict[str, list[str
     return parts
 
 
-def iter_belonging_needs(context: PlanningContext, content: PlanContent) -> Iterator[Need]:
+def iter_containment_dependencies(context: PlanningContext, content: PlanContent) -> Iterator[Dependency]:
     """Yield that a sync deletes an object, or starts its grace period, only along with those to which it belongs.
 
     Otherwise a person could reject the loss of a device, and its ports and addresses would still go a week later.
@@ -64,10 +64,10 @@ def iter_belonging_needs(context: PlanningContext, content: PlanContent) -> Iter
         for link in _iter_lost_links(context, change):
             are_both_leaving = link.holder.id in leaving and link.peer.id in leaving
             if are_both_leaving and _belongs_to_peer(context, composition, link):
-                yield Need(dependant=TargetId(link.holder.id), needed=TargetId(link.peer.id))
+                yield Dependency(dependent=TargetId(link.holder.id), prerequisite=TargetId(link.peer.id))
 
 
-def iter_wholes(context: PlanningContext, composition: Composition, change: Change) -> Iterator[PeerPointer]:
+def iter_containers(context: PlanningContext, composition: Composition, change: Change) -> Iterator[PeerPointer]:
     """Yield the nodes to which the objects of a delete belong, such as the ports of a cable."""
     for link in _iter_lost_links(context, change):
         if _belongs_to_peer(context, composition, link):

@@ -1,4 +1,4 @@
-"""Twins: rows that describe different objects, but have the same identity.
+"""Decide which rows wait when duplicates have the same identity, but describe different objects.
 
 Device row 1 is synced as sw1. Somebody adds row 2, another sw1 at another site, with the ports eth0 and eth9. Later
 stages know an object only by its name, so they would give those ports to the node of row 1. This module runs while a
@@ -9,13 +9,14 @@ reference still means a row, and decides which rows *wait*:
 * The ports of row 2 wait with it, and so do their own children.
 * Any other link to a waiting row is skipped. So is the row that has the link, if it cannot do without.
 
-A reference by name does not say which twin it means, so it counts as one to a waiting row.
+A reference by name does not say which duplicate it means, so it counts as one to a waiting row.
 
-Row 2 and its ports also lose their identities, which would lead to the nodes of row 1. If all twins wait, they keep
-theirs, so that the nodes with those names do not look dropped.
+Row 2 and its ports also lose their identities, which would lead to the nodes of row 1. If all duplicates wait, they
+keep theirs, so that the nodes with those names do not look dropped.
 
-The twin can also be in another source. If that source's rename or delete of sw1 is not applied yet, a new row called
-sw1 with other values probably reuses the name. It waits too, or both rows would follow their ids to one node for good.
+The duplicate can also be in another source. If that source's rename or delete of sw1 is not applied yet, a new row
+called sw1 with other values probably reuses the name. It waits too, or both rows would follow their ids to one node for
+good.
 """
 
 from __future__ import annotations
@@ -35,35 +36,37 @@ from producers.planner.match.duplicates import (
     OUTGOING_KEY,
     can_merge,
     encode_content,
-    report_filtered_twin,
-    report_twins,
+    report_duplicates,
+    report_filtered_duplicate,
 )
 from producers.planner.match.peers import PeerIndex
 from producers.planner.match.row_ids import find_nodes_with_distrusted_ids
 from producers.planner.model import PlanningContext, Row
 from producers.planner.problems import Problems
 
-_Twin = list[Row]
+_Duplicate = list[Row]
 """The rows that describe one object. The first one stands for all."""
 
 
-def separate_twins(
+def separate_duplicates(
     context: PlanningContext, index: PeerIndex, rows: Sequence[Row], problems: Problems
 ) -> tuple[Sequence[Row], list[SourceRecord]]:
-    """Skip the twins that must wait, with all that depends on them.
+    """Skip the duplicates that must wait, with all that depends on them.
 
     Returns:
         The rows, without their links to waiting rows, and the records that have lost their identity.
     """
-    filtered_twins = _find_filtered_twins(context, index, rows)
-    has_namesakes = len({row.ref for row in rows}) < len(rows)
+    filtered_duplicates = _find_filtered_duplicates(context, index, rows)
+    has_shared_names = len({row.ref for row in rows}) < len(rows)
     has_outgoing_keys = bool(context.ledger.decisions.outgoing_keys or context.claims.pending_renames)
-    if not (has_namesakes or filtered_twins or has_outgoing_keys):
+    if not (has_shared_names or filtered_duplicates or has_outgoing_keys):
         return rows, []
-    return _Separator(context, index, rows, problems).separate(filtered_twins)
+    return _Separator(context, index, rows, problems).separate(filtered_duplicates)
 
 
-def _find_filtered_twins(context: PlanningContext, index: PeerIndex, rows: Sequence[Row]) -> dict[Row, ExcludedRow]:
+def _find_filtered_duplicates(
+    context: PlanningContext, index: PeerIndex, rows: Sequence[Row]
+) -> dict[Row, ExcludedRow]:
     """Return the new rows whose name leads to the node of a row that still exists, but that a filter excludes."""
     exclusions = context.sync.exclusions
     if not (context.sync.track_renames and exclusions):
@@ -71,7 +74,7 @@ def _find_filtered_twins(context: PlanningContext, index: PeerIndex, rows: Seque
     # One entry can exclude a row that another entry maps. Such a row speaks for its node itself.
     exempt = {node_id for record in index.records for node_id in context.get_tracked_nodes(record)}
     exempt.update(find_nodes_with_distrusted_ids(context))
-    twins = {}
+    duplicates = {}
     for row in rows:
         if row.record.row_id is None or row.record.entry.merges_duplicates or context.get_tracked_nodes(row.record):
             continue
@@ -81,8 +84,8 @@ def _find_filtered_twins(context: PlanningContext, index: PeerIndex, rows: Seque
                 continue
             for endpoint, row_id in claim.rows.items():
                 if excluded := exclusions.find_filtered(row.kind, endpoint, row_id):
-                    twins[row] = excluded
-    return twins
+                    duplicates[row] = excluded
+    return duplicates
 
 
 class _Separator:
@@ -94,9 +97,9 @@ class _Separator:
         self._problems = problems
         self._distrusted_nodes = find_nodes_with_distrusted_ids(context)
         self._rows = {row.record: row for row in rows}
-        self._namesakes: dict[ObjectRef, list[SourceRecord]] = defaultdict(list)  # Parents come before children.
+        self._records_by_name: dict[ObjectRef, list[SourceRecord]] = defaultdict(list)  # Parents come before children.
         for row in sorted(rows, key=lambda row: row.ref.parents_first_key):
-            self._namesakes[row.ref].append(row.record)
+            self._records_by_name[row.ref].append(row.record)
         # Each waiting record, and each name that one has, with the skipped row that stands for it.
         self._waiting: dict[SourceRecord, Row] = {}
         self._waiting_names: dict[ObjectRef, Row] = {}
@@ -104,19 +107,19 @@ class _Separator:
         self._unidentified: set[SourceRecord] = set()
         self._lost_names: set[ObjectRef] = set()
 
-    def separate(self, filtered_twins: Mapping[Row, ExcludedRow]) -> tuple[list[Row], list[SourceRecord]]:
-        """Return the result of :func:`separate_twins`."""
-        for row, excluded in filtered_twins.items():
+    def separate(self, filtered_duplicates: Mapping[Row, ExcludedRow]) -> tuple[list[Row], list[SourceRecord]]:
+        """Return the result of :func:`separate_duplicates`."""
+        for row, excluded in filtered_duplicates.items():
             if not self._is_derived(row.record):
-                report_filtered_twin(row, excluded, self._problems)
+                report_filtered_duplicate(row, excluded, self._problems)
                 self._wait([row])
                 self._unidentified.add(row.record)
 
-        # Skipping links can reveal more twins: equal addresses on the eth0 of each sw1 look identical until then.
+        # Skipping links can reveal more duplicates: equal addresses on the eth0 of each sw1 look identical until then.
         # This ends, because every round but the last makes more rows wait.
         while True:
             waiting_before = len(self._waiting)
-            for ref, records in self._namesakes.items():
+            for ref, records in self._records_by_name.items():
                 self._assign_name(ref, records)
             if len(self._waiting) == waiting_before:
                 break
@@ -161,17 +164,19 @@ class _Separator:
                 if means_unidentified_row or parent.ref in self._lost_names:
                     self._unidentified.add(row.record)
 
-    def _choose_among(self, twins: Sequence[_Twin]) -> None:
-        if len(twins) == 1:
+    def _choose_among(self, duplicates: Sequence[_Duplicate]) -> None:
+        if len(duplicates) == 1:
             return
-        known = [twin for twin in twins if self._find_known_nodes(twin)]
+        known = [duplicate for duplicate in duplicates if self._find_known_nodes(duplicate)]
         if len(known) > 1:  # One was renamed to the name of another, which keeps it.
-            known = [twin for twin in known if self._has_claimed_name(twin)]
+            known = [duplicate for duplicate in known if self._has_claimed_name(duplicate)]
         chosen = known[0] if len(known) == 1 else None
-        waiting = [twin for twin in twins if twin is not chosen]
-        report_twins([twin[0] for twin in waiting], [twin[0] for twin in twins], self._problems)
-        for twin in waiting:
-            self._wait(twin)
+        waiting = [duplicate for duplicate in duplicates if duplicate is not chosen]
+        report_duplicates(
+            [duplicate[0] for duplicate in waiting], [duplicate[0] for duplicate in duplicates], self._problems
+        )
+        for duplicate in waiting:
+            self._wait(duplicate)
 
     def _wait_for_outgoing_key(self, row: Row) -> None:
         context = self._context
@@ -210,38 +215,38 @@ class _Separator:
                 return True
         return False
 
-    def _wait(self, twin: _Twin) -> None:
-        first = twin[0]
+    def _wait(self, duplicate: _Duplicate) -> None:
+        first = duplicate[0]
         self._waiting_names.setdefault(first.ref, first)
-        for row in twin:
+        for row in duplicate:
             self._waiting[row.record] = first
 
     def _find_known_nodes(self, rows: Iterable[Row]) -> set[str]:
         node_ids = {node_id for row in rows for node_id in self._context.get_tracked_nodes(row.record)}
         return node_ids - self._distrusted_nodes
 
-    def _has_claimed_name(self, twin: _Twin) -> bool:
-        claims = [self._context.claims.get_own_claim(node_id) for node_id in self._find_known_nodes(twin)]
-        return any(claim is not None and claim.identity == twin[0].ref.identity for claim in claims)
+    def _has_claimed_name(self, duplicate: _Duplicate) -> bool:
+        claims = [self._context.claims.get_own_claim(node_id) for node_id in self._find_known_nodes(duplicate)]
+        return any(claim is not None and claim.identity == duplicate[0].ref.identity for claim in claims)
 
     # Which rows are one object
 
-    def _group_by_object(self, namesakes: Sequence[Row]) -> list[_Twin]:
-        if can_merge(namesakes, self._problems):
-            return [list(namesakes)]
+    def _group_by_object(self, same_name_rows: Sequence[Row]) -> list[_Duplicate]:
+        if can_merge(same_name_rows, self._problems):
+            return [list(same_name_rows)]
         by_content: dict[Hashable, list[Row]] = defaultdict(list)
-        for row in namesakes:
+        for row in same_name_rows:
             by_content[encode_content(row), self._problems.is_skipped(row.record)].append(row)
-        return [twin for identical in by_content.values() for twin in self._split_identical(identical)]
+        return [duplicate for identical in by_content.values() for duplicate in self._split_identical(identical)]
 
-    def _split_identical(self, rows: list[Row]) -> list[_Twin]:
+    def _split_identical(self, rows: list[Row]) -> list[_Duplicate]:
         """Return identical rows as one object, unless references to their ids tell them apart.
 
         Two devices are identical if their site is not mapped. Merging them would pool their ports or, if one of them
         has a node already, give that node the links to the other.
         """
-        by_id: dict[tuple[str, str], _Twin] = defaultdict(list)
-        without_id: _Twin = []
+        by_id: dict[tuple[str, str], _Duplicate] = defaultdict(list)
+        without_id: _Duplicate = []
         for row in rows:
             record = row.record
             if record.row_id is not None and not self._is_derived(record):
@@ -253,7 +258,7 @@ class _Separator:
         referenced = self._peers_by_id if self._find_known_nodes(rows) else self._parents_by_id
         if not any(row.record in referenced for row in rows):
             return [rows]
-        return [twin for twin in (*by_id.values(), without_id) if twin]
+        return [duplicate for duplicate in (*by_id.values(), without_id) if duplicate]
 
     def _is_derived(self, record: SourceRecord) -> bool:
         """Return whether a record only borrows the id of another object, as the zone in the row of a host does."""
@@ -314,7 +319,7 @@ class _Separator:
             reason = _explain_waiting(name, lost[0])
             if self._context.can_drop_link(row.kind, name):
                 self._problems.skip_link(record, name, reason, because=lost[0].record)
-                # A list can have both twins, and then keeps the name for the one that does not wait.
+                # A list can have both duplicates, and then keeps the name for the one that does not wait.
                 others = [peer for peer in self._iter_peers_by_id(record, [name]) if peer not in self._waiting]
                 lost_refs = {peer.ref for peer in lost}.difference(map(self._index.get_ref, others))
                 row = _replace_peers(row, name, tuple(ref for ref in refs if ref not in lost_refs))

@@ -5,7 +5,7 @@ A sheet has given sw1 the serial F1 and the owner ops. Then sw1 becomes sw1-old,
 =================  =========================================================================================
 The row is now     Result
 =================  =========================================================================================
-``sw1, F1, ops``   It is *behind*, and stays with sw1-old, its *former* node. The pass warns.
+``sw1, F1, ops``   It is *outdated*, and stays with sw1-old, its *former* node. The pass warns.
 ``sw1, F9, lab``   It *moves* to the new switch.
 ``sw1, F9, ops``   It moves too, but that is held: nobody has said that ops owns the new switch.
 =================  =========================================================================================
@@ -35,7 +35,7 @@ from ledger.plan.report import MAX_EXAMPLES
 from ledger.plan.values import is_blank, same_value
 from producers.planner.extract.mapping import FieldMapping
 from producers.planner.extract.records import NodeRecord, SourceRecord
-from producers.planner.model import ComputedPlan, Draft, Matches, Need, PlanningContext, StageHolds
+from producers.planner.model import ComputedPlan, Dependency, Draft, Matches, PlanningContext, StageHolds
 from producers.planner.request import ProgressReporter
 
 FindPeerIds = Callable[[SourceRecord, FieldMapping], Sequence[Set[str]]]
@@ -76,7 +76,7 @@ def _get_cell(record: SourceRecord, name: str) -> Any:
     return None if name in record.defaulted else record.values.get(name)
 
 
-class RowMemory:
+class PreviousValues:
     """What the rows of a source have said about which node."""
 
     def __init__(self, context: PlanningContext) -> None:
@@ -167,7 +167,7 @@ def _can_mean_peers(choices: Sequence[Set[str]], peer_ids: Set[str]) -> bool:
     return not all(choices) or peer_ids <= set().union(*choices)
 
 
-def warn_about_rows_behind(former_nodes: Mapping[SourceRecord, NodeRecord]) -> list[str]:
+def warn_about_outdated_rows(former_nodes: Mapping[SourceRecord, NodeRecord]) -> list[str]:
     """Return a warning that names the rows which stay with their former nodes, if there are any."""
     by_position = {record.position: f"{record.label} stays with {node.label}" for record, node in former_nodes.items()}
     if not by_position:
@@ -264,11 +264,11 @@ def _find_origins(
     context: PlanningContext, computed: ComputedPlan, former_values: Sequence[FormerValue]
 ) -> dict[str, str]:
     """Return the id of the node from which an update would copy a value, by the id of the node that it writes."""
-    memory = RowMemory(context)
+    previous_values = PreviousValues(context)
     drafts: dict[str, Draft] = {draft.desired.id: draft for draft in computed.drafts}
     origins: dict[str, str] = {}
     for node_id, former in computed.matches.former_nodes.items():
-        if node_id in drafts and memory.has_copy(drafts[node_id], former):
+        if node_id in drafts and previous_values.has_copy(drafts[node_id], former):
             origins[node_id] = former.id
 
     history, schema = context.ledger.ownership.field_history, context.mapping.schema
@@ -311,13 +311,13 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
             moves[former_id] = draft.operation.target
     if not moves:
         return computed
-    needs = [*computed.needs, *_iter_move_needs(context, matches, drafts, moves)]
-    return replace(computed, holds=StageHolds(writes=holds).merge(computed.holds), needs=needs)
+    dependencies = [*computed.dependencies, *_iter_move_dependencies(context, matches, drafts, moves)]
+    return replace(computed, holds=StageHolds(writes=holds).merge(computed.holds), dependencies=dependencies)
 
 
-def _iter_move_needs(
+def _iter_move_dependencies(
     context: PlanningContext, matches: Matches, drafts: Sequence[Draft], moves: Mapping[str, TargetId]
-) -> Iterator[Need]:
+) -> Iterator[Dependency]:
     """Yield that the changes to both nodes of a move need it, and so do those to their descendants, such as ports."""
     nodes = context.destination.nodes
     starts: dict[TargetId, list[str]] = {TargetId(node_id): [node_id] for node_id in (*nodes, *moves)}
@@ -328,6 +328,6 @@ def _iter_move_needs(
         while pending:
             node_id = pending.pop()
             if node_id in moves:
-                yield Need(dependant=target, needed=moves[node_id])
+                yield Dependency(dependent=target, prerequisite=moves[node_id])
             if node_id in nodes:
                 pending += nodes[node_id].parent_ids

@@ -1,4 +1,4 @@
-"""What must be released before each write (ADR 0023).
+"""Preconditions: what must be released before each write (ADR 0023).
 
 Infrahub checks every single write. It refuses one that takes a unique value from another object, or that links to a
 peer which has no room for another link. Such a write must wait for the update or the delete that releases it:
@@ -6,7 +6,7 @@ peer which has no room for another link. Such a write must wait for the update o
 * If device a gets the serial number that b has now, a waits for the update that gives b another one.
 * If port q gets the address that port p has now, and an address has only one port, q waits for p to let go.
 
-:func:`find_dependencies` takes the diff and gives these waits, which ``graph`` turns into an order. If nothing in the
+:func:`find_preconditions` takes the diff and gives these waits, which ``graph`` turns into an order. If nothing in the
 plan releases what a write takes, its row gets an error now, instead of stopping the run later.
 
 A *draft* is a planned create or update. An *end* is one object's side of a link. In the second example, q writes its
@@ -45,7 +45,7 @@ class AwaitedWrite(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Dependencies:
+class Preconditions:
     """What each draft waits for. A draft that waits for nothing has no entry.
 
     Attributes:
@@ -70,7 +70,9 @@ class _Wait(NamedTuple):
     unlinked_end: End | None = None
 
 
-def find_dependencies(context: PlanningContext, diff: Diff, deleted_ids: Set[str], problems: Problems) -> Dependencies:
+def find_preconditions(
+    context: PlanningContext, diff: Diff, deleted_ids: Set[str], problems: Problems
+) -> Preconditions:
     """Return what each draft waits for, and add an error to each row whose write Infrahub can never accept.
 
     ``deleted_ids`` are the nodes that the plan deletes, which releases their values and links.
@@ -93,7 +95,7 @@ def find_dependencies(context: PlanningContext, diff: Diff, deleted_ids: Set[str
     ends_to_unlink_early = {wait.unlinked_end for wait in waits if wait.unlinked_end}
     if awaited_deletes:  # Otherwise all deletes come last, when every link has been given up anyway.
         ends_to_unlink_early.update(_list_ends_with_deleted_peers(diff.drafts, deleted_ids))
-    return Dependencies(awaited_writes, awaited_deletes, ends_to_unlink_early, unique_values)
+    return Preconditions(awaited_writes, awaited_deletes, ends_to_unlink_early, unique_values)
 
 
 def _list_ends_with_deleted_peers(drafts: Sequence[Draft], deleted_ids: Set[str]) -> list[End]:
@@ -122,18 +124,18 @@ class _Reporter:
     def add_error(self, draft: Draft, name: str, subject: str, problem: str, advice: str) -> None:
         """Report that a field cannot be written, which skips its row. Errors with one ``subject`` are grouped."""
         if not self._problems.is_skipped(draft.record):  # The first problem of a row often causes the others.
-            message = f"Field {name!r} of {_describe_as_it_is(draft.desired)} cannot be written: {problem}."
+            message = f"Field {name!r} of {_describe_with_current_name(draft.desired)} cannot be written: {problem}."
             self._problems.add_error(draft.record, InvalidRowError(message, next_action=advice), f"{name} {subject}")
 
     def describe(self, object_id: ObjectId) -> str:
         """Return the name of an object in an error about another one."""
         if item := self._objects.get(object_id):
-            return _describe_as_it_is(item) if NODE_ID in item.row.ref.identity else item.row.peer_label
+            return _describe_with_current_name(item) if NODE_ID in item.row.ref.identity else item.row.peer_label
         node = self._nodes.get(object_id)
         return object_id if node is None else node.label
 
 
-def _describe_as_it_is(item: DesiredObject) -> str:
+def _describe_with_current_name(item: DesiredObject) -> str:
     """Return an object's label, with its present name if a document or a revert declares it.
 
     Those name an object by its future key, or only by its id if another object has that key.
@@ -226,11 +228,11 @@ def _check_additions(end: LimitedEnd, deleted_ids: Set[str], reporter: _Reporter
     leaving_holders = sorted(end.holders - end.final_holders)
     waits = []
     for addition in end.additions.values():
-        waits += [_wait_for_room(end, addition, holder, deleted_ids) for holder in leaving_holders]
+        waits += [_wait_for_capacity(end, addition, holder, deleted_ids) for holder in leaving_holders]
     return [wait for wait in waits if wait is not None]
 
 
-def _wait_for_room(end: LimitedEnd, addition: LinkChange, holder: ObjectId, deleted_ids: Set[str]) -> _Wait | None:
+def _wait_for_capacity(end: LimitedEnd, addition: LinkChange, holder: ObjectId, deleted_ids: Set[str]) -> _Wait | None:
     """Let port q wait for whatever takes the address from port p: the write of the address or of p, or p's delete."""
     removal = end.removals.get(holder)
     # If q has a limit too, the address's write may wait for room in q, which would be a cycle. So prefer p's write.
