@@ -40,7 +40,7 @@ from producers.planner.ownership.drift import collect_drift_policies, collect_ma
 from producers.planner.ownership.lineage import resolve_lineage
 from producers.planner.pipeline import decide_plan
 from producers.planner.report.mapping_warnings import (
-    ColumnWatch,
+    ColumnMonitor,
     advise_loading,
     advise_on_field,
     advise_updating,
@@ -111,17 +111,17 @@ async def make_plan(
 
 
 async def _open_and_plan(run: PlanningRun, loaded: LoadedConfiguration, source_context: SourceContext) -> Plan:
-    watch = ColumnWatch(loaded)
-    source_context = replace(source_context, further_fields=watch.list_fields())
+    monitor = ColumnMonitor(loaded)
+    source_context = replace(source_context, further_fields=monitor.list_fields())
     source = open_configured_source(loaded, source_context, await run.request.reader.schema(), run.warnings.append)
     try:
-        return await _plan(run, loaded, source, source_context.environ, watch)
+        return await _plan(run, loaded, source, source_context.environ, monitor)
     finally:
         close_source(source)
 
 
 async def _plan(
-    run: PlanningRun, loaded: LoadedConfiguration, source: Source, environ: Mapping[str, str], watch: ColumnWatch
+    run: PlanningRun, loaded: LoadedConfiguration, source: Source, environ: Mapping[str, str], monitor: ColumnMonitor
 ) -> Plan:
     request, options = run.request, run.request.options
     run.details.source_location = get_location(source)
@@ -143,8 +143,8 @@ async def _plan(
     fingerprints = compute_fingerprints(replace(loaded, config=config), settings, mapping)
     if isinstance(source, LoggedSource) and run.cache_policy is not None:
         custom_fields = select_custom_fields(config.mapped_entries, schema)
-        run.source_cache = CachingSource(source, run.cache_policy, custom_fields, watch.observe)
-    reading = _SourceRead(source, run.source_cache, watch, {**fingerprints, "mapping": loaded.config_version})
+        run.source_cache = CachingSource(source, run.cache_policy, custom_fields, monitor.observe)
+    reading = _SourceRead(source, run.source_cache, monitor, {**fingerprints, "mapping": loaded.config_version})
 
     with SnapshotSet(run.directory, mapping, extracted_at=request.clock()) as snapshots:
         extracted, destination = await load_sides(
@@ -181,10 +181,10 @@ async def _plan(
             log_time=reading.log_time,
             is_mapping_changed=is_mapping_changed,
         )
-    unmapped = await run.reporter.run_in_thread(watch.summarise, schema)
+    unmapped = await run.reporter.run_in_thread(monitor.summarise, schema)
     decided = replace(decided, omissions=decided.omissions.model_copy(update={"unmapped": unmapped}))
     # The status of a sync keeps only the first warnings.
-    run.warnings += await run.reporter.run_in_thread(watch.list_warnings, schema, run.request.reader.binding.branch)
+    run.warnings += await run.reporter.run_in_thread(monitor.list_warnings, schema, run.request.reader.binding.branch)
     run.warnings += extracted.collect_warnings(mapping)
     return await run.save(
         context,
@@ -213,7 +213,7 @@ class _SourceRead:
 
     source: Source
     cache: CachingSource | None
-    watch: ColumnWatch
+    monitor: ColumnMonitor
     cache_fingerprints: Mapping[str, str]
     log_time: datetime | None = None
 
@@ -224,21 +224,21 @@ class _SourceRead:
         if self.cache is None:
             if isinstance(self.source, LoggedSource):
                 self.log_time = self.source.change_log.read_end_time()
-            return load_source(self.source, mapping, snapshots, progress, on_row=self.watch.observe)
+            return load_source(self.source, mapping, snapshots, progress, on_row=self.monitor.observe)
         self.cache.open(self.cache_fingerprints)
         if self.cache.cursor is not None:
             self.log_time = self.cache.cursor.time
-        # The cache yields only the mapped columns, so the cache itself passes the complete rows to the watch.
+        # The cache yields only the mapped columns, so the cache itself passes the complete rows to the monitor.
         return load_source(self.cache, mapping, snapshots, progress)
 
     def finish(self) -> None:
-        """Look for rows in the endpoints that were empty, and save the cache with what the watch has found."""
+        """Look for rows in the endpoints that were empty, and save the cache with what the monitor has found."""
         if self.cache is None:
-            self.watch.count_rows(self.source)
+            self.monitor.count_rows(self.source)
             return
-        self.watch.recall(self.cache.earlier_lost_columns)
-        self.watch.count_rows(self.source, self.cache.changed_types)
-        self.cache.save(self.watch.list_lost_columns())
+        self.monitor.recall(self.cache.earlier_lost_columns)
+        self.monitor.count_rows(self.source, self.cache.changed_types)
+        self.cache.save(self.monitor.list_lost_columns())
 
 
 async def _narrow_and_compile(run: PlanningRun, loaded: LoadedConfiguration) -> _MappingInUse:
