@@ -7,7 +7,7 @@ cursor and no event is skipped. If the topic is re-created, the cursors return t
 A log that loses events takes its cursor back with it. So the relay also reads the end of the topic, and leaves a
 binding out while its log lacks the last event there (ADR 0053).
 
-The change feed has a relay of its own, with other cursors, so neither topic holds up the other (ADR 0069).
+The change feed has a relay of its own, with other cursors, so neither topic holds up the other (ADR 0014).
 """
 
 from __future__ import annotations

@@ -2340,7 +2340,7 @@ create index ownership_restored on ledger.ownership (binding_id) where to_positi
 create index ownership_in_conflict on ledger.ownership (binding_id) where to_position is null and has_conflict;
 create index ownership_unconfirmed on ledger.ownership (binding_id)
     where to_position is null and unconfirmed::text <> '{}';
--- The versions in which an update_only row has described a node, by its row keys and by the node's names (ADR 0083).
+-- The versions in which an update_only row has described a node, by its row keys and by the node's names (ADR 0027).
 -- A plan can look up thousands of names, and with fastupdate each would scan the whole list of pending entries.
 create index ownership_by_row_name on ledger.ownership using gin ((
     jsonb_path_query_array(claims::jsonb, '$.*.row_keys[*]') || jsonb_path_query_array(claims::jsonb, '$.*.identity')
@@ -2349,7 +2349,7 @@ create index ownership_by_row_name on ledger.ownership using gin ((
 create index ownership_by_value on ledger.ownership
     using gin ((lower(jsonb_path_query_array(claims::jsonb, '$.*.values.*')::text collate "C")::jsonb) jsonb_path_ops);
 
--- Analyse a table of nodes if its statistics do not know a binding (ADR 0078). Only its owner may do that.
+-- Analyse a table of nodes if its statistics do not know a binding (ADR 0026). Only its owner may do that.
 create function ledger.refresh_statistics(p_table text, p_binding_id bigint) returns void
 language plpgsql strict security definer set search_path = pg_catalog, pg_temp as $$
 declare

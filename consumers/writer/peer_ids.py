@@ -1,4 +1,4 @@
-"""The node ids of the peers that a write sends, as its outcome records them (ADR 0107).
+"""The node ids of the peers that a write sends, as its outcome records them (ADR 0054).
 
 A plan links the port ``eth9`` to the device named ``sw1``. The writer looks that name up and sends the node id. The
 outcome then has ``{"peer_ids": {"device": ["18a2..."]}}``, which stays true whichever device is called ``sw1`` later.

@@ -5,7 +5,7 @@ one, so several workers share the load without coordinating.
 
 Suppose that a firewall cuts one of two workers off from Infrahub, and that this one is first. Its attempt fails, so it
 releases the lease, and the other applies the run. Every claim appends an event, so the first one now *probes* Infrahub
-with reads that need no lease, and claims again only when it gets an answer. See ADR 0085.
+with reads that need no lease, and claims again only when it gets an answer.
 """
 
 from __future__ import annotations

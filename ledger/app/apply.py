@@ -128,7 +128,7 @@ def _record_damage(context: Context, run: str) -> None:
 
 
 async def retry_if_repeated(context: Context, receipt: Receipt, reason: str) -> Receipt:
-    """Resume a failed or interrupted run whose commit was a repeat, unless it has been overtaken (ADR 0104).
+    """Resume a failed or interrupted run whose commit was a repeat, unless it has been overtaken.
 
     Returns:
         The receipt of the resume command, or else ``receipt``.

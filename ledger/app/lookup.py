@@ -66,7 +66,7 @@ async def find_run(
 
     Whoever commits a run chooses its ID. If ``20261229T2300-45904bb3`` waits for approval, somebody can commit another
     run as ``45904bb3`` or ``45904BB3``. So an ID does not win over the longer ones that end in it, and case does not
-    tell runs apart (ADR 0111). Only a text of the generated form is never taken for an ending.
+    tell runs apart. Only a text of the generated form is never taken for an ending.
 
     A name that fits no run is returned as it is, so that the use case can say where it has looked.
 

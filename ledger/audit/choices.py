@@ -1,4 +1,4 @@
-"""Which writes follow from the resolution of a conflict, and who resolved it (ADR 0088).
+"""Which writes follow from the resolution of a conflict, and who resolved it (ADR 0081).
 
 For example, a sheet owns the serial of ``sw1``, and NetBox has another one::
 

@@ -1,4 +1,4 @@
-"""The components of an object, and when each belonged to it (ADR 0071).
+"""The components of an object, and when each belonged to it (ADR 0054).
 
 For example, the module ``m1`` is created in ``sw1``, and the write at position 40 moves it to ``sw2``. It belongs to
 ``sw1`` up to position 40 and to ``sw2`` from position 40, so both histories have the move. The ports of ``m1`` go along

@@ -1,4 +1,4 @@
-"""The messages of the change feed: what the history knows about each operation, and a summary of each run (ADR 0069).
+"""The messages of the change feed: what the history knows about each operation, and a summary of each run (ADR 0014).
 
 For example, the response to an update of ``sw1`` is lost, and the writer's check then sees its effect::
 

@@ -1,4 +1,4 @@
-"""The writes that change a link from its other end (ADR 0092).
+"""The writes that change a link from its other end (ADR 0054).
 
 For example, a run moves one end of a cable. It writes only the cable, but the link has an end on each port::
 

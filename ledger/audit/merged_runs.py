@@ -1,4 +1,4 @@
-"""The merged runs that were admitted under weaker rules than those of the default branch (ADR 0093).
+"""The merged runs that were admitted under weaker rules than those of the default branch (ADR 0051).
 
 Say ``main`` requires an approval of every change, and ``staging`` has an entry without that rule. A run writes to
 ``staging``, and somebody merges the branch. The run's writes now count on ``main``, although its rule never saw them.

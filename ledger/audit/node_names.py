@@ -1,4 +1,4 @@
-"""What each node was called at one position of the log (ADR 0092).
+"""What each node was called at one position of the log (ADR 0054).
 
 For example, the port ``sw1 / eth0`` is created, ``sw1`` is renamed to ``sw1-old``, and a new device takes its name. No
 run has written the port again, so its rows still say ``sw1``. They also have the node id of its device. The port's name

@@ -1,4 +1,4 @@
-"""Verification that the tables which people read follow from the log (G9, ADR 0055).
+"""Verification that the tables which people read follow from the log (G9, ADR 0026).
 
 For example, a log has 120 events, its projections have reached event 117, and someone has edited the actor of a run:
 

@@ -1,4 +1,4 @@
-"""The rule by which ``history --reason`` finds a ticket in a text (ADR 0071).
+"""The rule by which ``history --reason`` finds a ticket in a text.
 
 Case is ignored, and a match does not start or end within a word. ``CHG-1234`` is in "Rollback of chg-1234, part 2", and
 not in "CHG-12345". In SQL, that is ``reason ~* '\\mCHG-1234\\M'``.

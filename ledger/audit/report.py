@@ -2,6 +2,10 @@
 
 The changes are read once. They wait in a temporary file while the summary, which comes before them, is collected. So
 the two always agree, and the memory does not grow with the number of changes.
+
+The report confirms that the approver is not the committer. An approver who has the same name as the author of the
+source edit is listed but not refused, because the two systems have separate accounts and the writer cannot verify the
+source's change log.
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ server once the environment has filled the gaps. It remembers where each value c
         # reason: cannot connect to the proxy http://proxy.example:3128 (connection refused)
         # advice: check HTTPS_PROXY and that the proxy is up, or list the host in NO_PROXY
 
-httpx never reads the environment itself, because it fails on values that other programs accept (ADR 0056).
+httpx never reads the environment itself, because it fails on values that other programs accept.
 """
 
 from __future__ import annotations

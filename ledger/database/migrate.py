@@ -30,7 +30,12 @@ from ledger.database.errors import translate_errors
 _TIMEOUTS = Timeouts(lock=60.0, statement=600.0)
 _SCRAM_ITERATIONS = 4096
 _PREREQUISITES = {"0011_cost_of_age": "0019_row_types"}
-"""Released migrations that a current PostgreSQL refuses, each with the later one that must run first (ADR 0079)."""
+"""Released migrations that a current PostgreSQL refuses, each with the later one that must run first.
+
+PostgreSQL 15.20 cannot alter a table whose row type occurs in the parsed body of a function. Migration 0011 alters such
+a table, and 0019 rewrites the function in PL/pgSQL. Released migrations cannot be edited, because every database has
+recorded their checksums.
+"""
 
 
 @dataclass(frozen=True, slots=True)

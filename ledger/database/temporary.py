@@ -1,4 +1,4 @@
-"""A PostgreSQL server that exists only while one command needs it (ADR 0055)."""
+"""A PostgreSQL server that exists only while one command needs it (ADR 0026)."""
 
 from __future__ import annotations
 

@@ -139,7 +139,7 @@ class CheckedWrite(Body):
 
 
 class LinkedWrite(Body):
-    """The nodes that a write links to. Plans have only their names (ADR 0107).
+    """The nodes that a write links to. Plans have only their names (ADR 0054).
 
     Attributes:
         peer_ids: The node id of each peer in the plan's order, by field. A relationship is left out if it is empty, not

@@ -252,7 +252,7 @@ def _collect_links(node: ObservedObject) -> dict[str, dict[str, str]]:
 
 
 def find_omissible_secrets(schema: DestinationSchema, item: RemovedObject) -> set[str]:
-    """Return the attributes whose values a delete may leave out, as it does those of passwords (ADR 0112).
+    """Return the attributes whose values a delete may leave out, as it does those of passwords (ADR 0094).
 
     They are named like secrets, and a revert can create the object without them: they are optional and in no key.
     """

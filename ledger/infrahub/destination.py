@@ -66,7 +66,7 @@ class PeerResolver(Protocol):
 class PlannedWriteDestination(ABC):
     """A destination that a saved plan can be applied to.
 
-    A destination opts in by subclassing. Admission refuses an object that only has methods with these names (ADR 0002).
+    A destination opts in by subclassing. Admission refuses an object that only has methods with these names (ADR 0003).
     """
 
     @abstractmethod

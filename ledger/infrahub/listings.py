@@ -1,4 +1,4 @@
-"""Bringing the listing of a kind up to date from its newest objects (ADR 0076).
+"""Bringing the listing of a kind up to date from its newest objects (ADR 0034).
 
 A *listing* has the update time of every object of a kind, by id. Suppose that it is ``{a: 1, b: 2, c: 3, d: 4}``, and
 that the overlap is two objects:

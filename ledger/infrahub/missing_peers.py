@@ -1,4 +1,4 @@
-"""Completing a read of several kinds, during which peers were created or deleted (ADR 0076).
+"""Completing a read of several kinds, during which peers were created or deleted.
 
 Kinds are read one after another, so a device can point to a site that did not arrive. That site is asked for by id:
 

@@ -113,7 +113,7 @@ def build_input(kind: Kind, payload: Mapping[str, Any], peers: Mapping[str, Peer
 def add_lineage(
     mutation: Mutation, lineage: Lineage, operation: PlannedOperation, resolved: Mapping[str, Peers]
 ) -> Mutation:
-    """Return the mutation with a source and an owner on each value and each new link (ADR 0024).
+    """Return the mutation with a source and an owner on each value and each new link (ADR 0001).
 
     Only the values of a new object are protected. A null gets no metadata, because it is not a value of its own.
     """

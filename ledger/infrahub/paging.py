@@ -1,4 +1,4 @@
-"""Paging by offset while other clients create and delete objects (ADR 0076).
+"""Paging by offset while other clients create and delete objects.
 
 Infrahub sorts pages by id, but cannot start one after a given id. A cursor therefore remembers the highest id that has
 arrived, and accepts a page only if it starts at or before that id. With the objects a to f, and three on a page:
@@ -13,6 +13,9 @@ Offset  Page       Result
 ======  =========  ===================================================================================
 
 Every object that exists from the first request to the last arrives once. The others may or may not arrive.
+
+Reading at a fixed time with ``at`` is not an alternative: it depends on the server's clock, and Infrahub returns
+current update times with the old values.
 """
 
 from __future__ import annotations

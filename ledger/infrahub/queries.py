@@ -187,7 +187,7 @@ def _parse_peer(node: Mapping[str, Any]) -> PeerPointer:
     return PeerPointer(kind=require_graphql_name(node["__typename"]), id=get_id(node))
 
 
-# Protection (ADR 0024)
+# Protection
 #
 # The flag is_protected is cheap to read, but an owner costs the server two database queries per value. Owners are
 # therefore read last, and only for the values that cheaper queries have not ruled out.

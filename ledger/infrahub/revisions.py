@@ -1,4 +1,4 @@
-"""Telling whether any object of some kinds has changed, without listing them (ADR 0043).
+"""Telling whether any object of some kinds has changed, without listing them (ADR 0034).
 
 The revision of a kind is the number of its objects and their newest update times. A create or an edit adds a time, and
 a delete lowers the number. Infrahub moves no time for some changes, so a revision has further parts:

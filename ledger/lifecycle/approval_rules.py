@@ -3,10 +3,10 @@
 With ``require_approval = {deletes = true}``, a plan that deletes device sw1 needs an approver, because "it deletes 1
 object". A plan is judged by its operations and claims, never by its summary.
 
-With ``deletes = {except = ["DcimCable"]}``, the delete of a cable is *exempt* from that rule (ADR 0098). Only the kinds
+With ``deletes = {except = ["DcimCable"]}``, the delete of a cable is *exempt* from that rule. Only the kinds
 in its cascade count, which the writer compares with the destination.
 
-``max_deletes`` is one more rule, which applies even under ``"never"`` (ADR 0089). With 100, a plan may delete 100
+``max_deletes`` is one more rule, which applies even under ``"never"``. With 100, a plan may delete 100
 switches without an approver, and 5,000 objects if their ports and all else in their cascades count.
 """
 

@@ -1,4 +1,4 @@
-"""The comparison of two policies, for the audit report and for the rules that a branch inherits (ADR 0093).
+"""The comparison of two policies, for the audit report and for the rules that a branch inherits (ADR 0051).
 
 Say ``main`` needs an approval for deletes, and ``staging`` for changes of more than 10 objects. ``staging`` then lets a
 single delete pass that ``main`` would hold, so its ``require_approval`` is *weaker*. That of ``main`` is weaker too,

@@ -1,8 +1,17 @@
-"""The transfers of a log, which tell what has become of a source's name (ADR 0067).
+"""The transfers of a log, which tell what has become of a source's name.
 
 Suppose that an approver rejects a change of ``cmdb`` at position 10. At 20, ``cmdb`` is transferred to ``netbox``, and
 at 30 that is transferred to ``netbox-prod``. The *names* of the rejection are then all three, and its *successor* is
 the last. What a new source called ``cmdb`` does after 20 stays its own.
+
+A rejection applies to all of its names, because the old sync may run once more. Only the successor can withdraw it.
+
+A transfer also moves claims, baselines, released values, grace periods and missed nodes to the new name. Confirmed
+settings and caches do not move, so the first pass reads in full and its deletes are held. The operator must update
+precedence, scopes and tokens. History keeps the name that made each write.
+
+A transfer is refused while a request is waiting or a proposal is open, because those plans claim objects under the old
+name and cannot be changed (G1).
 """
 
 from __future__ import annotations

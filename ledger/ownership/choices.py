@@ -1,4 +1,4 @@
-"""A person's choice between the values of a conflict: a precedence for one field of one object (ADR 0088).
+"""A person's choice between the values of a conflict: a precedence for one field of one object (ADR 0081).
 
 For example, a sheet owns the serial ``A``, NetBox has ``B``, and Ada chooses ``B``:
 

@@ -1,4 +1,4 @@
-"""The names that kinds and fields have had, so that ownership follows a rename in the schema (ADR 0038).
+"""The names that kinds and fields have had, so that ownership follows a rename in the schema.
 
 Claims name fields, but Infrahub identifies them by an id that survives a rename. Before a run starts, the writer
 appends ``schema.recorded`` for each of its kinds whose fields are not on record as they are now. The projection then
@@ -8,6 +8,9 @@ Only the default branch renames claims. A branch's record adds the new fields an
 claims use the same names on all branches, and can be inherited and merged.
 
 A renamed kind is followed in the same way, by its own id.
+
+Scopes, precedence and approval rules do not follow a rename, because the operator's settings file would then differ
+from the rules in force. An outdated name in those settings causes the plan to be refused.
 """
 
 from __future__ import annotations

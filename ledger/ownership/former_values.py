@@ -1,4 +1,4 @@
-"""What the planner asks about the past of an ``update_only`` row, and what the ledger answers (ADR 0083).
+"""What the planner asks about the past of an ``update_only`` row, and what the ledger answers (ADR 0027).
 
 A sheet's row ``sw1`` is about to give the serial F1 to a new switch. Has it said that about another one?
 

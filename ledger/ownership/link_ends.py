@@ -1,4 +1,4 @@
-"""Which relationships are the two ends of one link, according to the log (ADR 0092)."""
+"""Which relationships are the two ends of one link, according to the log (ADR 0054)."""
 
 from __future__ import annotations
 

@@ -6,7 +6,7 @@ skipped resources appear only here. Review and blame read the observed values fr
 The line of a resource without an action or a conflict is *unchanged*, and all others are *changed*. Unchanged lines
 grow with the inventory, and no write depends on them. So they are digested, but parsed only to be shown.
 
-The ledger stores the changed lines, except for the skipped objects that a pass marks as ``unstored`` (ADR 0084).
+The ledger stores the changed lines, except for the skipped objects that a pass marks as ``unstored``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The four words for a change that is not applied (ADR 0073).
+"""The four words for a change that is not applied (ADR 0035).
 
 ==============  ======================================================
 ``held``        It waits for a person, or behind another change.

@@ -1,4 +1,4 @@
-"""Due dates: how a plan and the status of a sync list the objects that are in their grace period (ADR 0061).
+"""Due dates: how a plan and the status of a sync list the objects that are in their grace period (ADR 0030).
 
 A plan has a ``skip`` line with a ``due_at`` for each of them. Three switches with their ports are 147 such lines, so
 people see a :class:`GraceSummary`, which has one group for each date and kind.

@@ -6,8 +6,13 @@ are not checked. Planning, admission and the write surface all run these checks,
 There are two checks. Coverage asks whether the identity names the fields of a key. The value check asks whether the
 operation gives each of those fields a usable value.
 
-ADR 0025 lists the key parts that an identity may lack. The ``schema`` that is given to a check must have the
-operation's kind.
+An identity may omit a part of the human-friendly id in three cases, none of which can create a duplicate (ADR 0003):
+
+* The part has a default, and the create does not set it.
+* A Jinja template computes the part, and the identity contains the template's inputs.
+* The identity covers another uniqueness constraint, and the create sets the part or the server generates it.
+
+The ``schema`` that is given to a check must have the operation's kind.
 """
 
 from __future__ import annotations

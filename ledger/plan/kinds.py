@@ -1,4 +1,4 @@
-"""The kinds that the records of a plan name, and those records after a kind was renamed in the schema (ADR 0038).
+"""The kinds that the records of a plan name, and those records after a kind was renamed in the schema.
 
 A record names its own kind and those of its peers. If ``LabHost`` becomes ``LabServer``, even the identity of a port
 changes::

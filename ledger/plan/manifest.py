@@ -23,7 +23,7 @@ FORMAT_VERSION = 3
 """The format that infrahub-sync writes and reads."""
 
 EXTENDED_FORMAT_VERSION = 100
-"""Our format with clears, steps and executed deletes. It is written only when needed (ADR 0022).
+"""Our format with clears, steps and executed deletes. It is written only when needed (ADR 0001).
 
 The number is far from those of infrahub-sync, whose format 4 means something else.
 """
@@ -85,7 +85,7 @@ class ClaimsRecord(StrictModel):
 
 
 class Lineage(StrictModel):
-    """The source and the owner that a plan records on the values that it writes (ADR 0024)."""
+    """The source and the owner that a plan records on the values that it writes."""
 
     source: Account | None = None
     owner: Account | None = None

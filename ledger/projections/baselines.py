@@ -167,7 +167,7 @@ def _record_other_ends(
 def record_unclaimed_links(owned: ObjectOwnership, writes: NodeWrites, run: RunProgress, ends: LinkEnds) -> None:
     """Give a baseline to the single end of a link that the run has written from the other end, but does not claim.
 
-    A port claims its cable only in a later run if it has arrived before that cable (ADR 0100), or if its own update is
+    A port claims its cable only in a later run if it has arrived before that cable, or if its own update is
     held. Without this baseline, the link would count as a manual edit until then.
     """
     if run.is_revert or run.source not in owned.claimants:

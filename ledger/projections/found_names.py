@@ -1,4 +1,4 @@
-"""Which of the names that the writer found in Infrahub are explained by the run's own renames (ADR 0093).
+"""Which of the names that the writer found in Infrahub are explained by the run's own renames.
 
 A run renames ``sw1`` to ``core1`` and edits one of its ports. The plan calls the port ``core1 / eth0``. The writer
 reads names before it writes anything, so the outcome records that it found ``sw1 / eth0``. Both are right, and the

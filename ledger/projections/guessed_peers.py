@@ -1,4 +1,4 @@
-"""Guesses of the node that a written name meant, for outcomes without ``peer_ids``. Do not refine them (ADR 0107).
+"""Guesses of the node that a written name meant, for outcomes without ``peer_ids``. Do not refine them (ADR 0054).
 
 The writer records the id of each peer, and nothing here overrides it. Ids are missing in the events up to version
 0.7.0, in the outcome of a writer that died until a check sees its effect, and in the rare cases that ``LinkedWrite``

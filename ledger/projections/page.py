@@ -67,7 +67,7 @@ class Transaction:
             await self.note_written_rows(table, len(rows))
 
     async def note_written_rows(self, table: str, count: int) -> None:
-        """Make sure, after many rows, that the statistics of a table know this binding (ADR 0078).
+        """Make sure, after many rows, that the statistics of a table know this binding (ADR 0026).
 
         Autovacuum cannot see the rows of this transaction. If PostgreSQL expects none, any index seems to do, and each
         lookup of a node may read the whole binding.

@@ -1,7 +1,7 @@
 """Queries for approvals. Requests and decisions come from events, because other roles can write to projections.
 
 The changes of a source are listed as they apply now: with the rejections that transfers have passed to it, and with the
-present id of each node that a revert has created again (ADR 0067).
+present id of each node that a revert has created again.
 """
 
 from __future__ import annotations

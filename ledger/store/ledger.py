@@ -1,4 +1,4 @@
-"""The connection to the ledger, and the parts that query it (ADR 0121)."""
+"""The connection to the ledger, and the parts that query it (ADR 0020)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Snapshots of the tables and views that follow from the log, for comparison with another ledger (ADR 0055)."""
+"""Snapshots of the tables and views that follow from the log, for comparison with another ledger (ADR 0026)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A ledger in a temporary database, into which recorded logs are loaded (ADR 0055)."""
+"""A ledger in a temporary database, into which recorded logs are loaded (ADR 0026)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The two files that ``init`` writes beside a configuration: the schema extension, and the lock (ADR 0058)."""
+"""The two files that ``init`` writes beside a configuration: the schema extension, and the lock (ADR 0039)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The setting ``na_values`` of a file source, which trims its cells and lists the markers for "unknown" (ADR 0119).
+"""The setting ``na_values`` of a file source, which trims its cells and lists the markers for "unknown" (ADR 0057).
 
 With ``na_values: [TBD]``, the row ``{"Name": "sw1 ", "Rack": "tbd"}`` is about sw1, and says nothing about its rack.
 """

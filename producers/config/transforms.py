@@ -1,7 +1,7 @@
 """Transforms of a mapping entry: Jinja2 expressions that return Python values.
 
 Expressions run in Jinja's immutable sandbox. A missing column is an error. A result keeps its type, so the text
-``"17.10"`` stays text, and None clears the column (ADR 0040). Plug-ins add filters through the entry-point group
+``"17.10"`` stays text, and None clears the column (ADR 0057). Plug-ins add filters through the entry-point group
 ``apply_ledger.jinja_filters``.
 
 Each column is a variable. ``row['Serial No.']`` reads one whose name cannot be a variable. A column that is itself

@@ -1,4 +1,4 @@
-"""The components that Infrahub will copy from templates, so that a document can refer to them (ADR 0038).
+"""The components that Infrahub will copy from templates, so that a document can refer to them.
 
 If a document creates the device sw1 from a template that has the interface eth0, a cable in the same document may end
 at ``[sw1, eth0]``. That *copy* is planned like an entry that gives only its key and its mandatory fields. Its create is

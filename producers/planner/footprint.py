@@ -1,4 +1,4 @@
-"""The footprint of a plan: what a later pass must know to tell whether an edit concerns that plan (ADR 0077)."""
+"""The footprint of a plan: what a later pass must know to tell whether an edit concerns that plan (ADR 0034)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Choosing the columns of a file, whether it creates or only updates: those that clearly fit the schema (ADR 0095).
+"""Choosing the columns of a file, whether it creates or only updates: those that clearly fit the schema (ADR 0039).
 
 A monitoring tool lists devices that NetBox has put in Infrahub:
 

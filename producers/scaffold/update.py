@@ -1,4 +1,4 @@
-"""Merging newly generated files into those that the user has, and may have edited (ADR 0058).
+"""Merging newly generated files into those that the user has, and may have edited (ADR 0039).
 
 It is a three-way merge. The *base* is what was generated before, so it shows which side has changed:
 

@@ -7,6 +7,10 @@ NetBox is asked to count only the endpoints that have a filter, or that one of t
 
 The file holds rows, not differences, and is replaced together with its cursor. So a plan that fails or is never
 applied loses nothing. The cursor is read before the rows, so a change in between is at worst fetched twice.
+
+The cursor is the time of the newest log entry and the number of entries before it. An entry that is committed late
+changes that number, which forces a full read. Rereading an overlap instead would require a limit on the duration of the
+source's transactions.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The custom fields that a mapping reads from NetBox or Nautobot. The cache keeps no others (ADR 0112).
+"""The custom fields that a mapping reads from NetBox or Nautobot. The cache keeps no others (ADR 0094).
 
 Neither server can send only some custom fields, and Nautobot also sends those of every nested peer. If the mapping has
 ``custom_fields.cost_center``, a row is pruned like this::

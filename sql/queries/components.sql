@@ -1,4 +1,4 @@
--- The links from components to their parents (ADR 0071).
+-- The links from components to their parents (ADR 0054).
 
 -- name: component_links
 -- The nodes of binding $1 that have, or had, one of the nodes $2 as their parent, each with the field of that link.

@@ -1,4 +1,4 @@
--- The operations and runs that the change feed reports (ADR 0069).
+-- The operations and runs that the change feed reports (ADR 0014).
 --
 -- One attempt stands for each operation: the first that was applied or skipped, or else the last that is still unknown,
 -- or else the last that failed. That gives the outcomes by which ledger.run counts.

@@ -1,4 +1,4 @@
--- Links by node id, from both of their ends (ADR 0092). The offsets keep the lookups by key, even without statistics.
+-- Links by node id, from both of their ends (ADR 0054). The offsets keep the lookups by key, even without statistics.
 
 -- name: claimed_names
 -- For each of the nodes $2, the identity that was the last to appear in its claims up to position $3, and the peers

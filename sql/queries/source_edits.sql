@@ -1,4 +1,4 @@
--- What the planner and the history need to say who changed something in a source (ADR 0070).
+-- What the planner and the history need to say who changed something in a source (ADR 0054).
 
 -- name: read_times
 -- When source $2 read the rows behind its last applied write of each node in the bindings $1. The nodes are given by

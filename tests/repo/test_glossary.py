@@ -1,4 +1,4 @@
-"""The glossary stays short, and the pages do without the old words for "not applied" (ADR 0073)."""
+"""The glossary stays short, and the pages do without the old words for "not applied" (ADR 0035)."""
 
 from __future__ import annotations
 

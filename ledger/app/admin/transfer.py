@@ -56,7 +56,7 @@ async def transfer_ownership(
 ) -> Transfer:
     """Give all claims of a source to another one, or release them if ``to`` is None. Earlier plans become stale.
 
-    Rejections and missed rows follow a transfer. ADR 0067 lists what else is kept by the name of a source.
+    Rejections and missed rows follow a transfer. See :mod:`ledger.lifecycle.transfers` for the other state.
 
     ``url`` and ``branch`` select the destination if the ledger has several. If ``confirm`` returns False, nothing is
     recorded and the result has no position.

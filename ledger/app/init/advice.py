@@ -1,4 +1,4 @@
-"""Advice for a file that does not clearly fit the schema (ADR 0106).
+"""Advice for a file that does not clearly fit the schema (ADR 0039).
 
 The name of ``get_ports.csv`` says that it lists physical interfaces, so only that kind is tried, and advised if it
 works. The name of ``kit.csv`` says no kind. It is advised as devices if its rows match existing ones, or if it has both

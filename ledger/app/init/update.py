@@ -1,4 +1,4 @@
-"""Adding what is new in the source to the files that ``init`` has written: ``init --update`` (ADR 0058)."""
+"""Adding what is new in the source to the files that ``init`` has written: ``init --update`` (ADR 0039)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Selecting a sync by its name, by its file or as the folder's default, with the defaults of its entry (ADR 0103).
+"""Selecting a sync by its name, by its file or as the folder's default, with the defaults of its entry.
 
 Suppose that the settings declare ``netbox.yml``, whose ``name`` is ``netbox``, twice::
 
@@ -24,6 +24,9 @@ One entry gives its defaults, none means no defaults, and several are an error::
 
 An invalid file is no error here, so that it cannot stop another sync. Its server is unknown, which drops no entry.
 Planning that file reports what is wrong with it.
+
+An entry's defaults also apply when the sync is run by hand. Otherwise a sync that is declared for a branch or for
+Proposed Changes would write directly to the default branch.
 """
 
 from __future__ import annotations

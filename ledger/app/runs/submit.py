@@ -2,6 +2,9 @@
 
 A commit goes into the inbox, or to a Kafka topic from which an intake moves it there. All other commands go straight
 to the database. Submitting the same command twice is safe (G7).
+
+Repeating ``apply`` resumes a failed run, so that a pipeline's retry button works. A repeated commit alone never resumes
+a run, because a message can be delivered twice without anybody asking for a retry.
 """
 
 from __future__ import annotations
@@ -151,7 +154,7 @@ async def resume_run(
 
 
 async def check_retry(context: Context, binding: DestinationBinding, run_id: str) -> bool:
-    """Return whether applying a run again resumes it (ADR 0104). If the run has ended early and stays so, say why."""
+    """Return whether applying a run again resumes it. If the run has ended early and stays so, say why."""
     ledger = await context.get_ledger()
     row = await ledger.bindings.get(binding)
     run = None if row is None else await ledger.runs.get(row.id, run_id)

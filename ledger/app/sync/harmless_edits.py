@@ -1,4 +1,4 @@
-"""Deciding whether an edit of an existing object leaves a source's last plan as it is (ADR 0077).
+"""Deciding whether an edit of an existing object leaves a source's last plan as it is (ADR 0034).
 
 Suppose that NetBox maps the description of ports, and a discovery tool their MAC address. NetBox's pass writes a new
 description to eth0. That moves the update time of eth0, and changes NetBox's claim on it. The next passes find both:

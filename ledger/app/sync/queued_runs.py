@@ -1,10 +1,12 @@
-"""Waiting for a source's queued and running runs, which every pass does first (ADR 0062).
+"""Waiting for a source's queued and running runs, which every pass does first (ADR 0033).
 
 Suppose that a job commits a wrong MTU of 150, and is cancelled while its run is queued. The team restores 1500 in its
 source and syncs again. Infrahub still has 1500, so a plan made now would be empty, and the queued run would write 150
 afterwards. A plan that is made after that run corrects it.
 
 A run that waits for a decision or a merge, or is deferred, is not in the queue.
+
+The pass does not stop or withdraw queued runs, because somebody else may have committed or approved them.
 """
 
 from __future__ import annotations

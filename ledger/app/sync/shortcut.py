@@ -1,4 +1,4 @@
-"""The shortcut of a pass: if nothing that the last plan depended on has changed, its report is repeated (ADR 0043).
+"""The shortcut of a pass: if nothing that the last plan depended on has changed, its report is repeated (ADR 0034).
 
 A pass that leaves nothing to commit saves the *revisions* of its inputs, each of which it has read before the input
 itself. The next pass reads them again, at a cost that does not depend on the number of objects. A wrong shortcut would

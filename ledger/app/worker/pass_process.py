@@ -1,6 +1,6 @@
 """The process of one pass.
 
-Most of an idle pass would be imports, so passes are forked from a server that has made them once (ADR 0102)::
+Most of an idle pass would be imports, so passes are forked from a server that has made them once (ADR 0033)::
 
     worker              has threads, sockets and leases, so it is never forked
       fork server       a new interpreter that imports PRELOADED_MODULES, and ends with the worker

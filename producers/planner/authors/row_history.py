@@ -1,4 +1,4 @@
-"""Which edits of a row have led to a value that a mapping computes from it (ADR 0070).
+"""Which edits of a row have led to a value that a mapping computes from it (ADR 0054).
 
 Suppose that a device is named ``{{ name or 'U' ~ slot }}``, and that a plan renames it from sw1 to core1::
 

@@ -1,4 +1,4 @@
-"""Who changed a row in the source, according to its change log (ADR 0070).
+"""Who changed a row in the source, according to its change log (ADR 0054).
 
 Suppose that a plan updates the serial of sw1 from B to C, and that NetBox has these entries for the device::
 

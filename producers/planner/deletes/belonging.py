@@ -1,4 +1,4 @@
-"""Which objects belong to another, and so stay for as long as that one does (ADR 0080).
+"""Which objects belong to another, and so stay for as long as that one does (ADR 0030).
 
 A source drops switch sw1 with its port, the port's address and the port's VLAN:
 

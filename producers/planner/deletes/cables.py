@@ -1,4 +1,4 @@
-"""A port does not use its cable, and so does not block that cable's delete (ADR 0113).
+"""A port does not use its cable, and so does not block that cable's delete (ADR 0030).
 
 Suppose that a sync or a document deletes the cable between sw1 and sw2. In the schema, each port refers to the cable as
 a device refers to its site. Here, those references are ignored, whoever has made them. There are two exceptions:

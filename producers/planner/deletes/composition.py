@@ -1,9 +1,9 @@
-"""What a schema says about how objects are put together (ADR 0080). Only shapes count, never the names of kinds.
+"""What a schema says about how objects are put together (ADR 0030). Only shapes count, never the names of kinds.
 
 * A port is a *component*: it must have a device, which is its parent, is part of its key, or deletes it.
 * The device *has components*.
 * An address or a cable is *lone*, because it is neither. Its link to a port or a device is an *assignment*.
-* A *cable* is a lone object that only connects ports (ADR 0113). It lists them, and each has room for one cable. Unlike
+* A *cable* is a lone object that only connects ports. It lists them, and each has room for one cable. Unlike
   a platform, it can list no whole device. Unlike a site or a VLAN, nothing else can refer to it.
 """
 

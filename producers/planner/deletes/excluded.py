@@ -1,4 +1,4 @@
-"""What follows at the destination when a filter excludes a row that others refer to (ADR 0082).
+"""What follows at the destination when a filter excludes a row that others refer to.
 
 Suppose that sw1 was synced, and now gets the tag ``no-sync``. Its port eth0 is excluded with it, but the row of cable
 c1 still lists that port.

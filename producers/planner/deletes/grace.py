@@ -1,4 +1,4 @@
-"""The grace period: which deletes are postponed, and until when (ADR 0061).
+"""The grace period: which deletes are postponed, and until when (ADR 0030).
 
 Suppose that a sync has ``prune_after: 7d``. It drops site ams on the 1st, and its last device sw1 on the 3rd:
 
@@ -9,6 +9,9 @@ Suppose that a sync has ``prune_after: 7d``. It drops site ams on the 1st, and i
 * From the 10th, both are deleted.
 
 Due dates are text, as in ``CoverageLine.due_at``. A later one sorts after an earlier one.
+
+The period starts at the event that records the release. A plan cannot contain the current time, because the same data
+must always produce the same plan (A77).
 """
 
 from __future__ import annotations

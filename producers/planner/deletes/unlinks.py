@@ -1,4 +1,4 @@
-"""What follows from a delete shares its fate (ADR 0080).
+"""What follows from a delete shares its fate (ADR 0030).
 
 Somebody deletes switch sw1 in NetBox, which keeps its cable with one end. The cable's row now asks for two *unlinks*:
 its ends lose the port of sw1, and its name loses the words ``sw1:eth0``. Nobody wants either without the delete.

@@ -4,7 +4,7 @@ Listing the ids and update times of a kind is much cheaper than fetching its obj
 the objects that may have changed, and takes the others from a file that the previous read left. Times are listed before
 objects are fetched, so an object that is written in between is at worst fetched again next time.
 
-If the reader has a watch, the previous listing is patched from the kind's newest objects instead (ADR 0076).
+If the reader has a watch, the previous listing is patched from the kind's newest objects instead.
 
 Infrahub does not move an object's update time for every change. Each known gap has a function here: ``_is_trackable``,
 ``_find_peers_of_new_objects`` and ``_find_unlinked``. Against unknown ones, a full read recurs regularly and precedes
@@ -243,7 +243,7 @@ class CachingReader:
 
 
 class CacheUpdate:
-    """The edits of existing objects since a cache was saved, for a pass that may not have to plan (ADR 0077).
+    """The edits of existing objects since a cache was saved, for a pass that may not have to plan.
 
     Attributes:
         edited: The nodes whose update time has moved.

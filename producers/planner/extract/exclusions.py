@@ -1,4 +1,4 @@
-"""The rows that filters exclude, directly or with a parent (ADR 0082).
+"""The rows that filters exclude, directly or with a parent.
 
 Suppose that a filter excludes device sw1::
 
@@ -8,6 +8,8 @@ Suppose that a filter excludes device sw1::
     port eth5       device: sw7           No row is sw7, so this one stays, and becomes a problem.
 
 Only the rows decide this. What the destination has makes no difference.
+
+Exclusion is inherited because a second filter could not express it: a port's row does not contain its device's tags.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Finding the filters whose own value can never match (ADR 0082).
+"""Finding the filters whose own value can never match.
 
 Each of these would let in the rows that it is meant to exclude::
 

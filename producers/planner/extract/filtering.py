@@ -1,4 +1,4 @@
-"""Filtering the rows of a read, and refusing the filters that cannot see their values (ADR 0065).
+"""Filtering the rows of a read, and refusing the filters that cannot see their values (ADR 0057).
 
 Suppose that each device has ``"status": {"value": "offline", "label": "Offline"}``. Both of these would let an offline
 device in, because no row has the text that they look for::

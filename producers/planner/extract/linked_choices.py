@@ -1,4 +1,4 @@
-"""Dropdowns that only repeat the name of a linked object, such as a device's role (ADR 0099).
+"""Dropdowns that only repeat the name of a linked object, such as a device's role.
 
 Suppose that an entry maps NetBox's role twice::
 

@@ -1,4 +1,4 @@
-"""Narrowing a configuration to what Infrahub can take until its schema extension is loaded (ADR 0115).
+"""Narrowing a configuration to what Infrahub can take until its schema extension is loaded.
 
 Suppose that ``init --update`` has added three things to the mapping and to the extension, which nobody has loaded::
 

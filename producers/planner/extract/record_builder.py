@@ -10,7 +10,7 @@ Suppose that an entry maps devices, whose ``status`` is mandatory, from a file w
     TBD   active  A5      R1      It has an error, because an identifier must be known.
 
 With ``na_values``, a field is *unknown* if it reads a marker, or is mandatory and blank. An existing object keeps its
-value, and a new one gets what the field gives for a blank (ADR 0119).
+value, and a new one gets what the field gives for a blank (ADR 0057).
 
 An error in a row is stored on its record, so that one plan reports all of them.
 """

@@ -8,7 +8,7 @@ The record has a *fingerprint* of the claimed key and id. It stops counting once
 example because a person has approved the rename.
 
 A node that a revert has created again gets its row id back, although its row was gone. No record has its new id, so it
-counts as missed from the start, until a pass records it as ``_FOUND`` (ADR 0067).
+counts as missed from the start, until a pass records it as ``_FOUND``.
 """
 
 from __future__ import annotations

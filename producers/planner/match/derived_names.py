@@ -1,4 +1,4 @@
-"""Renames that only follow from the loss of another object (ADR 0080).
+"""Renames that only follow from the loss of another object.
 
 A cable without a label is named after its ends. If the source drops sw1, ``sw1:eth0 <-> sw2:eth0`` becomes
 ``sw2:eth0``, and ``#17`` if it drops sw2 as well. The same expression also gives the label that somebody types in, so

@@ -1,4 +1,4 @@
-"""Find the nodes of the nested lists that rows lack. Such a list is unknown, and not empty (ADR 0065).
+"""Find the nodes of the nested lists that rows lack. Such a list is unknown, and not empty (ADR 0057).
 
 Suppose that a poll gives these devices, and that entries map ``ports`` and the ``addresses`` in each port::
 

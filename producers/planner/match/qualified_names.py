@@ -1,4 +1,4 @@
-"""Qualifying the names of twins, for the fields that have ``qualify`` (ADR 0058).
+"""Qualifying the names of twins, for the fields that have ``qualify`` (ADR 0039).
 
 A row has up to three names: its plain one, the one in the column that ``qualify`` gives, and the plain one with its id.
 Device row 1 is synced as "sw1". Somebody adds row 2, another sw1, which can be "sw1", "sw1 (fra)" or "sw1 #2". Each

@@ -1,4 +1,4 @@
-"""Moves: ``update_only`` rows whose name has passed to another object (ADR 0083).
+"""Moves: ``update_only`` rows whose name has passed to another object (ADR 0027).
 
 A sheet has given sw1 the serial F1 and the owner ops. Then sw1 becomes sw1-old, and a new switch is called sw1:
 

@@ -1,4 +1,4 @@
-"""The guard against new keys that look like other keys (ADR 0036).
+"""The guard against new keys that look like other keys (ADR 0035).
 
 Suppose that NetBox has the device ``sw1``. A key with invisible characters, such as ``"sw1 "``, is doubted in any
 source. ``SW1`` and ``sw1.corp.example`` are doubted only in another source, because NetBox knows its own devices apart.

@@ -1,4 +1,4 @@
-"""The order of creates from object templates (ADR 0038).
+"""The order of creates from object templates.
 
 Infrahub copies a template only once, while it creates an object. If a plan adds an interface to a device template and
 creates sw1 from that template, sw1 must therefore come after that change, or it would never get the interface.

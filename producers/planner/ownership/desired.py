@@ -1,4 +1,4 @@
-"""The desired state of each object: what its row says, less what Infrahub would never store (ADR 0023).
+"""The desired state of each object: what its row says, less what Infrahub would never store (ADR 0007).
 
 This takes the matches and gives a ``DesiredObject`` for each row. Every rule here removes a difference that no write
 can settle. Without it, each sync would send the same update again.

@@ -1,4 +1,4 @@
-"""Drift: apply ``on_drift`` and ``create_only`` to the differences that a sync would write (ADR 0037).
+"""Drift: apply ``on_drift`` and ``create_only`` to the differences that a sync would write (ADR 0048).
 
 Suppose that a person has changed the serial of device sw1 in Infrahub. ``edits`` finds that, and the policy decides:
 

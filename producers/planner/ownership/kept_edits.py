@@ -1,4 +1,4 @@
-"""Kept edits: the manual edits that a person has chosen to keep, by rejecting their repair (ADR 0089).
+"""Kept edits: the manual edits that a person has chosen to keep, by rejecting their repair (ADR 0048).
 
 Suppose that the source has the serial ``A`` for device sw1, Infrahub has ``B``, and somebody chooses "Keep the edit".
 The rejected update records both values. For as long as both sides have them, ``drift`` treats the serial as it would

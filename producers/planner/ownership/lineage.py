@@ -1,4 +1,4 @@
-"""The source and owner that a plan writes, and the protected values that it overwrites (ADR 0024).
+"""The source and owner that a plan writes, and the protected values that it overwrites (ADR 0001).
 
 Infrahub stores two accounts with each value, its *source* and its *owner*, and can mark the value as *protected*. This
 metadata is called lineage. It has nothing to do with the ledger's sources and their ownership of fields.

@@ -1,4 +1,4 @@
-"""An exemption from the approval of deletes takes nothing from a device whose own delete is undecided (ADR 0098).
+"""An exemption from the approval of deletes takes nothing from a device whose own delete is undecided (ADR 0032).
 
 Suppose that cables are exempt, and that a source drops switch sw1 with its cable.
 

@@ -1,4 +1,4 @@
-"""Fingerprints of the settings that decide which rows a sync sees (ADR 0036).
+"""Fingerprints of the settings that decide which rows a sync sees (ADR 0035).
 
 After a change of the address, the token, a filter or a key, a row can be missing merely because it is hidden. If a new
 filter selects only the devices of one site, all other devices look as if the source had dropped them.

@@ -1,4 +1,4 @@
-"""Guards hold the changes that are valid, but look like an accident at the source (ADR 0036).
+"""Guards hold the changes that are valid, but look like an accident at the source (ADR 0035).
 
 A guard compares the plan with what the ledger knows about this destination, and keeps no state of its own.
 

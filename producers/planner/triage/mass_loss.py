@@ -1,4 +1,4 @@
-"""The guard against mass loss: a source that loses most of a kind has probably made a bad export (ADR 0036).
+"""The guard against mass loss: a source that loses most of a kind has probably made a bad export (ADR 0035).
 
 Suppose that a source maps eight devices. It *loses* a device if the plan deletes or releases it, and it loses a field
 of one if the plan clears the field or stops stating it. If six devices are lost, or the serials of six, every change
@@ -11,7 +11,7 @@ recorded those that wait for a grace period, so they are added here.
 Values are also lost if they *collapse*: the serials were different from each other, and a spreadsheet has rounded them
 all to 2.10235E+11. Eight devices that go from two versions to one lose nothing.
 
-A document loses what its reconciles omit. What it destroys, it names on purpose, so that is no loss (ADR 0113).
+A document loses what its reconciles omit. What it destroys, it names on purpose, so that is no loss (ADR 0030).
 
 A release writes nothing, but frees the fields for any other source that claims them, which then overwrites them.
 """

@@ -1,4 +1,4 @@
-"""Take rejected values out of the updates that also change other fields, so that those keep flowing (ADR 0036).
+"""Take rejected values out of the updates that also change other fields, so that those keep flowing (ADR 0035).
 
 Suppose that a person has rejected a new serial for device sw1, and the source now changes its description too. Triage
 can only skip the whole change to an object. This stage of the pipeline therefore removes the serial beforehand.

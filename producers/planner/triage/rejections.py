@@ -1,4 +1,4 @@
-"""Skip the changes that a person has rejected, and tell kept objects from differences that need attention (ADR 0089).
+"""Skip the changes that a person has rejected, and tell kept objects from differences that need attention.
 
 Suppose that the source drops switch sw1, and that a person rejects its delete.
 

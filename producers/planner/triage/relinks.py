@@ -1,4 +1,4 @@
-"""Put back the links that were removed for a replacement which has failed (ADR 0048).
+"""Put back the links that were removed for a replacement which has failed.
 
 Suppose that campus ams becomes a room of the same name. The plan unlinks its hosts, deletes the campus, creates the
 room and links the hosts to that. If Infrahub denies the delete, the hosts are left without a place. While plans skip

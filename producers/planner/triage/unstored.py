@@ -1,10 +1,13 @@
-"""What a pass only counts, so that its run takes space in proportion to its changes (ADR 0084).
+"""What a pass only counts, so that its run takes space in proportion to its changes.
 
 Suppose that a source dropped sw1 last week without pruning it, has an overruled MTU for sw2, and now changes sw3:
 
 * The delete of sw1 was recorded with its release. This plan leaves it out.
 * The line of sw2 stays in the plan's files, for reviews. It is marked as ``unstored``, so the ledger only counts it.
 * The update of sw3 is stored.
+
+Other hosts read the ``unstored`` lines from the plan's upload. A separate table of current differences would need its
+own writes, route and permissions.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A request or a proposal lives only while a fresh plan would deliver its changes in the same way (ADR 0049).
+"""A request or a proposal lives only while a fresh plan would deliver its changes in the same way (ADR 0032).
 
 Suppose that the delete of site ams is waiting or proposed. The next pass finds one of three cases:
 

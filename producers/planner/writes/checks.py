@@ -1,7 +1,11 @@
 """Checks of the drafted creates and updates, and warnings about them.
 
 A failed check, such as a value that the schema forbids, goes to ``Problems`` and skips its row. Only a choice that a
-dropdown lacks can cost less (ADR 0099).
+dropdown lacks can cost less.
+
+People add choices to a source long before anybody updates Infrahub's schema, so a sync skips only that field where it
+can. The field's claim stays unchanged: a blank would clear the value, and an unstated value could be replaced by
+another source.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What must be released before each write (ADR 0023).
+"""What must be released before each write (ADR 0007).
 
 Infrahub checks every single write. It refuses one that takes a unique value from another object, or that links to a
 peer which has no room for another link. Such a write must wait for the update or the delete that releases it:

@@ -1,4 +1,4 @@
-"""What a plan must allow for when it creates an object from a template (ADR 0038).
+"""What a plan must allow for when it creates an object from a template.
 
 Infrahub copies a template once, while it creates an object: the template's values, and its *components*. If sw1 is
 created from a device template that has the interface template eth0, then sw1 gets an interface eth0. So:

@@ -1,4 +1,4 @@
-"""The sources that read a directory of files (ADR 0075). Errors never quote a value, which may be a secret (G12)."""
+"""The sources that read a directory of files (ADR 0057). Errors never quote a value, which may be a secret (G12)."""
 
 from producers.sources.files.csv_source import CsvSource
 from producers.sources.files.directory import FileSource

@@ -1,4 +1,4 @@
-"""Notifications about the plans, runs, conflicts and syncs that need attention (ADR 0118).
+"""Notifications about the plans, runs, conflicts and syncs that need attention.
 
 Suppose that NetBox goes down at 09:00, and the chat that receives the notifications is down too:
 
