@@ -8,6 +8,10 @@ NetBox's permissions have changed since the previous read, every endpoint is cou
 
 The file holds rows, not differences, and is replaced together with its cursor. So a plan that fails or is never
 applied loses nothing. The cursor is read before the rows, so a change in between is at worst fetched twice.
+
+The cursor is the time of the newest log entry and the number of entries before it. An entry that is committed late
+changes that number, which forces a full read. Rereading an overlap instead would require a limit on the duration of the
+source's transactions.
 """
 
 from __future__ import annotations
