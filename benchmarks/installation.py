@@ -53,6 +53,7 @@ class Installation:
     size: int
     edited: Literal["device type", "port", "ports in turn"] = "port"
     edits: int = 0
+    executable: Path = THIS_EXECUTABLE
 
     @property
     def environment(self) -> dict[str, str]:
@@ -89,7 +90,7 @@ class Installation:
         Raises:
             RuntimeError: Its exit status was not zero.
         """
-        cost, _ = run_command(arguments, self.folder, self.environment)
+        cost, _ = run_command(arguments, self.folder, self.environment, executable=self.executable)
         return cost
 
 
@@ -138,13 +139,13 @@ def open_installation(size: int) -> Iterator[Installation]:
 
 
 @contextmanager
-def open_new_installation(size: int, *, existing: int) -> Iterator[Installation]:
+def open_new_installation(size: int, *, existing: int, executable: Path = THIS_EXECUTABLE) -> Iterator[Installation]:
     """Yield an installation that has never synced its ``size`` rows. Its sandbox has the first ``existing`` objects."""
     with tempfile.TemporaryDirectory() as name, run_sandbox(fill=partial(_fill_sandbox, existing)) as url:
         folder = Path(name)
         folder.chmod(0o755)  # For root, PostgreSQL runs under another account.
         (folder / "config.yml").write_text(yaml.safe_dump(_build_configuration()))
-        installation = Installation(folder, url, size)
+        installation = Installation(folder, url, size, executable=executable)
         installation.write_rows()
         try:
             yield installation

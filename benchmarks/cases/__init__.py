@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from benchmarks.cases import (
     apply,
+    apply_cpu,
     costs,
     destinations,
     history,
@@ -20,6 +21,7 @@ from benchmarks.model import Case
 
 CASES: tuple[Case, ...] = (
     apply.CASE,
+    apply_cpu.CASE,
     *costs.CASES,
     destinations.CASE,
     history.CASE,
