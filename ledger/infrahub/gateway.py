@@ -104,8 +104,9 @@ class Transport:
         payload: dict[str, Any] | None = None,
     ) -> httpx.Response:
         """Send a request as :meth:`send` does, for the SDK. ``timeout`` is ignored in favor of the transport's own."""
-        body = await self.send(method.upper(), url, headers, payload)
-        return httpx.Response(200, content=body.content, request=httpx.Request(method, url))
+        request = _build_request(method, url, headers, payload)
+        body = await self._fetch_body(request, may_write=_may_write(payload))
+        return httpx.Response(200, content=body.content, request=request)
 
     async def send(
         self, method: str, url: httpx.URL | str, headers: dict[str, Any], payload: dict[str, Any] | None = None
@@ -115,18 +116,16 @@ class Transport:
         Raises:
             FailedExchange: The result is not HTTP 200 with a JSON object that is free of errors.
         """
-        headers = _HEADERS | headers
-        content = None
-        if payload is not None:
-            headers["content-type"] = "application/json"
-            content = _encode(payload)
-        may_write = payload is not None and not is_query(payload.get("query", ""))
-        with telemetry.span("request", attributes={"http.request.method": method}) as span:
-            request = httpx.Request(method, url, headers=headers | span.headers(), content=content)
+        request = _build_request(method, url, headers, payload)
+        return await self._fetch_body(request, may_write=_may_write(payload))
+
+    async def _fetch_body(self, request: httpx.Request, *, may_write: bool) -> ResponseBody:
+        with telemetry.span("request", attributes={"http.request.method": request.method}) as span:
+            request.headers.update(span.headers())
             exchange = await self._exchange(request, may_write=may_write)
 
             shape = exchange.body.shape
-            is_rest_document = method == "GET" and shape is Shape.NOT_GRAPHQL
+            is_rest_document = request.method == "GET" and shape is Shape.NOT_GRAPHQL
             is_success = exchange.status == 200 and (shape is Shape.DATA or is_rest_document)
             if not is_success:
                 raise FailedExchange(exchange)
@@ -222,6 +221,21 @@ def _find_ending(error: httpx.RequestError | ssl.SSLError, *, provably_unsent: b
 def is_query(document: str) -> bool:
     """Return whether a GraphQL document starts with the ``query`` keyword, and therefore cannot write."""
     return document.startswith("query ")
+
+
+def _may_write(payload: dict[str, Any] | None) -> bool:
+    return payload is not None and not is_query(payload.get("query", ""))
+
+
+def _build_request(
+    method: str, url: httpx.URL | str, headers: dict[str, Any], payload: dict[str, Any] | None
+) -> httpx.Request:
+    headers = _HEADERS | headers
+    content = None
+    if payload is not None:
+        headers["content-type"] = "application/json"
+        content = _encode(payload)
+    return httpx.Request(method, url, headers=headers, content=content)
 
 
 def _encode(payload: dict[str, Any]) -> bytes:

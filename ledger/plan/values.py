@@ -66,8 +66,11 @@ def normalise_peer_identity(schema: DestinationSchema, peer_kind: str, identity:
     Raises:
         UnserializablePayloadValueError: A value has no canonical form.
     """
+    return _normalise_canonical_identity(schema, peer_kind, canonical_identity(identity, kind=peer_kind))
+
+
+def _normalise_canonical_identity(schema: DestinationSchema, peer_kind: str, canonical: Identity) -> Identity:
     definition = schema.kinds.get(peer_kind)
-    canonical = canonical_identity(identity, kind=peer_kind)
     if definition is None:
         return canonical
     return {
@@ -81,7 +84,7 @@ def _normalise_field(schema: DestinationSchema, attribute: Attribute | None, val
         return normal_form(attribute, value, kind=kind)
     if is_reference(value):
         peer_kind = value["peer_kind"]
-        return {"identity": normalise_peer_identity(schema, peer_kind, value["identity"]), "peer_kind": peer_kind}
+        return {"identity": _normalise_canonical_identity(schema, peer_kind, value["identity"]), "peer_kind": peer_kind}
     if isinstance(value, list):
         return [_normalise_field(schema, None, item, kind) for item in value]
     return value
