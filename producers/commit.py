@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 from pydantic import ValidationError
 
@@ -16,7 +17,7 @@ from ledger.plan.errors import REPLAN, DeletesNotAllowedError, InvalidPlanError,
 from ledger.plan.files import MAX_FILE_BYTES, PLAN_FILES, SOURCE_SIDE, read_regular, resolve_inside, unreadable_error
 from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
 from ledger.plan.model import collect_removed
-from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact, read_raw_artifact, require_applicable
+from ledger.plan.read import RawPlanArtifact, check_line_count, parse_deletes, read_raw_artifact, require_applicable
 from ledger.plan.verify import check_canonical_manifest, check_checksum, check_plan, check_run_id
 from producers.config_loader import load_configuration
 from producers.documents.reader import compute_digest, read_files
@@ -37,6 +38,8 @@ def build_commit(
     """Return the commit for the plan in a run directory.
 
     The configuration or document is read again, and must still have the version that the manifest records.
+    The checksum shows whether the operations are damaged, so only the deletes are parsed here. The writer parses and
+    validates every operation before it writes anything.
 
     Args:
         run_dir: ``<root>/<sync-name>/<run_id>``.
@@ -55,12 +58,12 @@ def build_commit(
     """
     raw = read_raw_artifact(run_dir)
     with _reporting_all_damage(raw, configuration):
-        artifact = parse_artifact(raw)
-        require_applicable(artifact)
-        manifest = artifact.manifest
-        _require_unaltered(artifact)
+        document = decode_manifest(raw.manifest_bytes)
+        manifest = parse_manifest(document)
+        require_applicable(manifest)
+        _require_unaltered(raw, document)
         _require_checksum(manifest, expected_checksum)
-        removed = collect_removed(artifact.operations)
+        removed = collect_removed(parse_deletes(raw))
         may_delete = policy.allow_deletes or bool(manifest.holds)  # The approval of a held plan is the consent.
         if removed and not may_delete:
             raise DeletesNotAllowedError.for_run(manifest.run_id, len(removed))
@@ -136,10 +139,10 @@ def _require_checksum(manifest: PlanManifest, expected_checksum: str | None) -> 
         )
 
 
-def _require_unaltered(artifact: PlanArtifact) -> None:
+def _require_unaltered(raw: RawPlanArtifact, document: dict[str, Any]) -> None:
     """Verify the manifest before using any of its values. The writer verifies it again (G1)."""
-    raw, document = artifact.raw, artifact.manifest_document
     findings = [
+        *check_line_count(raw, document["operations_count"]),
         *check_canonical_manifest(raw, document),
         *check_checksum(raw, document),
         *check_run_id(document, raw.run_dir.name),

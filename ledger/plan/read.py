@@ -63,7 +63,7 @@ from ledger.plan.manifest import (
     decode_manifest,
     parse_manifest,
 )
-from ledger.plan.model import PlannedOperation, format_validation_error
+from ledger.plan.model import PlannedOperation, format_validation_error, list_deletes
 from ledger.plan.sharing import ValuePool
 
 ObservedValues = Mapping[str, dict[str, Any]]
@@ -124,7 +124,7 @@ class RawPlanArtifact:
 class PlanArtifact:
     """A parsed plan. ``operations`` are in stored order, which is the order of writes.
 
-    ``coverage`` and ``claims`` are parsed on first use, because a commit does not need them. They raise
+    ``coverage`` and ``claims`` are parsed on first use, because not every caller needs them. They raise
     ``InvalidPlanError`` if their file is malformed, which cannot happen once the plan has passed ``check_plan``.
     """
 
@@ -267,6 +267,20 @@ def parse_artifact(raw: RawPlanArtifact) -> PlanArtifact:
     return PlanArtifact(manifest=manifest, manifest_document=document, operations=operations, raw=raw)
 
 
+def parse_deletes(raw: RawPlanArtifact) -> list[PlannedOperation]:
+    """Return the executed deletes of a plan, without parsing its other operations.
+
+    Raises:
+        InvalidPlanError: A delete is malformed.
+    """
+    # The keys of a canonical line are sorted, so the action comes first. The writer refuses any other line.
+    numbered = enumerate(io.BytesIO(raw.operations_bytes), start=1)
+    lines = ((number, line) for number, line in numbered if line.startswith(b'{"action":"delete"'))
+    operations, findings = _parse_lines(PlannedOperation, lines, OPERATIONS_FILE)
+    raise_for_findings(findings)
+    return list_deletes(operations)
+
+
 def load_plan_artifact(run_dir: Path) -> PlanArtifact:
     """Read and parse a saved plan without verifying it.
 
@@ -289,17 +303,17 @@ def check_line_count(raw: RawPlanArtifact, recorded: object) -> Iterator[Finding
         )
 
 
-def require_applicable(artifact: PlanArtifact) -> None:
-    """Check that the format of a parsed plan can be applied.
+def require_applicable(manifest: PlanManifest) -> None:
+    """Check that the format of a plan can be applied.
 
     Raises:
         PlanFormatApplyUnsupportedError: The plan has format 2, whose updates have no destination id.
     """
-    version = artifact.manifest.format_version
+    version = manifest.format_version
     if version not in APPLICABLE_FORMATS:
         raise PlanFormatApplyUnsupportedError(
             f"A plan in format {version} cannot be applied because its updates have no destination id.",
-            checked=f"the plan format of run {artifact.manifest.run_id}",
+            checked=f"the plan format of run {manifest.run_id}",
             expected=f"plan format {FORMAT_VERSION} or {EXTENDED_FORMAT_VERSION}",
             found=f"format {version}, which can only be reviewed",
             next_action=REPLAN,

@@ -142,7 +142,7 @@ def test_saved_plan_can_be_applied(release: Path) -> None:
 
     plan = load_plan_artifact(run_dir)
 
-    require_applicable(plan)
+    require_applicable(plan.manifest)
     assert verify_plan(artifact=plan.raw, run_id=run_dir.name, config_version=None) == []
     assert plan.manifest.format_version == EXTENDED_FORMAT_VERSION
     assert len(plan.operations) == plan.manifest.operations_count

@@ -33,7 +33,7 @@ def test_golden_plan_verifies_and_parses(name: str) -> None:
 
     assert verify_plan(artifact=raw, run_id=RUN_ID, config_version=CONFIG_VERSION) == []
     artifact = load_plan_artifact(GOLDEN / name)
-    require_applicable(artifact)
+    require_applicable(artifact.manifest)
     assert len(artifact.operations) == artifact.manifest.operations_count
     assert b"".join(artifact.lines) == raw.operations_bytes
 

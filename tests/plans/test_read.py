@@ -120,7 +120,7 @@ def test_format_2_can_be_read_but_not_applied(tmp_path: Path) -> None:
     artifact = load_plan_artifact(save_raw(tmp_path / "intact", update, format_version=2))
 
     with pytest.raises(PlanFormatApplyUnsupportedError, match="fresh plan"):
-        require_applicable(artifact)
+        require_applicable(artifact.manifest)
     assert load_findings(tmp_path / "torn", update, format_version=2, operations_count=2)
     assert "no destination_id" in load_findings(tmp_path / "id", line(record("update")), format_version=2)[0].message
 

@@ -13,7 +13,9 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import ApprovalRules
 from ledger.events.commit import Policy
 from ledger.infrahub.errors import StaleDestinationIdError
+from ledger.plan.errors import DeletesNotAllowedError
 from ledger.plan.model import PlannedOperation
+from producers.commit import build_commit
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.lab import BY_NAME, NAME, Lab
 from tests.support.harness.pipeline import Pipeline, open_branch
@@ -86,6 +88,8 @@ async def get_refusal(lab: Pipeline, run: Path, policy: Policy = ALLOW) -> list[
 async def test_delete_needs_permission_and_is_one_operation(lab: Pipeline) -> None:
     node_id = get_id(lab, "old")
     run = lab.hand_made(add("LabTag", "new"), remove(lab, "old", "eth0"), delete("LabHost", {"name": "spare"}))
+    with pytest.raises(DeletesNotAllowedError, match="2 objects"):
+        build_commit(run, actor="ada", reason="", policy=Policy())
     assert await get_refusal(lab, run, Policy()) == ["DeletesNotAllowedError"]
     assert (await lab.resume(run.name, ALLOW)).exit_code is ExitCode.DONE
     assert lab.operation_events() == ["operation.applied", "operation.applied", "operation.skipped"]

@@ -204,7 +204,7 @@ class Admission:
 
     def _check_format(self, artifact: PlanArtifact) -> Sequence[Finding]:
         try:
-            require_applicable(artifact)
+            require_applicable(artifact.manifest)
         except PlanArtifactError as error:
             return error.findings
         return []
