@@ -14,21 +14,21 @@ from pydantic import SecretStr
 from ledger.app.apply import apply_plan, commit_plan, wait_for_run
 from ledger.app.backend import get_backend
 from ledger.app.context import Context, ProgressCallback, Reporter
-from ledger.app.daily import get_daily_backend
-from ledger.app.daily.interface import DailyBackend
 from ledger.app.destinations import Target
+from ledger.app.operator_backend import get_operator_backend
+from ledger.app.operator_backend.interface import OperatorBackend
+from ledger.app.ownership.conflicts import ConflictView
 from ledger.app.planning.inputs import ConfigSource, DocumentSource
 from ledger.app.planning.plans import create_plan
 from ledger.app.planning.review import Review, review_plan
 from ledger.app.planning.selection import SyncQuery, select_sync
 from ledger.app.reports.audit import Verification, verify
-from ledger.app.reports.conflicts import ConflictView
-from ledger.app.reports.drift import DriftView
 from ledger.app.runs.execution import WaitOptions
 from ledger.app.runs.submit import Receipt
 from ledger.app.settings import Settings, load_settings
 from ledger.app.sync.passes import Prompts, SyncResult, run_sync
 from ledger.audit.changes import ChangeFilter
+from ledger.audit.drift import DriftView
 from ledger.audit.history import Blame, History
 from ledger.core.errors import (
     ApplyLedgerError,
@@ -120,8 +120,8 @@ class Application:
         self._context = context
 
     @property
-    def _daily(self) -> DailyBackend:
-        return get_daily_backend(self._context)
+    def _operator_backend(self) -> OperatorBackend:
+        return get_operator_backend(self._context)
 
     @classmethod
     @asynccontextmanager
@@ -200,7 +200,7 @@ class Application:
             UsageError: The run never started, or left nothing to undo.
             UnavailableError: The run is queued or in progress.
         """
-        return await self._daily.plan_revert(run, target)
+        return await self._operator_backend.plan_revert(run, target)
 
     # Runs
 
@@ -309,7 +309,7 @@ class Application:
 
         The arguments and errors are those of ``resume``.
         """
-        return await self._daily.stop(run, reason=reason, target=target, command_id=command_id)
+        return await self._operator_backend.stop(run, reason=reason, target=target, command_id=command_id)
 
     async def resume(
         self,
@@ -333,7 +333,9 @@ class Application:
             NotFoundError: The run has not been committed.
             ConflictError: ``command_id`` was used for a different command.
         """
-        return await self._daily.resume(run, reason=reason, policy=policy, target=target, command_id=command_id)
+        return await self._operator_backend.resume(
+            run, reason=reason, policy=policy, target=target, command_id=command_id
+        )
 
     async def get_run(self, run: str) -> Run:
         """Return a committed run. For a plan that went to several destinations, return the latest run.
@@ -346,7 +348,7 @@ class Application:
 
     async def list_runs(self, *, limit: int | None = None) -> Sequence[Run]:
         """Return up to ``limit`` runs of all destinations, newest first, without the ids of their operations."""
-        return await self._daily.list_runs(limit)
+        return await self._operator_backend.list_runs(limit)
 
     # Decisions
 
@@ -377,7 +379,7 @@ class Application:
             ForbiddenError: The decision needs an approver's token, or the token's owner committed the plan.
             ConflictError: The run's state does not allow the decision, or it has another checksum.
         """
-        return await self._daily.approve(
+        return await self._operator_backend.approve(
             run,
             reason=reason,
             token=token,
@@ -402,7 +404,7 @@ class Application:
         id. The changes that do not need them go on waiting, as the run that the result names as ``remainder``. The
         other arguments and the errors are those of ``approve``.
         """
-        return await self._daily.reject(
+        return await self._operator_backend.reject(
             run,
             reason=reason,
             only=_as_list(only),
@@ -434,7 +436,7 @@ class Application:
             NotFoundError: No object matches, or unrelated objects do.
         """
         selector = parse_selector(terms)
-        selected = await self._daily.select_history(ChangeFilter(), url=url, branch=branch)
+        selected = await self._operator_backend.select_history(ChangeFilter(), url=url, branch=branch)
         return await selected.list_attempts(selector)
 
     async def blame(
@@ -448,7 +450,7 @@ class Application:
 
         The other arguments, the order and the errors are those of ``history``.
         """
-        return await self._daily.blame(terms, url=url, branch=branch, at=at)
+        return await self._operator_backend.blame(terms, url=url, branch=branch, at=at)
 
     async def verify(
         self,
@@ -488,7 +490,7 @@ class Application:
             branch: Search only the destinations with this branch.
             resolved: Include the conflicts that precedence or a person has decided.
         """
-        return await self._daily.find_conflicts(url=url, branch=branch, resolved=resolved)
+        return await self._operator_backend.find_conflicts(url=url, branch=branch, resolved=resolved)
 
     async def drift(self, target: Target = Target(), *, kind: str | None = None) -> list[DriftView]:
         """Read one destination and return what differs from the values that the ledger last wrote.
@@ -503,7 +505,7 @@ class Application:
             DestinationReadError: The destination cannot be read.
             UnavailableError: A run wrote to the destination meanwhile.
         """
-        return await self._daily.check_drift(target, kind)
+        return await self._operator_backend.check_drift(target, kind)
 
 
 def _as_list(values: Sequence[str]) -> list[str]:

@@ -57,6 +57,18 @@ def get_default_address(environ: Mapping[str, str]) -> str | None:
     return None
 
 
+def select_url(context: Context, target: Target) -> str | None:
+    """Return the address that the caller names, if any. The ledger knows an alias by its destination's URL."""
+    address = target.url or get_default_address(context.environ)
+    if address is None:
+        return None
+    url = parse_url_option(address)
+    for destination in context.settings.destination:
+        if any(alias.url == url for alias in destination.alias_bindings):
+            return destination.binding.url
+    return url
+
+
 def resolve_sync_destination(settings: Settings, config: SyncConfiguration, branch: str | None) -> DestinationSettings:
     """Return the destination of a sync's configuration.
 

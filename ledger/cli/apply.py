@@ -14,14 +14,14 @@ import typer
 from ledger.app.apply import commit_plan, retry_if_repeated, wait_for_run
 from ledger.app.apply import dry_run as check_plan
 from ledger.app.context import Context, describe_ledger
-from ledger.app.daily import get_daily_backend
 from ledger.app.destinations import Target
 from ledger.app.lookup import find_run_directory, get_replan_command, read_plan_origin
+from ledger.app.operator_backend import get_operator_backend
 from ledger.app.planning.selection import find_sync_file, get_source_name
 from ledger.app.runs.execution import WaitOptions, describe_missing_worker, format_apply_command
 from ledger.app.runs.submit import DryRunResult, Receipt, parse_whole_checksum
 from ledger.app.settings import Settings
-from ledger.cli.invocation import call_app, call_daily, create_stop_event, get_settings
+from ledger.cli.invocation import call_app, call_operator_backend, create_stop_event, get_settings
 from ledger.cli.options import (
     APPLYING_SECTION,
     OBJECT_FORMS,
@@ -324,7 +324,7 @@ def resume(
         raise build_unused_option_error("--wait-timeout", "with --no-wait")
 
     async def submit(app: Context) -> int:
-        receipt = await get_daily_backend(app).resume(run, reason=reason, policy=policy, target=target)
+        receipt = await get_operator_backend(app).resume(run, reason=reason, policy=policy, target=target)
         if wait:
             return await _wait_and_print(app, receipt, run, target, wait_timeout, output, verbose=verbose)
         _print_receipt(app.settings, receipt, f"Run {receipt.run_id} is queued to resume.", output)
@@ -344,7 +344,9 @@ def stop(
 ) -> None:
     """Stop a run after the current operation. Nothing is rolled back, and `resume` continues the run."""
     run = select_run(context, run, prefer_exact=True)
-    receipt = call_daily(context, lambda backend: backend.stop(run, reason=reason, target=target), actor=actor)
+    receipt = call_operator_backend(
+        context, lambda backend: backend.stop(run, reason=reason, target=target), actor=actor
+    )
     _print_receipt(
         get_settings(context), receipt, f"Run {receipt.run_id} will stop after the current operation.", output
     )
@@ -379,7 +381,7 @@ def approve(
     run = select_run(context, run, checksum=checksum)
 
     async def submit(app: Context) -> int:
-        backend = get_daily_backend(app)
+        backend = get_operator_backend(app)
         approval = await backend.approve(
             run,
             reason=reason,
@@ -441,7 +443,7 @@ def reject(
     APPLY_LEDGER_APPROVER_TOKEN, or the path of a file with that token in APPLY_LEDGER_APPROVER_TOKEN_FILE.
     """
     run = select_run(context, run, prefer_exact=True)
-    approval = call_daily(
+    approval = call_operator_backend(
         context,
         lambda backend: backend.reject(
             run, reason=reason, only=only or (), expected_checksum=expected_checksum, target=target

@@ -9,7 +9,7 @@ import typer
 
 from ledger.app.destinations import Target
 from ledger.app.runs.execution import describe_missing_worker
-from ledger.cli.invocation import call_daily, get_settings
+from ledger.cli.invocation import call_operator_backend, get_settings
 from ledger.cli.options import ActorOption, BranchOption, OutputOption, ReasonOption, UrlOption
 from ledger.cli.output import OutputFormat, print_line, print_next, print_warning, write_result
 from ledger.core.text import format_count, shorten_text
@@ -29,7 +29,9 @@ def freeze(
     Until you run `unfreeze`, no scheduled sync starts, and `sync`, `apply`, `commit`, `approve` and `resume` exit with
     8.
     """
-    result = call_daily(context, lambda backend: backend.freeze(reason=reason, target=Target(url, branch)), actor=actor)
+    result = call_operator_backend(
+        context, lambda backend: backend.freeze(reason=reason, target=Target(url, branch)), actor=actor
+    )
     write_result(result.model_dump(mode="json"), output, stream="freeze")
     if result.freeze is None:
         print_warning(f"Somebody has already unfrozen {result.binding} again.")
@@ -52,7 +54,7 @@ def unfreeze(
 ) -> None:
     """End a freeze, and list the unfinished runs, which now continue by themselves."""
     target = Target(url, branch)
-    result = call_daily(
+    result = call_operator_backend(
         context, lambda backend: backend.unfreeze(reason=reason, target=target, only_mine=only_mine), actor=actor
     )
     write_result(result.model_dump(mode="json"), output, stream="freeze")

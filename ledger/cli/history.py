@@ -13,7 +13,7 @@ from typing import Annotated, Any, TypeVar
 import typer
 
 from ledger.app.context import Context
-from ledger.app.daily import get_daily_backend
+from ledger.app.operator_backend import get_operator_backend
 from ledger.app.reports import history as queries
 from ledger.app.reports.history import HistoryReader
 from ledger.audit.bounds import parse_bound
@@ -153,7 +153,7 @@ def history(
 
     async def write(app: Context) -> None:
         if export is None:
-            selected = await get_daily_backend(app).select_history(where, url=url, branch=branch)
+            selected = await get_operator_backend(app).select_history(where, url=url, branch=branch)
             await _write_history(selected, where, output)
         else:
             async with queries.open_history(app, where, export=export) as exported:
@@ -183,7 +183,7 @@ def blame(
 
     async def read(app: Context) -> list[Blame]:
         if export is None:
-            return await get_daily_backend(app).blame(terms, url=url, branch=branch, at=bound)
+            return await get_operator_backend(app).blame(terms, url=url, branch=branch, at=bound)
         return await queries.blame(app, *terms, at=bound, export=export)
 
     with _listing_candidates("blame"):

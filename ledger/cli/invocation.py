@@ -20,8 +20,8 @@ from typing import TypeVar
 import typer
 
 from ledger.app.context import Context, LogReporter
-from ledger.app.daily import get_daily_backend
-from ledger.app.daily.interface import DailyBackend
+from ledger.app.operator_backend import get_operator_backend
+from ledger.app.operator_backend.interface import OperatorBackend
 from ledger.app.settings import Settings, load_settings
 from ledger.cli.output import TerminalReporter, reserve_stdout
 from ledger.core.telemetry import configure_logging, export_spans, log_notice
@@ -89,11 +89,11 @@ def call_app(
         return asyncio.run(call())
 
 
-def call_daily(
-    context: typer.Context, request: Callable[[DailyBackend], Awaitable[T]], *, actor: str | None = None
+def call_operator_backend(
+    context: typer.Context, request: Callable[[OperatorBackend], Awaitable[T]], *, actor: str | None = None
 ) -> T:
-    """Make one request of a daily command, to the database or to the server, and return its result."""
-    return call_app(context, lambda app: request(get_daily_backend(app)), actor=actor)
+    """Make one request to the operator backend, which uses the database or the server, and return the result."""
+    return call_app(context, lambda app: request(get_operator_backend(app)), actor=actor)
 
 
 def create_stop_event(*signals: signal.Signals) -> asyncio.Event:

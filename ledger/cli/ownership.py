@@ -9,13 +9,13 @@ from typing import Annotated
 
 import typer
 
-from ledger.app.admin.resolve import ResolvedConflicts, SelectedValue
-from ledger.app.admin.transfer import Transfer, transfer_ownership
-from ledger.app.daily.interface import DailyBackend
-from ledger.app.reports.conflicts import ConflictView, select_conflicts
-from ledger.app.reports.drift import DriftView
+from ledger.app.operator_backend.interface import OperatorBackend
+from ledger.app.ownership.conflicts import ConflictView, select_conflicts
+from ledger.app.ownership.resolve import ResolvedConflicts, SelectedValue
+from ledger.app.ownership.transfer import Transfer, transfer_ownership
 from ledger.audit.claims import UNCONFIRMED_ADVICE
-from ledger.cli.invocation import call_app, call_daily, get_settings
+from ledger.audit.drift import DriftView
+from ledger.cli.invocation import call_app, call_operator_backend, get_settings
 from ledger.cli.options import (
     OBJECT_FORMS,
     ActorOption,
@@ -137,7 +137,9 @@ def conflicts(
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List the fields on which a source disagrees with the owner, as of the last applied runs."""
-    found = call_daily(context, lambda backend: backend.find_conflicts(url=url, branch=branch, resolved=resolved))
+    found = call_operator_backend(
+        context, lambda backend: backend.find_conflicts(url=url, branch=branch, resolved=resolved)
+    )
     if output is not OutputFormat.TABLE:
         write_rows([item.model_dump() for item in found], output, stream="conflicts")
         return
@@ -205,7 +207,7 @@ def resolve(
     if not yes:
         require_terminal("the choice", "add --yes to continue without asking")
 
-    async def choose(backend: DailyBackend) -> ResolvedConflicts | None:
+    async def choose(backend: OperatorBackend) -> ResolvedConflicts | None:
         found = await backend.find_conflicts(url=url, branch=branch, resolved=True)
         shown = select_conflicts(found, objects, fields or (), source)
         # A field has a conflict for each source that disagrees with its owner.
@@ -221,7 +223,7 @@ def resolve(
             selection, url=first.url, branch=first.branch, shown_at=first.position, reason=reason
         )
 
-    result = call_daily(context, choose, actor=actor)
+    result = call_operator_backend(context, choose, actor=actor)
     if result is None:
         stderr.print("Nothing was changed.")
         return ExitCode.REFUSED
@@ -248,7 +250,7 @@ def drift(
     Besides manual edits and deleted objects, `drift` lists "unconfirmed" values, which no source supplies any more. An
     example is the serial number of sw1 after its row left a sheet. Check such values by hand.
     """
-    found = call_daily(context, lambda backend: backend.check_drift(target, kind))
+    found = call_operator_backend(context, lambda backend: backend.check_drift(target, kind))
     if output is not OutputFormat.TABLE:
         write_rows([item.model_dump(mode="json") for item in found], output, stream="drift")
     else:

@@ -12,9 +12,9 @@ import typer
 from rich.console import Console
 
 from ledger.app.context import Context
-from ledger.app.daily import get_daily_backend
 from ledger.app.destinations import Target
 from ledger.app.lookup import require_kind
+from ledger.app.operator_backend import get_operator_backend
 from ledger.app.planning.inputs import DocumentSource
 from ledger.app.planning.review import Review, review_plan
 from ledger.app.planning.selection import Overrides, SelectedSync, SyncQuery, add_defaults, get_source_name, select_sync
@@ -349,7 +349,7 @@ def revert(
     view = PlanView(output, verbose=verbose)
 
     async def make(app: Context) -> Plan:
-        saved = await get_daily_backend(app).plan_revert(run, target)
+        saved = await get_operator_backend(app).plan_revert(run, target)
         suggested = Target(target.url)
         binding = saved.manifest.destination_binding
         if app.settings.server and binding:

@@ -16,7 +16,7 @@ from ledger.app.lookup import get_replan_command
 from ledger.app.reports.bindings import BindingView
 from ledger.app.runs.execution import format_continue_command, format_run_arguments
 from ledger.app.settings import Settings
-from ledger.cli.invocation import call_app, call_daily, get_settings
+from ledger.cli.invocation import call_app, call_operator_backend, get_settings
 from ledger.cli.options import MAX_LIMIT, OutputOption, RunArgument
 from ledger.cli.output import (
     OutputFormat,
@@ -38,7 +38,7 @@ from ledger.lifecycle.request_labels import RequestLabels
 from ledger.lifecycle.run import OperationAttempts, Run, label_outcome, label_status
 
 if TYPE_CHECKING:
-    from ledger.app.daily.interface import DailyBackend
+    from ledger.app.operator_backend.interface import OperatorBackend
 
 COLUMNS = ("title", "state", "destination", "planned", "applied", "skipped", "queued", "committed_at", "run")
 SPARE_COLUMNS = ("committed_at", "skipped", "destination", "planned", "applied")
@@ -84,11 +84,11 @@ def show_runs(
 
     is_table = output is OutputFormat.TABLE
 
-    async def load(backend: DailyBackend) -> tuple[Sequence[Run], int, Sequence[BindingView]]:
+    async def load(backend: OperatorBackend) -> tuple[Sequence[Run], int, Sequence[BindingView]]:
         found = await backend.list_runs(limit + 1, omit_empty=is_table)  # The extra one shows that there are more.
         return found, await backend.count_runs(), await backend.list_bindings()
 
-    found, total, bindings = call_daily(context, load)
+    found, total, bindings = call_operator_backend(context, load)
     latest = found[:limit]
     if is_table:
         stderr.print(describe_ledger(get_settings(context)), style="dim")

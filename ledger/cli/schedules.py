@@ -12,11 +12,11 @@ from typer.core import TyperGroup
 
 from ledger.app.context import Context as AppContext
 from ledger.app.context import describe_ledger, ledger_exists, require_ledger
-from ledger.app.daily import get_daily_backend
-from ledger.app.daily.interface import DailyBackend
+from ledger.app.operator_backend import get_operator_backend
+from ledger.app.operator_backend.interface import OperatorBackend
 from ledger.app.settings import Settings
 from ledger.app.sync.status import describe_unserved
-from ledger.cli.invocation import call_app, call_daily, get_settings
+from ledger.cli.invocation import call_app, call_operator_backend, get_settings
 from ledger.cli.options import ActorOption, OutputOption, ReasonOption
 from ledger.cli.output import (
     OutputFormat,
@@ -82,7 +82,7 @@ def show_status(
 def _show_all(context: typer.Context, output: OutputFormat) -> None:
     settings = get_settings(context)
     _require_schedule_or_ledger(settings)
-    statuses, freezes = call_daily(context, _read_status)
+    statuses, freezes = call_operator_backend(context, _read_status)
     if output is not OutputFormat.TABLE:
         write_rows([status.model_dump(mode="json") for status in statuses], output, stream="syncs")
         return
@@ -112,7 +112,7 @@ def _show_all(context: typer.Context, output: OutputFormat) -> None:
         _print_section("Notes:", notes)
 
 
-async def _read_status(backend: DailyBackend) -> tuple[Sequence[SyncStatus], Sequence[Freeze]]:
+async def _read_status(backend: OperatorBackend) -> tuple[Sequence[SyncStatus], Sequence[Freeze]]:
     return await backend.list_syncs(), await backend.list_freezes()  # A frozen destination may have no sync.
 
 
@@ -175,7 +175,7 @@ async def _read_one_status(app: AppContext, name: str) -> SyncStatus:
 
 async def _read_recorded_status(app: AppContext, name: str) -> SyncStatus:
     """Return the status of a sync. Until a worker declares an entry, its manual passes have the name of its source."""
-    backend = get_daily_backend(app)
+    backend = get_operator_backend(app)
     status = await backend.get_sync(name)
     entry = app.settings.find_sync(name)
     if status.url or entry is None:
@@ -307,7 +307,7 @@ def describe_rejected_run(run_id: str) -> str:
 @syncs.command()
 def trigger(context: typer.Context, name: NameArgument) -> None:
     """Ask a worker for a pass now."""
-    call_daily(context, lambda backend: backend.trigger_sync(name))
+    call_operator_backend(context, lambda backend: backend.trigger_sync(name))
     print_line(f"A pass of {name} is queued.")
 
 
@@ -319,14 +319,14 @@ def pause(
     actor: ActorOption = None,
 ) -> None:
     """Stop scheduling a sync. A committed run continues."""
-    call_daily(context, lambda backend: backend.pause_sync(name, reason), actor=actor)
+    call_operator_backend(context, lambda backend: backend.pause_sync(name, reason), actor=actor)
     print_line(f"Sync {name} is paused.")
 
 
 @syncs.command()
 def unpause(context: typer.Context, name: NameArgument, reason: ReasonOption = "", actor: ActorOption = None) -> None:
     """Schedule a paused sync again."""
-    call_daily(context, lambda backend: backend.unpause_sync(name, reason), actor=actor)
+    call_operator_backend(context, lambda backend: backend.unpause_sync(name, reason), actor=actor)
     print_line(f"Sync {name} is scheduled.")
 
 

@@ -17,10 +17,9 @@ from fastapi import APIRouter, Depends, Header, Query, Request, Response
 from fastapi.routing import APIRoute
 from pydantic import BaseModel, Field
 
-from ledger.app.admin import resolve
 from ledger.app.admin.freezes import FreezeResult, freeze_destination, unfreeze_destination
 from ledger.app.backend.messages import Answer, PackedPlan, RunPage
-from ledger.app.destinations import Target
+from ledger.app.destinations import Target, select_url
 from ledger.app.lookup import (
     find_run_bindings,
     parse_run_id,
@@ -29,11 +28,11 @@ from ledger.app.lookup import (
     select_bindings,
     select_bindings_in_use,
 )
+from ledger.app.ownership import resolve
+from ledger.app.ownership.conflicts import ConflictView, list_conflicts
 from ledger.app.planning.review_pages import PlanReview, ReviewFilter
 from ledger.app.reports import bindings
 from ledger.app.reports.bindings import BindingView
-from ledger.app.reports.conflicts import ConflictView, list_conflicts
-from ledger.app.reports.drift import DriftView, select_url
 from ledger.app.reports.history import resolve_history
 from ledger.app.runs import decisions
 from ledger.app.runs.branches import try_noticing_endings
@@ -44,6 +43,7 @@ from ledger.app.tokens import Caller, Permission
 from ledger.audit import history, lookup
 from ledger.audit.bounds import parse_bound, resolve_upper_bound
 from ledger.audit.changes import PAGE_SIZE, ChangeFilter, FieldChange
+from ledger.audit.drift import DriftView
 from ledger.audit.history import Blame, History
 from ledger.audit.verify import VerifyReport
 from ledger.core.errors import ApplyLedgerError, NotFoundError, UsageError

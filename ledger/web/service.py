@@ -21,11 +21,12 @@ from ledger.app.destinations import Target, build_infrahub_settings, read_destin
 from ledger.app.planning.revert import plan_revert
 from ledger.app.planning.review_pages import Reviews
 from ledger.app.reports.audit import verify_on_server
-from ledger.app.reports.drift import DriftView, find_drift
+from ledger.app.reports.drift import find_drift
 from ledger.app.runs.submit import Receipt, resume_run, select_run_binding, stop_run
 from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.sync.status import get_sync, list_syncs
 from ledger.app.tokens import Caller, redact_tokens
+from ledger.audit.drift import DriftView
 from ledger.audit.verify import VerifyReport
 from ledger.core.errors import ConfigurationError, ForbiddenError, NotFoundError, TamperingError
 from ledger.core.text import sanitize_message

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ledger import PlanOptions, Policy
-from ledger.app.admin.transfer import transfer_ownership
+from ledger.app.ownership.transfer import transfer_ownership
 from ledger.app.sync.passes import SyncResult
 from ledger.app.sync.schedules import declare_sync, unpause_sync
 from ledger.app.sync.status import get_sync

@@ -18,7 +18,7 @@ import asyncpg
 import pytest
 
 from ledger import DocumentSource, PlanOptions, Prompts
-from ledger.app.admin.transfer import transfer_ownership
+from ledger.app.ownership.transfer import transfer_ownership
 from ledger.app.reports.audit import publish_checkpoints
 from ledger.app.settings import DestinationSettings
 from ledger.app.sync import shortcut

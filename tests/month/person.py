@@ -8,10 +8,10 @@ from collections.abc import Collection, Iterable, Mapping
 from pydantic import SecretStr
 
 from ledger import Application
-from ledger.app.admin.resolve import SelectedValue
-from ledger.app.admin.transfer import transfer_ownership
 from ledger.app.context import Context
-from ledger.app.daily import get_daily_backend
+from ledger.app.operator_backend import get_operator_backend
+from ledger.app.ownership.resolve import SelectedValue
+from ledger.app.ownership.transfer import transfer_ownership
 from ledger.app.sync.schedules import trigger_sync, unpause_sync
 from ledger.app.sync.status import get_sync
 from ledger.core.errors import ConflictError
@@ -119,7 +119,7 @@ class Person:
             if (shown.node_id, shown.field) == (node.id, field) and name in (shown.owner, shown.source):
                 self._log.append(f"  her colleague chooses the {field} of {source} for {node}")
                 selection = [SelectedValue(node_id=node.id, field=field, source=name)]
-                await get_daily_backend(self._colleague).resolve_conflicts(
+                await get_operator_backend(self._colleague).resolve_conflicts(
                     selection, url=shown.url, branch=shown.branch, shown_at=shown.position, reason="I looked."
                 )
                 return True

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from ledger.app.admin.resolve import SelectedValue, resolve_conflicts
 from ledger.app.context import Context
+from ledger.app.ownership.resolve import SelectedValue, resolve_conflicts
 from ledger.app.settings import Settings
 from ledger.audit.changes import ChangeFilter, list_changes, resolve_filter
 from ledger.core.errors import ConflictError

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from ledger.app.reports.conflicts import list_conflicts
+from ledger.app.ownership.conflicts import list_conflicts
 from ledger.app.reports.supply import Supply, ValueStatus, list_values, read_supply
 from ledger.audit.history import Blame, get_blame
 from ledger.audit.lookup import get_node

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from ledger import PlanOptions, Policy
-from ledger.app.admin.transfer import transfer_ownership
+from ledger.app.ownership.transfer import transfer_ownership
 from ledger.app.reports.drift import check_drift
 from ledger.app.runs.execution import WaitOptions
 from ledger.app.settings import NotificationSettings

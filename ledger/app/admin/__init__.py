@@ -1,1 +1,1 @@
-"""Administration of an installation: its database, its checks and transfers of ownership."""
+"""Administration of an installation: the database, health checks, freezes and recovery from lost events."""

@@ -7,9 +7,8 @@ from contextlib import suppress
 from pydantic import Field
 
 from ledger.app.context import Context
-from ledger.app.destinations import Target
+from ledger.app.destinations import Target, select_url
 from ledger.app.lookup import select_bindings_in_use
-from ledger.app.reports.drift import select_url
 from ledger.app.runs.decisions import validate_decision_reason
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UsageError

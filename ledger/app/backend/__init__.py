@@ -4,6 +4,9 @@
 
     use case -> LocalBackend -> database
     use case -> RemoteBackend -> HTTP -> ledger.web.producers -> LocalBackend -> database
+
+These use cases run on the producer's host, which has the source and the plan files. Commands whose whole use case can
+run on the server, such as ``status`` and ``approve``, call :mod:`ledger.app.operator_backend` instead.
 """
 
 from __future__ import annotations

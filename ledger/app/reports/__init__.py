@@ -1,1 +1,1 @@
-"""Reports on what the ledger has recorded: history, conflicts, drift, status and evidence for an audit."""
+"""Reports on what the ledger has recorded: history, drift, status and evidence for an audit."""

@@ -17,8 +17,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from ledger.app.reports.conflicts import NodeView
 from ledger.audit.claims import FieldClaim, describe_claims, read_claimed_nodes
+from ledger.audit.node_view import NodeView
 from ledger.database.log import BindingRow
 from ledger.events.catalog import Precedence
 from ledger.lifecycle.proposals import BRANCH_PREFIX

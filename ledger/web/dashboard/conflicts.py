@@ -11,7 +11,7 @@ from fastapi import APIRouter, Form, Query, Request
 from pydantic import BaseModel, Field, ValidationError
 from starlette.responses import Response
 
-from ledger.app.admin.resolve import SelectedValue, preview_choices, resolve_conflicts
+from ledger.app.ownership.resolve import SelectedValue, preview_choices, resolve_conflicts
 from ledger.app.reports.supply import ValueStatus, count_conflicts, list_values, read_supply
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import format_count

@@ -12,10 +12,10 @@ from typing import Annotated, NamedTuple
 from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.app.context import Context
-from ledger.app.reports.conflicts import NodeView
 from ledger.app.runs.decisions import validate_decision_reason
 from ledger.app.sync.schedules import trigger_sync
 from ledger.audit.claims import FieldClaim, describe_claims, read_claimed_nodes
+from ledger.audit.node_view import NodeView
 from ledger.core.errors import ApplyLedgerError, ConflictError, UsageError
 from ledger.core.models import Position, View
 from ledger.database.log import BindingRow

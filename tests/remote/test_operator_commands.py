@@ -1,4 +1,4 @@
-"""The daily commands give the same output and exit codes with a token as with a database login."""
+"""An operator's commands give the same output and exit codes with a token as with a database login."""
 
 from __future__ import annotations
 
@@ -185,8 +185,8 @@ def team(service: Service, tmp_path_factory: pytest.TempPathFactory) -> RemoteTe
 def test_reports_and_mistakes_are_the_same(
     service: Service, team: RemoteTeam, monkeypatch: pytest.MonkeyPatch, command: str, code: int, text: str
 ) -> None:
-    monkeypatch.setattr("ledger.app.daily.remote.MAX_PAGE_SIZE", 2)
-    for module in ("ledger.app.daily.remote", "ledger.audit.changes"):
+    monkeypatch.setattr("ledger.app.operator_backend.remote.MAX_PAGE_SIZE", 2)
+    for module in ("ledger.app.operator_backend.remote", "ledger.audit.changes"):
         monkeypatch.setattr(f"{module}.PAGE_SIZE", 5)
     arguments = shlex.split(command.format(**vars(team), branch=team.cli.branch, ending=team.waiting[-7:]))
     with_token = team.cli.expect(code, *arguments)

@@ -1,4 +1,4 @@
-"""The daily commands of a team that has only the URL of a server and a token.
+"""The operator backend for a process that has only the URL of a server and a token.
 
 People give names, and the published routes take IDs. So most commands first have the server resolve a name::
 
@@ -20,15 +20,14 @@ from uuid import UUID, uuid4
 from pydantic import SecretStr, TypeAdapter, ValidationError
 
 from ledger.app.admin.freezes import FreezeResult
-from ledger.app.admin.resolve import ResolvedConflicts, SelectedValue
 from ledger.app.backend.client import ApiClient
 from ledger.app.backend.messages import PackedPlan, RunPage
 from ledger.app.context import Context
 from ledger.app.destinations import Target, get_default_address
 from ledger.app.lookup import parse_run_id, parse_url_option, require_one_binding
+from ledger.app.ownership.conflicts import ConflictView
+from ledger.app.ownership.resolve import ResolvedConflicts, SelectedValue
 from ledger.app.reports.bindings import BindingView
-from ledger.app.reports.conflicts import ConflictView
-from ledger.app.reports.drift import DriftView
 from ledger.app.reports.history import HistoryReader
 from ledger.app.runs.decisions import (
     require_named_destination,
@@ -40,6 +39,7 @@ from ledger.app.runs.decisions import (
 from ledger.app.runs.submit import Receipt, validate_reason
 from ledger.audit.bounds import Bound
 from ledger.audit.changes import PAGE_SIZE, ChangeFilter, FieldChange
+from ledger.audit.drift import DriftView
 from ledger.audit.history import Blame, History
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError, UsageError
@@ -54,8 +54,8 @@ from ledger.store.syncs import SyncStatus
 from producers.planner.result import Plan
 
 
-class RemoteDailyBackend:
-    """Implements ``DailyBackend`` on the HTTP API. The server decides what the token may read and do."""
+class RemoteOperatorBackend:
+    """Implements ``OperatorBackend`` on the HTTP API. The server decides what the token may read and do."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

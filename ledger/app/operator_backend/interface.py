@@ -1,4 +1,4 @@
-"""Everything that the daily commands ask of the ledger."""
+"""The interface through which an operator's commands reach the ledger."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from pydantic import SecretStr
 
 if TYPE_CHECKING:
     from ledger.app.admin.freezes import FreezeResult
-    from ledger.app.admin.resolve import ResolvedConflicts, SelectedValue
     from ledger.app.destinations import Target
+    from ledger.app.ownership.conflicts import ConflictView
+    from ledger.app.ownership.resolve import ResolvedConflicts, SelectedValue
     from ledger.app.reports.bindings import BindingView
-    from ledger.app.reports.conflicts import ConflictView
-    from ledger.app.reports.drift import DriftView
     from ledger.app.reports.history import HistoryReader
     from ledger.app.runs.submit import Receipt
     from ledger.audit.bounds import Bound
     from ledger.audit.changes import ChangeFilter
+    from ledger.audit.drift import DriftView
     from ledger.audit.history import Blame
     from ledger.events.commit import PolicyChanges
     from ledger.lifecycle.approvals import Approval, Decision
@@ -29,8 +29,8 @@ if TYPE_CHECKING:
     from producers.planner.result import Plan
 
 
-class DailyBackend(Protocol):
-    """The ledger, as a team that follows up its runs sees it. ``Application`` describes the arguments and the errors.
+class OperatorBackend(Protocol):
+    """The use cases that inspect and control syncs and runs. ``Application`` describes the arguments and the errors.
 
     Both implementations return the same models, raise the same errors and send the same notices to the reporter.
     """

@@ -6,8 +6,8 @@ needs only the claims in the ledger. :mod:`ledger.app.reports.drift` compares th
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
-from typing import Any, Self
+from collections.abc import Collection, Sequence
+from typing import Any
 
 from pydantic import Field
 
@@ -15,59 +15,17 @@ from ledger.app.context import Context
 from ledger.app.lookup import select_active_bindings
 from ledger.app.runs.branches import try_noticing_endings
 from ledger.audit.claims import describe_claims, read_claimed_nodes
+from ledger.audit.node_view import NodeView
 from ledger.core.errors import UsageError
 from ledger.core.models import Position
 from ledger.database.log import BindingRow
 from ledger.lifecycle.proposals import BRANCH_PREFIX
 from ledger.ownership.precedence import format_precedence_lines
 from ledger.ownership.rules import ConflictStatus
-from ledger.plan.describe import format_name, mask_identity
-from ledger.plan.masking import Maskable
-from ledger.plan.model import NODE_ID
 from ledger.plan.selectors import ObjectIndex, join_terms
-from ledger.store.history import Node
 from ledger.store.ledger import Ledger
 
 _LIST = "list the conflicts with `apply-ledger conflicts`"
-
-
-class NodeView(Maskable):
-    """An object at a destination."""
-
-    url: str
-    branch: str
-    node_id: str
-    kind: str
-    name: str
-    identity: dict[str, Any]
-
-    @staticmethod
-    def describe(node: Node) -> dict[str, Any]:
-        """Return the values of these fields for a node."""
-        return {name: getattr(node, name) for name in NodeView.model_fields} | {"node_id": node.key}
-
-    @staticmethod
-    def describe_claimed(row: BindingRow, node_id: str, kind: str, nodes: Mapping[str, Node]) -> dict[str, Any]:
-        """Return the same for a claimed object. One that sources only enrich may have no recorded name."""
-        node = nodes.get(node_id)
-        identity = node.identity if node else {NODE_ID: node_id}
-        name = node.name if node else format_name(identity)
-        return {
-            "url": row.url,
-            "branch": row.branch,
-            "node_id": node_id,
-            "kind": kind,
-            "name": name,
-            "identity": identity,
-        }
-
-    def get_sort_key(self) -> tuple[str, str, str]:
-        """Return the key by which lists are ordered: the kind, then the name."""
-        return self.kind, self.name, self.node_id
-
-    def mask(self) -> Self:
-        """Return a copy with secrets masked."""
-        return self.model_copy(update={"identity": mask_identity(self.identity)})
 
 
 class ConflictView(NodeView):

@@ -1,4 +1,4 @@
-"""The daily commands of a process that has a database login.
+"""The operator backend for a process that has a database login.
 
 Each method imports its own use case. A command needs only one, and importing them all takes longer than running it.
 """
@@ -16,15 +16,15 @@ from ledger.app.context import Context
 
 if TYPE_CHECKING:
     from ledger.app.admin.freezes import FreezeResult
-    from ledger.app.admin.resolve import ResolvedConflicts, SelectedValue
     from ledger.app.destinations import Target
+    from ledger.app.ownership.conflicts import ConflictView
+    from ledger.app.ownership.resolve import ResolvedConflicts, SelectedValue
     from ledger.app.reports.bindings import BindingView
-    from ledger.app.reports.conflicts import ConflictView
-    from ledger.app.reports.drift import DriftView
     from ledger.app.reports.history import HistoryReader
     from ledger.app.runs.submit import Receipt
     from ledger.audit.bounds import Bound
     from ledger.audit.changes import ChangeFilter
+    from ledger.audit.drift import DriftView
     from ledger.audit.history import Blame
     from ledger.events.commit import PolicyChanges
     from ledger.lifecycle.approvals import Approval, Decision
@@ -36,8 +36,8 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class LocalDailyBackend:
-    """Implements ``DailyBackend`` with the use cases that the routes of the API call too."""
+class LocalOperatorBackend:
+    """Implements ``OperatorBackend`` with the use cases that the routes of the API call too."""
 
     context: Context
 
@@ -177,15 +177,15 @@ class LocalDailyBackend:
         return await blame(self.context, *terms, url=url, branch=branch, at=at)
 
     async def find_conflicts(self, *, url: str | None, branch: str | None, resolved: bool) -> list[ConflictView]:
-        from ledger.app.reports.conflicts import find_conflicts
+        from ledger.app.ownership.conflicts import find_conflicts
 
         return await find_conflicts(self.context, url=url, branch=branch, resolved=resolved)
 
     async def resolve_conflicts(
         self, selection: Sequence[SelectedValue], *, url: str, branch: str, shown_at: int, reason: str
     ) -> ResolvedConflicts:
-        from ledger.app.admin.resolve import resolve_conflicts
         from ledger.app.lookup import select_binding
+        from ledger.app.ownership.resolve import resolve_conflicts
 
         row = await select_binding(await self.context.get_existing_ledger(), url, branch)
         return await resolve_conflicts(self.context, row, selection, shown_at=shown_at, reason=reason)
