@@ -20,10 +20,10 @@ from ledger.core.principal import Principal
 from ledger.core.telemetry import span
 from ledger.database.errors import LedgerPermissionError, LedgerSetupError, LedgerUnavailableError
 from ledger.events.commit import PlanCommit
+from ledger.kafka.aiokafka_internals import fetch_committed_offsets, fetch_topic_id, get_client
 from ledger.kafka.client import call_brokers, open_consumer
 from ledger.kafka.messages import Message, decode_commit, encode_key
 from ledger.kafka.settings import KafkaSettings
-from ledger.kafka.topics import fetch_topic_id
 from ledger.store.inbox import MessageLocation
 from ledger.store.ledger import Ledger
 
@@ -204,7 +204,7 @@ class _TopicReader:
 
     async def _check_topic_id(self) -> None:
         topic = self._settings.commits_topic
-        topic_id = await fetch_topic_id(self._consumer._client, topic)  # Only a producer's client is public.
+        topic_id = await fetch_topic_id(get_client(self._consumer), topic)
         if self._topic_id not in (None, topic_id):
             raise UnavailableError(
                 f"Kafka topic '{topic}' was deleted and created again.",
@@ -214,8 +214,7 @@ class _TopicReader:
 
     async def _seek_to_committed_offsets(self) -> None:
         partitions = list(self._consumer.assignment())
-        # The public committed() drops the metadata that holds the topic's id.
-        committed = await self._consumer._coordinator.fetch_committed_offsets(partitions)
+        committed = await fetch_committed_offsets(self._consumer, partitions)
         for partition in partitions:
             offset, topic_id = committed.get(partition, (-1, ""))
             # An offset without an id was set by an operator, and is trusted.

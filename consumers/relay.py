@@ -30,6 +30,7 @@ from ledger.core.errors import TamperingError, UnavailableError
 from ledger.database.errors import FencedError, IntegrityError, LeaseHeldError, LostEventsError
 from ledger.database.log import BindingRow
 from ledger.events.catalog import MAX_BODY_BYTES, StoredEvent
+from ledger.kafka.aiokafka_internals import fetch_topic_id
 from ledger.kafka.client import call_brokers, open_producer, open_reader
 from ledger.kafka.messages import (
     MAX_BATCH_BYTES,
@@ -41,7 +42,6 @@ from ledger.kafka.messages import (
     encode_key,
 )
 from ledger.kafka.settings import KafkaSettings
-from ledger.kafka.topics import fetch_topic_id
 from ledger.store.ledger import Ledger
 from ledger.store.lost_events import KnownHead
 from ledger.store.workers import RelayClaim

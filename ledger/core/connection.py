@@ -115,7 +115,7 @@ class Route:
         exemptions = environ.get(_choose_spelling(environ, "NO_PROXY"), "")
         if proxy_variable is None or _is_exempt(target, exemptions):
             return route
-        route = route._override("proxy", SecretStr(environ[proxy_variable]), proxy_variable)
+        route = route.with_value("proxy", SecretStr(environ[proxy_variable]), proxy_variable)
         return replace(route, honours_no_proxy=True)
 
     def with_infrahub_variables(self, url: str, environ: Mapping[str, str]) -> Route:
@@ -127,11 +127,11 @@ class Route:
         route = self
         mount_variable = f"INFRAHUB_PROXY_MOUNTS_{httpx.URL(url).scheme.upper()}"
         if name := _find_variable(environ, "INFRAHUB_PROXY", mount_variable):
-            route = route._override("proxy", SecretStr(environ[name]), name)
+            route = route.with_value("proxy", SecretStr(environ[name]), name)
         if name := _find_variable(environ, "INFRAHUB_TLS_CA_FILE"):
-            route = route._override("ca_file", Path(environ[name]), name)
+            route = route.with_value("ca_file", Path(environ[name]), name)
         if name := _find_variable(environ, "INFRAHUB_TLS_INSECURE"):
-            route = route._override("verify_tls", not _parse_boolean(name, environ[name]), name)
+            route = route.with_value("verify_tls", not _parse_boolean(name, environ[name]), name)
         return route
 
     def with_settings(self, settings: ConnectionSettings, place: str) -> Route:
@@ -139,20 +139,21 @@ class Route:
         setting_names = {name: place.format(name) for name in ("url", *ConnectionSettings.model_fields)}
         route = replace(self, setting_names=setting_names)
         if settings.ca_file is not None:  # Whoever names an authority wants it checked, whatever a variable says.
-            route = route._override("verify_tls", True, setting_names["ca_file"])
+            route = route.with_value("verify_tls", True, setting_names["ca_file"])
         if settings.cert_file is not None:  # An earlier key belongs to another certificate.
-            route = route._override("key_file", None, setting_names["key_file"])
+            route = route.with_value("key_file", None, setting_names["key_file"])
         for name in ConnectionSettings.model_fields:
             value = getattr(settings, name)
             if value is not None:
-                route = route._override(name, value, setting_names[name])
+                route = route.with_value(name, value, setting_names[name])
         return route
 
     def with_setting_names(self, **setting_names: str) -> Route:
         """Have errors refer to some settings by other names, as in ``url="APPLY_LEDGER_SERVER"``."""
         return replace(self, setting_names={**self.setting_names, **setting_names})
 
-    def _override(self, name: str, value: object, origin: str) -> Route:
+    def with_value(self, name: str, value: object, origin: str) -> Route:
+        """Return a copy with one setting replaced. Errors name ``origin`` as the place where it was set."""
         return replace(
             self,
             settings=self.settings.model_copy(update={name: value}),

@@ -14,12 +14,11 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import cramjam
-from aiokafka.record.default_records import DefaultRecordBatchBuilder, _DefaultRecordBatchPy
-from aiokafka.record.util import decode_varint_py
 
+from ledger.kafka.aiokafka_internals import BATCH_FORMAT, BoundsCheckedBatch, build_batch
 from ledger.kafka.messages import MAX_BATCH_BYTES, MAX_BATCH_MESSAGES, UNREADABLE_HEADER
 
 _MAX_BATCHES_PER_FETCH = 20
@@ -27,7 +26,6 @@ _MAX_BATCHES_PER_FETCH = 20
 
 _PREFIX = struct.Struct(">qi")  # The first offset, and the size of the rest. All formats start with these.
 _HEADER = struct.Struct(">q8xb4xhi30xi")
-_FORMAT = 2  # Older formats have no headers, so they cannot carry a commit.
 _CODEC_MASK = 0b111
 _SNAPPY = 2
 _STREAM_CODECS = {1: cramjam.gzip, 3: cramjam.lz4, 4: cramjam.zstd}
@@ -40,13 +38,6 @@ class _Header(NamedTuple):
     attributes: int
     last_offset_delta: int
     messages: int
-
-
-class _CheckedBatch(_DefaultRecordBatchPy):  # type: ignore[misc]
-    """aiokafka's Python parser, without its compiled decoder of integers. That one reads past the end of a batch."""
-
-    def _read_msg(self, *_: Any) -> Any:
-        return super()._read_msg(decode_varint_py)
 
 
 def screen_batches(data: bytes) -> bytes:
@@ -68,7 +59,7 @@ def _parse_header(batch: bytes) -> _Header | None:
     if len(batch) < _HEADER.size:
         return None
     header = _Header(*_HEADER.unpack_from(batch))
-    return header if header.format == _FORMAT else None
+    return header if header.format == BATCH_FORMAT else None
 
 
 def _is_readable(batch: bytes) -> bool:
@@ -76,7 +67,7 @@ def _is_readable(batch: bytes) -> bool:
     if header is None or header.messages > MAX_BATCH_MESSAGES:
         return False
     offsets = range(header.first_offset, header.first_offset + header.last_offset_delta + 1)
-    records = _CheckedBatch(batch)  # The compiled parser gets only the bytes that this one has accepted.
+    records = BoundsCheckedBatch(batch)  # The compiled parser gets only the bytes that this one has accepted.
     try:
         if not records.validate_crc():
             return False
@@ -118,16 +109,6 @@ def _build_placeholder(batch: bytes) -> bytes:
     if header := _parse_header(batch):
         # These two agree unless one is damaged. The smaller one cannot skip the next batch.
         offset += max(0, min(header.last_offset_delta, header.messages - 1))
-    builder = DefaultRecordBatchBuilder(
-        magic=_FORMAT,
-        compression_type=0,
-        is_transactional=False,
-        producer_id=-1,
-        producer_epoch=-1,
-        base_sequence=-1,
-        batch_size=1024,
-    )
-    builder.append(0, timestamp=0, key=None, value=hashlib.sha256(batch).digest(), headers=[(UNREADABLE_HEADER, b"")])
-    placeholder = builder.build()
+    placeholder = build_batch(hashlib.sha256(batch).digest(), headers=[(UNREADABLE_HEADER, b"")])
     struct.pack_into(">q", placeholder, 0, offset)  # The checksum does not cover it.
     return bytes(placeholder)

@@ -18,10 +18,10 @@ from typing import Any
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener
 from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.errors import KafkaError, UnknownTopicOrPartitionError
-from aiokafka.protocol.fetch import FetchRequest
 
 from ledger.core.credentials import create_tls_context
 from ledger.core.errors import ConfigurationError, UnavailableError
+from ledger.kafka.aiokafka_internals import cancel_producer_tasks, get_client, screen_fetches
 from ledger.kafka.batches import screen_batches
 from ledger.kafka.messages import MAX_MESSAGE_BYTES
 from ledger.kafka.settings import KafkaSettings
@@ -105,7 +105,7 @@ async def open_consumer(
         max_poll_records=100,
         **_build_options(settings),
     )
-    _screen_fetches(consumer)
+    screen_fetches(consumer, screen_batches)
     consumer.subscribe([settings.commits_topic], listener=listener)
     try:
         async with call_brokers(settings, f"subscribe to '{settings.commits_topic}'"):
@@ -140,22 +140,6 @@ async def open_admin(settings: KafkaSettings) -> AsyncIterator[AIOKafkaAdminClie
         with suppress(*_CLIENT_ERRORS):
             async with asyncio.timeout(_CLOSE_TIMEOUT):
                 await admin.close()
-
-
-def _screen_fetches(consumer: AIOKafkaConsumer) -> None:
-    """Pass all that a consumer fetches through :func:`screen_batches`. aiokafka has no public hook for this."""
-    send = consumer._client.send
-
-    async def send_and_screen(node_id: int, request: object, **options: Any) -> Any:
-        response = await send(node_id, request, **options)
-        if isinstance(request, FetchRequest):
-            for _, partitions in response.topics:
-                for index, (*fields, batches) in enumerate(partitions):
-                    if batches:
-                        partitions[index] = (*fields, await asyncio.to_thread(screen_batches, batches))
-        return response
-
-    consumer._client.send = send_and_screen
 
 
 class _LastMessage(logging.Handler):
@@ -219,22 +203,9 @@ async def _close_producer(producer: AIOKafkaProducer) -> None:
     with suppress(*_CLIENT_ERRORS):
         async with asyncio.timeout(_CLOSE_TIMEOUT):
             await producer.stop()
-    # A stop() that timed out leaves sockets and tasks behind, and no public method cancels the tasks.
+    # A stop() that timed out leaves sockets and tasks behind.
     await producer.client.close()
-    leftovers = _find_tasks_of(producer._sender) + _find_tasks_of(producer._message_accumulator)
-    for task in leftovers:
-        task.cancel()
-    await asyncio.gather(*leftovers, return_exceptions=True)
-
-
-def _find_tasks_of(owner: object) -> list[asyncio.Task[Any]]:
-    """Return the tasks that are running a method of ``owner``."""
-    tasks = []
-    for task in asyncio.all_tasks():
-        frame = getattr(task.get_coro(), "cr_frame", None)
-        if frame is not None and frame.f_locals.get("self") is owner:
-            tasks.append(task)
-    return tasks
+    await cancel_producer_tasks(producer)
 
 
 async def _close_consumer(consumer: AIOKafkaConsumer) -> None:
@@ -243,4 +214,4 @@ async def _close_consumer(consumer: AIOKafkaConsumer) -> None:
     await asyncio.wait([stopping], timeout=_CLOSE_TIMEOUT)
     stopping.cancel()
     await asyncio.gather(stopping, return_exceptions=True)
-    await consumer._client.close()  # No public method closes the sockets after an aborted stop().
+    await get_client(consumer).close()  # An aborted stop() leaves the sockets open.

@@ -1,14 +1,11 @@
-"""The Kafka topics: creating them, and telling a topic from a re-created one of the same name."""
+"""Create the Kafka topics, and check that they exist."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from aiokafka import AIOKafkaClient
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
-from aiokafka.errors import NodeNotReadyError, TopicAlreadyExistsError, for_code
-from aiokafka.protocol.api import Request, RequestStruct, Response
-from aiokafka.protocol.types import Boolean, CompactArray, CompactString, Int16, Int32, Int64, Schema
+from aiokafka.errors import TopicAlreadyExistsError, for_code
 
 from ledger.core.errors import ConfigurationError
 from ledger.kafka.client import call_brokers, open_admin
@@ -85,73 +82,3 @@ async def check_topics(settings: KafkaSettings) -> None:
             raise ConfigurationError(
                 f"Kafka topic '{name}' does not exist.", next_action="create it with `apply-ledger kafka init`"
             )
-
-
-async def fetch_topic_id(client: AIOKafkaClient, topic: str) -> str:
-    """Return a topic's id in hexadecimal. It changes when the topic is deleted and created again.
-
-    Returns "" if the broker has no topic ids, which came with Kafka 2.8.
-
-    Raises:
-        UnknownTopicOrPartitionError: The topic does not exist.
-        KafkaError: The request failed.
-    """
-    node = client.get_random_node()
-    if node is None:
-        raise NodeNotReadyError("no broker is known")
-    try:
-        response = await client.send(node, _TopicIdRequest(topic))
-    except NotImplementedError:  # The broker does not support this version of the request.
-        return ""
-    error_code, _, topic_id = response.topics[0]
-    if error_code:
-        raise for_code(error_code)(topic)
-    if not any(topic_id):  # An id of all zeros means that there is none.
-        return ""
-    return bytes(_UUID.encode(topic_id)).hex()
-
-
-# aiokafka identifies topics only by name. The rest of this module defines version 10 of the Metadata request, which
-# returns their ids (KIP-516).
-
-_METADATA_API = 3
-_TEXT = CompactString("utf-8")
-_UUID = Schema(("high", Int64), ("low", Int64))
-_BROKER = Schema(("node_id", Int32), ("host", _TEXT), ("port", Int32), ("rack", _TEXT), tagged_fields=())
-
-
-class _MetadataResponse(Response):  # type: ignore[misc]  # aiokafka has no types
-    API_KEY = _METADATA_API
-    API_VERSION = 10
-    # The request names one topic, so decoding can stop after that topic's id.
-    SCHEMA = Schema(
-        ("throttle_time_ms", Int32),
-        ("brokers", CompactArray(_BROKER)),
-        ("cluster_id", _TEXT),
-        ("controller_id", Int32),
-        ("topics", CompactArray(("error_code", Int16), ("name", _TEXT), ("topic_id", _UUID))),
-    )
-
-
-class _MetadataRequest(RequestStruct):  # type: ignore[misc]
-    API_KEY = _METADATA_API
-    API_VERSION = 10
-    RESPONSE_TYPE = _MetadataResponse
-    SCHEMA = Schema(
-        ("topics", CompactArray(("topic_id", _UUID), ("name", _TEXT), tagged_fields=())),
-        ("allow_auto_topic_creation", Boolean),
-        ("include_cluster_authorized_operations", Boolean),
-        ("include_topic_authorized_operations", Boolean),
-        tagged_fields=(),
-    )
-
-
-class _TopicIdRequest(Request[_MetadataRequest]):  # type: ignore[misc]
-    API_KEY = _METADATA_API
-
-    def __init__(self, topic: str) -> None:
-        self._topic = topic
-
-    def build(self, request_struct_class: type[_MetadataRequest]) -> _MetadataRequest:
-        # The values follow _MetadataRequest.SCHEMA. A zero id asks for the topic by name.
-        return request_struct_class([((0, 0), self._topic)], False, False, False)

@@ -129,7 +129,7 @@ def _finalize(_context: object, value: Any) -> Any:
 def _require_defined(value: Any) -> None:
     """Raise for a missing value or an uncalled method, also in a list or a mapping. They raise only once used."""
     if isinstance(value, Undefined):
-        value._fail_with_undefined_error()
+        value._fail_with_undefined_error()  # noqa: SLF001 - Jinja documents this method despite its underscore
     elif isinstance(value, _Method):
         value.fail()
     elif isinstance(value, list | tuple | dict):
@@ -191,11 +191,13 @@ class _SandboxedNativeEnvironment(ImmutableSandboxedEnvironment, NativeEnvironme
         return {**self.globals, **(d or {})}  # Jinja copies them for each row, which is slow with its own ChainMap.
 
     def getitem(self, obj: Any, argument: Any) -> Any:
-        return obj._read(argument) if isinstance(obj, _WholeRow) else super().getitem(obj, argument)
+        if isinstance(obj, _WholeRow):
+            return obj._read(argument)  # noqa: SLF001 - the underscore hides the method from templates
+        return super().getitem(obj, argument)
 
     def getattr(self, obj: Any, attribute: str) -> Any:
         if isinstance(obj, _WholeRow):
-            return _Method(obj._get) if attribute == "get" else obj._read(attribute)
+            return _Method(obj._get) if attribute == "get" else obj._read(attribute)  # noqa: SLF001 - as in getitem
         value = super().getattr(obj, attribute)
         return _Method(value) if isinstance(value, BuiltinMethodType) else value
 

@@ -129,7 +129,7 @@ class RestClient:
             if isinstance(value, SecretStr) or name == "_branch"  # A proxy's key, or a branch of NetBox.
         }
         client = copy.copy(self)
-        client._settings = self._settings.model_copy(update={"params": params})
+        client._settings = self._settings.model_copy(update={"params": params})  # noqa: SLF001 - a copy of self
         return client
 
     def get(self, path: str, params: Mapping[str, Any], headers: Mapping[str, str] | None = None) -> httpx.Response:

@@ -4,6 +4,8 @@ This uses openpyxl's parser of sheets directly. Its worksheets create a cell for
 They also give a formula without a saved value as an empty cell, which would erase a value.
 """
 
+# ruff: noqa: SLF001 - openpyxl keeps the inputs of its sheet parser in private attributes
+
 from __future__ import annotations
 
 import re
