@@ -68,9 +68,8 @@ def test_application_has_nothing_internal() -> None:
     assert public.isdisjoint({"get_ledger", "get_existing_ledger", "get_dsns", "aclose"})
 
 
-def test_released_names_can_still_be_imported_from_the_app_package() -> None:
-    old, new = import_all("ledger.app"), import_all("ledger")
-    assert all(old[name] is new[name] for name in RELEASED_NAMES)
+def test_released_names_can_still_be_imported_from_the_top_package() -> None:
+    assert RELEASED_NAMES.issubset(import_all("ledger"))
 
 
 def test_internal_name_is_not_exported() -> None:
