@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 from ledger.audit.field_names import read_field_names
 from ledger.audit.signoff import Signoff
+from ledger.ownership.disputes import collect_disputed_values, has_same_dispute
 from ledger.store.changes import ChosenWrite, LoggedRun, Resolution, Selection, WrittenField
 from ledger.store.history import END_OF_LOG
 from ledger.store.ledger import Ledger
@@ -154,9 +155,9 @@ async def _replay_resolutions(
         decision = Signoff(principal=body.principal, actor=body.actor, reason=body.reason, at=recorded_at)
         for chosen in relevant:
             owned = recorded.get(chosen.node_id)
-            if owned is None or not owned.has_same_dispute(shown.get(chosen.node_id), chosen.field):
+            if owned is None or not has_same_dispute(owned, shown.get(chosen.node_id), chosen.field):
                 continue  # A run had just changed the values, so ``fold_choices`` has ignored this choice.
-            disputed = owned.collect_disputed_values(chosen.field)
+            disputed = collect_disputed_values(owned, chosen.field)
             field = field_names.find_present_name(chosen.kind, chosen.field, position)
             if field is not None and chosen.source in disputed:
                 choices[chosen.node_id, field] = RecordedChoice(decision, disputed[chosen.source])

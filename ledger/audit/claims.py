@@ -22,6 +22,7 @@ from ledger.core.models import View
 from ledger.core.principal import Principal
 from ledger.events.catalog import Precedence
 from ledger.ownership.rules import ConflictStatus, ObjectOwnership
+from ledger.ownership.unconfirmed import collect_unconfirmed
 from ledger.plan.claims import Claim
 from ledger.plan.describe import mask_value
 from ledger.store.history import END_OF_LOG, Node
@@ -80,7 +81,7 @@ async def describe_unconfirmed(
     An orphan is reported as a whole, so a single link to one is left out if its source has dropped that orphan. The
     ``connector`` of a port is an example, once the cable's row is gone. ``count_unconfirmed_values`` counts alike.
     """
-    unconfirmed = {node_id: owned.collect_unconfirmed() for node_id, owned in objects.items()}
+    unconfirmed = {node_id: collect_unconfirmed(owned) for node_id, owned in objects.items()}
     linked_ids: set[str] = set()
     for by_source in unconfirmed.values():
         for claim in by_source.values():
@@ -124,7 +125,8 @@ def describe_claims(
         elif field in claim.peers:
             status = "merged"
         elif field not in owned.owners:  # Its owner has let go.
-            status = "overruled" if owned.is_kept_out(source, field, claim.get(field), precedence) else "prevails"
+            is_overruled = owned.is_overruled_while_unowned(source, field, claim.get(field), precedence)
+            status = "overruled" if is_overruled else "prevails"
         elif source in conflicts:
             status = conflicts[source].get_status(owned.kind, precedence)
         else:

@@ -161,7 +161,8 @@ class _ObjectReplay:
             claims = await self._ledger.changes.read_claims_with(LoggedRun(run.log_id, run.run_id), "agreed")
             return version.node_id in claims and name in claims[version.node_id].agreed
 
-        is_stated = bool(version.owned.list_holders(name)) and same_bytes(value, version.owned.get_value(name))
+        is_confirmed = bool(version.owned.list_confirming_sources(name))
+        is_stated = is_confirmed and same_bytes(value, version.owned.get_value(name))
         if not is_stated:
             return False
         if self._previous.owned.is_empty:  # No value was expected yet, so there is no edit to keep.

@@ -1,13 +1,13 @@
-"""Baselines: the last value of each field that the ledger wrote, or saw in agreement (ADR 0048).
+"""Track baselines: each field's last value that the ledger wrote, or found to agree with the source (ADR 0048).
 
-A *manual edit* is a difference from the baseline. Usually the baseline is what the field's owner claims, so only the
-exceptions are stored. For example:
+A *manual edit* is a difference from the baseline. The baseline is usually the value that the field's owner claims, so
+only the exceptions are stored. For example:
 
-- A run clears the site of sw1 to make way for a delete, and then fails. The site is claimed, but its baseline is null.
-- The owner of the serial ``A`` lets go, and a source that claims ``B`` inherits the field. The baseline is ``A``
-  until that source writes ``B``.
+- A run clears the site of sw1 to prepare for a delete, and then fails. The site is claimed, but its baseline is null.
+- The owner of the serial number ``A`` releases the field, and a source that claims ``B`` becomes the owner. The
+  baseline remains ``A`` until that source writes ``B``.
 
-``ObjectOwnership.get_baseline`` puts the two together.
+``ObjectOwnership.get_baseline`` combines the claimed values with the stored exceptions.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from ledger.plan.claims import Claim, rename_keys
 
 
 class Baseline(BaseModel):
-    """The baselines of some fields of one object. A link is kept on the same ends as in a ``Claim``.
+    """The baselines of an object's fields. A link is stored on the same ends as in a ``Claim``.
 
     Attributes:
         values: The value of each attribute, which can be None.
@@ -45,20 +45,20 @@ class Baseline(BaseModel):
         return [*filter(None, self.links.values()), *chain.from_iterable(self.peers.values())]
 
     def overlay(self, other: Baseline) -> Baseline:
-        """Return a copy in which the fields of ``other`` replace those of this one."""
+        """Return a copy that is updated with the fields of ``other``."""
         return Baseline(
             values=self.values | other.values, links=self.links | other.links, peers=self.peers | other.peers
         )
 
     def subtract(self, other: Baseline) -> Baseline:
-        """Return the fields that differ from those of ``other``, in which a missing field counts as empty."""
+        """Return the fields whose values differ in ``other``. A field missing from ``other`` counts as empty."""
         values = {name: value for name, value in self.values.items() if not same_bytes(value, other.values.get(name))}
         links = {name: peer for name, peer in self.links.items() if peer != other.links.get(name)}
         peers = {name: ids for name, ids in self.peers.items() if ids != other.peers.get(name, [])}
         return Baseline(values=values, links=links, peers=peers)
 
     def omit(self, fields: Collection[str]) -> Baseline:
-        """Return a copy without some fields."""
+        """Return a copy without the given fields."""
         return Baseline(
             values={name: value for name, value in self.values.items() if name not in fields},
             links={name: peer for name, peer in self.links.items() if name not in fields},
@@ -66,7 +66,7 @@ class Baseline(BaseModel):
         )
 
     def rename_fields(self, names: Mapping[str, str]) -> Baseline:
-        """Return a copy with new names for some fields. ``names`` has them by their old names."""
+        """Return a copy with renamed fields. ``names`` maps old names to new names."""
         return Baseline(
             values=rename_keys(self.values, names),
             links=rename_keys(self.links, names),
@@ -74,11 +74,11 @@ class Baseline(BaseModel):
         )
 
     def change_peers(self, field: str, *, added: Collection[str] = (), removed: Collection[str] = ()) -> None:
-        """Add peers to a cardinality-many relationship, and remove others."""
+        """Add and remove peers in a cardinality-many relationship."""
         self.peers[field] = sorted({*self.peers.get(field, ()), *added}.difference(removed))
 
     def add_new_peers(self, previous: Claim, claim: Claim) -> None:
-        """Add the peers that a claim lists, and that the source's previous one did not."""
+        """Add the peers that are in ``claim`` but not in the source's ``previous`` claim."""
         for field, peer_ids in claim.peers.items():
             self.change_peers(field, added=set(peer_ids).difference(previous.peers.get(field, ())))
 

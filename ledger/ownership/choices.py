@@ -1,14 +1,14 @@
-"""A person's choice between the values of a conflict: a precedence for one field of one object (ADR 0081).
+"""Represent a person's choice in a conflict, which acts as a precedence for one field of one object (ADR 0081).
 
-For example, a sheet owns the serial ``A``, NetBox has ``B``, and Ada chooses ``B``:
+For example, a spreadsheet owns the serial number ``A``, NetBox has ``B``, and Ada chooses ``B``:
 
-==================================  ===================================================================
-NetBox repeats ``B``                It is written, and NetBox owns the field.
-The sheet repeats ``A``             It is overruled, even after a gap in either export.
-The sheet says ``C``                Ada has not seen that value, so the conflict is open again.
-NetBox says ``C`` before the write  The choice lapses.
-NetBox says ``C`` after the write   It is written like any value of an owner, and ``A`` stays overruled.
-==================================  ===================================================================
+========================================  ========================================================================
+NetBox repeats ``B``                      ``B`` is written, and NetBox owns the field.
+The sheet repeats ``A``                   ``A`` is overruled, even if either export was incomplete in between.
+The sheet changes to ``C``                Ada has not seen that value, so the conflict is open again.
+NetBox changes to ``C`` before the write  The choice ends.
+NetBox changes to ``C`` after the write   ``C`` is written because NetBox is the owner, and ``A`` stays overruled.
+========================================  ========================================================================
 """
 
 from __future__ import annotations
@@ -38,15 +38,16 @@ class Choice(BaseModel):
     chooser: Principal
 
     def decide(self, source: str, value: Any) -> ChoiceVerdict | None:
-        """Return what becomes of a source's value in a conflict, or None if the choice does not cover it."""
+        """Return whether a source's value is chosen or overruled, or None if the choice does not cover the value."""
         if source == self.source:
             return "chosen" if same_bytes(value, self.value) else None
-        # Another source with the chosen value leaves the write, and so the field, to the chosen one.
+        # Another source is overruled even if it has the chosen value, so that the chosen source writes the value and
+        # becomes the owner.
         shown = [self.value, *self.overruled.values()]
         return "overruled" if any(same_bytes(value, other) for other in shown) else None
 
     def follow(self, source: str, value: Any, *, was_owner: bool) -> Choice | None:
-        """Return what is left of the choice once a source has stated a value, or None if it lapses."""
+        """Return the updated choice after a source has stated a value, or None if the choice ends."""
         if source == self.source:
             if was_owner or same_bytes(value, self.value):
                 return self.model_copy(update={"value": value})
@@ -56,14 +57,14 @@ class Choice(BaseModel):
         return self
 
     def without(self, source: str) -> Choice | None:
-        """Return the choice between the values of the other sources, or None if none is left."""
+        """Return the choice without ``source``, or None if it was the chosen source or the last overruled source."""
         overruled = {name: value for name, value in self.overruled.items() if name != source}
         if source == self.source or not overruled:
             return None
         return self.model_copy(update={"overruled": overruled})
 
     def transfer(self, source: str, to: str) -> Choice | None:
-        """Return the choice after ``to`` has taken over from a source. If both had a value, that of ``to`` counts."""
+        """Return the choice after a transfer from ``source`` to ``to``, whose value is kept if both had a value."""
         if to == self.source or to in self.overruled:
             return self.without(source)
         overruled = {to if name == source else name: value for name, value in self.overruled.items()}

@@ -1,13 +1,14 @@
-"""The names that kinds and fields have had, so that ownership follows a rename in the schema.
+"""Track the names that kinds and fields have had, so that ownership survives a rename in the schema.
 
-Claims name fields, but Infrahub identifies them by an id that survives a rename. Before a run starts, the writer
-appends ``schema.recorded`` for each of its kinds whose fields are not on record as they are now. The projection then
-renames the fields in all claims. Until that happens, whoever has the schema applies the renames while reading.
+Claims refer to fields by name, but Infrahub identifies a field by an id that a rename does not change. Before a run
+starts, the writer appends ``schema.recorded`` for each of the run's kinds whose fields differ from the last record. The
+projection then renames the fields in all claims. Until then, code that has the current schema applies the renames while
+it reads the claims.
 
-Only the default branch renames claims. A branch's record adds the new fields and keeps the names of the others, so
-claims use the same names on all branches, and can be inherited and merged.
+Only the default branch renames claims. A record from another branch adds new fields, but keeps the names of existing
+fields. Claims therefore use the same names on all branches, and can be inherited and merged.
 
-A renamed kind is followed in the same way, by its own id.
+A renamed kind is tracked in the same way, by the kind's id.
 
 Scopes, precedence and approval rules do not follow a rename, because the operator's settings file would then differ
 from the rules in force. An outdated name in those settings causes the plan to be refused.
@@ -23,7 +24,7 @@ from ledger.events.catalog import RecordedRelationship, SchemaRecorded
 from ledger.plan.kinds import KindRenames
 
 _PREFIXES = ("", PROFILE_PREFIX, TEMPLATE_PREFIX)
-"""The profile and the template of a kind have no ids, and are renamed with it."""
+"""A kind's profile and template have no ids of their own, and are renamed together with the kind."""
 
 
 @dataclass(slots=True)
@@ -31,11 +32,11 @@ class _KindHistory:
     """The fields of one kind.
 
     Attributes:
-        name_by_id: The present name of each field.
-        last_id_by_name: The id of the field that had each name last. It includes names that no field has any more.
+        name_by_id: The current name of each field.
+        last_id_by_name: For each name, the id of the last field to use it. Includes names that are no longer in use.
         former_names: See :meth:`FieldHistory.get_former_names`.
-        parents: The present names of the links to a parent, or None if no record has had them.
-        relationships: The last record of each relationship, by every name that it has had.
+        parents: The current names of the parent relationships, or None if they have never been recorded.
+        relationships: The last record of each relationship, under its current and former names.
     """
 
     name_by_id: dict[str, str] = field(default_factory=dict)
@@ -53,7 +54,7 @@ class FieldHistory:
         count: The number of events.
         kind_ids: The id of each kind, by name.
         kinds: The fields of each kind, by id.
-        former_kinds: The names of kinds that the tables have replaced, each with the name that they use now.
+        former_kinds: A mapping from former kind names to the names that the projections use now.
     """
 
     count: int = 0
@@ -62,7 +63,7 @@ class FieldHistory:
     former_kinds: dict[str, str] = field(default_factory=dict)
 
     def get_former_names(self, kind: str) -> Mapping[str, str | None]:
-        """Return the names that no field of a kind has any more, each with the field's name now, or None if removed."""
+        """Return a mapping from a kind's former field names to the current names, or to None for removed fields."""
         return self.kinds[self.kind_ids[kind]].former_names if kind in self.kind_ids else {}
 
     def has_had_field(self, kind: str, name: str) -> bool:
@@ -70,11 +71,11 @@ class FieldHistory:
         return kind in self.kind_ids and name in self.kinds[self.kind_ids[kind]].last_id_by_name
 
     def get_relationships(self, kind: str) -> Mapping[str, RecordedRelationship]:
-        """Return the present and former relationships of a kind, by name."""
+        """Return the current and former relationships of a kind, by name."""
         return self.kinds[self.kind_ids[kind]].relationships if kind in self.kind_ids else {}
 
     def is_component(self, kind: str) -> bool:
-        """Return whether a kind is recorded with a link to a parent."""
+        """Return whether a kind is recorded with a parent relationship."""
         return kind in self.kind_ids and bool(self.kinds[self.kind_ids[kind]].parents)
 
     def list_kind_names(self, kind_id: str) -> list[str]:
@@ -82,7 +83,7 @@ class FieldHistory:
         return [name for name, other_id in self.kind_ids.items() if other_id == kind_id]
 
     def list_parent_fields(self) -> dict[str, list[str]]:
-        """Return the present and former names of the links to a parent, for each kind whose records have them."""
+        """Return the current and former names of the parent relationships, for each kind where they are recorded."""
         fields = {}
         for kind_name, kind_id in self.kind_ids.items():
             kind = self.kinds[kind_id]
@@ -92,7 +93,7 @@ class FieldHistory:
         return fields
 
     def find_kind_renames(self, schema: DestinationSchema) -> KindRenames:
-        """Return what leads from every recorded name of a kind to its name in a schema."""
+        """Return the renames that translate each recorded kind name to its name in ``schema``."""
         name_by_id = {kind.id: name for name, kind in schema.kinds.items()}
         names = {}
         for old_name, kind_id in self.kind_ids.items():
@@ -103,7 +104,7 @@ class FieldHistory:
         return KindRenames(names)
 
     def find_present_path(self, path: str, schema: DestinationSchema, kinds: KindRenames) -> str:
-        """Return a recorded ``Kind`` or ``Kind.field`` with the names of a schema, whose renamed kinds are given."""
+        """Translate a recorded ``Kind`` or ``Kind.field`` to the names in ``schema``, given its renamed ``kinds``."""
         old_kind, dot, name = path.partition(".")
         new_kind = kinds.translate(old_kind)
         if old_kind in self.kind_ids and new_kind in schema.kinds:
@@ -146,12 +147,12 @@ class FieldHistory:
                     relationships=relationships,
                 )
             )
-        if changes:  # One event renames all kinds, because one may have taken the name of another.
+        if changes:  # A single event renames all kinds, because a kind may have taken another kind's name.
             changes[0] = changes[0].model_copy(update={"renamed_kinds": renamed_kinds})
         return changes
 
     def add(self, record: SchemaRecorded, *, is_from_branch: bool = False) -> None:
-        """Take account of the next event."""
+        """Update the history with the next event."""
         self.count += 1
         self._rename_kinds(record.renamed_kinds)
         self.kind_ids[record.kind] = record.kind_id
@@ -159,9 +160,9 @@ class FieldHistory:
             self.former_kinds.pop(prefix + record.kind, None)
         kind = self.kinds.setdefault(record.kind_id, _KindHistory())
         recorded_names = dict(record.fields)  # By field id.
-        # A branch only adds fields. Those that are known already keep their names.
+        # A branch only adds fields. Existing fields keep their names.
         kind.name_by_id = recorded_names | kind.name_by_id if is_from_branch else recorded_names
-        # A branch's own names are noted too, so that its plans' claims can be translated to those of the default one.
+        # Record a branch's own names too, so that its claims can be translated to the default branch's names.
         kind.last_id_by_name.update({name: field_id for field_id, name in recorded_names.items()})
         unused_names = sorted(kind.last_id_by_name.keys() - kind.name_by_id.values())
         kind.former_names = {name: kind.name_by_id.get(kind.last_id_by_name[name]) for name in unused_names}

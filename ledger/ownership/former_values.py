@@ -1,9 +1,10 @@
-"""What the planner asks about the past of an ``update_only`` row, and what the ledger answers (ADR 0027).
+"""Find the values that an ``update_only`` row has supplied for a different object in the past (ADR 0027).
 
-A sheet's row ``sw1`` is about to give the serial F1 to a new switch. Has it said that about another one?
+For example, a spreadsheet's row ``sw1`` is about to give the serial number F1 to a new switch. If the row supplied the
+same number for an earlier switch with that name, the row is probably out of date.
 
-If that statement was applied, the history of ownership has it. If it waits, was rejected or withdrawn, or its run has
-failed, only the stored plan has it, and :class:`PlanSearch` finds it there.
+If the earlier value was applied, it is in the ownership history. If its change is waiting, was rejected or withdrawn,
+or belongs to a failed run, the value exists only in a stored plan. :class:`PlanSearch` finds it there.
 """
 
 from __future__ import annotations
@@ -17,9 +18,10 @@ from ledger.plan.claims import Claim
 
 
 class RowName(NamedTuple):
-    """A name of the row that now describes a node: one of its row keys, or the identity of that node.
+    """A name for the row that currently describes a node: either a row key or the node's identity.
 
-    ``members`` has the field and an id of each new list member that holds the claim on its link, as an address does.
+    ``members`` contains a (field, id) pair for each new list member whose link is claimed on the member's end. An IP
+    address in a port's list of addresses is an example.
     """
 
     node_id: str
@@ -28,13 +30,13 @@ class RowName(NamedTuple):
 
 
 class FormerValue(NamedTuple):
-    """The last value that a source has stated in a field under a ``RowName``.
+    """The last value that a source stated for a field under a ``RowName``.
 
     Attributes:
-        node_id: That of the ``RowName``.
-        former_id: The node that it was for, which may not exist any more.
-        kind, field: Their names at that time.
-        claim: Has only this field. A peer that did not exist yet is named by the id of its create.
+        node_id: The node that the row describes now.
+        former_id: The node for which the value was stated, which may no longer exist.
+        kind, field: The names of the kind and the field at that time.
+        claim: A claim with only this field. A peer that did not exist yet is identified by its create operation's id.
     """
 
     node_id: str
@@ -48,7 +50,7 @@ ListFormerValues = Callable[[Sequence[RowName]], Awaitable[Sequence[FormerValue]
 
 
 class FormerNode(NamedTuple):
-    """Another node that the row of ``node_id`` has described, with its kind at that time."""
+    """A node that the row of ``node_id`` described in the past, with the node's kind at that time."""
 
     node_id: str
     former_id: str
@@ -56,15 +58,16 @@ class FormerNode(NamedTuple):
 
 
 class PlanSearch:
-    """Collects what some plans of a source have last stated under some row keys for other nodes.
+    """Searches a source's stored plans for the last values that the given rows stated for other nodes.
 
-    ``former_nodes`` has the nodes that those rows have in the history of ownership. A plan stores only the claims that
-    change, so it can link an address to such a port without naming the port's row.
+    ``former_nodes`` lists the nodes that the rows have described, according to the ownership history. They are needed
+    because a plan stores only the claims that change. For example, a plan can link an address to a former port without
+    mentioning the port's row.
     """
 
     def __init__(self, names: Iterable[RowName], former_nodes: Iterable[FormerNode]) -> None:
         self._nodes_by_row_key: dict[str, set[str]] = defaultdict(set)
-        self._lists_by_member: dict[str, set[tuple[str, str]]] = defaultdict(set)  # Each is a node and a field.
+        self._lists_by_member: dict[str, set[tuple[str, str]]] = defaultdict(set)  # (node id, field) pairs.
         for node_id, name, members in names:
             if isinstance(name, str):
                 self._nodes_by_row_key[name].add(node_id)
@@ -72,12 +75,12 @@ class PlanSearch:
                 self._lists_by_member[member_id].add((node_id, field))
         self._former_kinds = {(node.node_id, node.former_id): node.kind for node in former_nodes}
         self._last_values: dict[tuple[str, str, str], FormerValue] = {}  # By node, kind and field.
-        self._member_links: set[tuple[str, str]] = set()  # Each is a member and a node to which it was linked.
+        self._member_links: set[tuple[str, str]] = set()  # (member id, linked node id) pairs.
 
     def read_plan(self, claim_lines: Iterable[bytes]) -> None:
-        """Search the claims file of a stored plan, which must be newer than those before it."""
+        """Search the claims file of a stored plan. Plans must be read from oldest to newest."""
         for line in claim_lines:
-            change = json.loads(line)  # Very few lines match, so the others are not worth a model.
+            change = json.loads(line)  # Very few lines match, so only those lines are validated as models.
             target, claim = change["node"], change.get("claim") or {}
             if target in self._lists_by_member:
                 self._member_links.update((target, peer_id) for peer_id in claim.get("links", {}).values())
@@ -91,7 +94,7 @@ class PlanSearch:
             self._last_values[node.node_id, node.kind, field] = FormerValue(*node, field, claim.select([field]))
 
     def list_values(self) -> list[FormerValue]:
-        """Return what has been found so far."""
+        """Return the values found so far."""
         values = list(self._last_values.values())
         for member_id, former_id in sorted(self._member_links):
             for node_id, field in sorted(self._lists_by_member[member_id]):

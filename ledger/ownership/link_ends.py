@@ -1,4 +1,4 @@
-"""Which relationships are the two ends of one link, according to the log (ADR 0054)."""
+"""Pair the relationships that form the two ends of a link, using the schema recorded in the log (ADR 0054)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ledger.ownership.field_history import FieldHistory
 class LinkEnds:
     """The relationships of a destination, such as a cable's ``ends`` and a port's ``cable``.
 
-    The methods accept the former names of kinds and fields, and return the present names of fields.
+    The methods accept the former names of kinds and fields, and return the current names of fields.
     """
 
     def __init__(self, history: FieldHistory) -> None:
@@ -32,17 +32,17 @@ class LinkEnds:
                         self.add_pair(kind, field, peer_kind, peer_field)
 
     def add_single_link(self, kind: str, field: str) -> None:
-        """Note that a relationship has cardinality one."""
+        """Record that a relationship has cardinality one."""
         self._single_links[kind].add(self.get_present_name(kind, field))
 
     def add_pair(self, kind: str, field: str, peer_kind: str, peer_field: str) -> None:
-        """Note that two relationships are the ends of one link."""
+        """Record that two relationships are the ends of one link."""
         field, peer_field = self.get_present_name(kind, field), self.get_present_name(peer_kind, peer_field)
         self._reverse_fields[kind, field][peer_kind] = peer_field
         self._reverse_fields[peer_kind, peer_field][kind] = field
 
     def is_recorded(self, kind: str) -> bool:
-        """Return whether the log has the relationships of a kind. Versions up to 0.6.0 did not record them."""
+        """Return whether the log contains a kind's relationships. Versions up to 0.6.0 did not record them."""
         return bool(self._history.get_relationships(kind))
 
     def is_single(self, kind: str, field: str) -> bool:
@@ -50,7 +50,7 @@ class LinkEnds:
         return self.get_present_name(kind, field) in self._single_links[kind]
 
     def get_present_name(self, kind: str, field: str) -> str:
-        """Return the name that a field has now."""
+        """Return the current name of a field."""
         return self._history.get_former_names(kind).get(field) or field
 
     def get_reverse_fields(self, kind: str, field: str) -> Mapping[str, str]:
@@ -70,10 +70,10 @@ class LinkEnds:
         return set(self._single_links[kind])
 
     def list_own_links(self, kind: str) -> set[str]:
-        """Return the relationships that describe an object, as opposed to listing what refers to it.
+        """Return the relationships that describe an object, rather than list the objects that refer to it.
 
-        These are its single links and, for a component, the lists that Infrahub shows among its attributes. So they
-        include the cable and the addresses of a port, but not the devices of a site, a rack or a tag.
+        These are the cardinality-one relationships and, for a component, the lists that Infrahub shows among the
+        attributes. For example, they include a port's cable and addresses, but not the devices of a site, rack or tag.
         """
         fields = self.list_single_links(kind)
         if self._history.is_component(kind):

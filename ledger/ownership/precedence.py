@@ -1,9 +1,9 @@
-"""Check a destination's precedence against its schema, and spell it out for each kind and field that it covers.
+"""Validate a destination's precedence against its schema, and expand it to each kind and field that it covers.
 
 An operator may name a generic, or either end of a relationship. Ownership is recorded for node kinds, and on the ends
-that have cardinality one. An entry for ``LocationSite.devices`` therefore becomes one for ``DcimDevice.site``.
+that have cardinality one. An entry for ``LocationSite.devices`` therefore applies to ``DcimDevice.site``.
 
-Both ends of a one-to-one link must have the same owner, so the most specific entry for either end counts for both.
+Both ends of a one-to-one link must have the same owner, so the most specific entry for either end applies to both.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from ledger.plan.split import find_reachable
 def resolve_precedence(precedence: Precedence, schema: DestinationSchema) -> Precedence:
     """Return the precedence for node kinds, with each relationship on its ends of cardinality one.
 
-    An entry for a field beats one for a kind, and one for a node kind beats one for its generic. Of equally specific
-    entries, the first in the alphabet wins. Resolving the result again changes nothing.
+    A field's entry overrides its kind's entry, and a node kind's entry overrides its generic's entry. Among equally
+    specific entries, the first in alphabetical order wins. Resolving the result again changes nothing.
 
     Raises:
         ConfigurationError: An entry names an unknown kind or field, or a field that cannot have an owner.
@@ -45,7 +45,8 @@ def resolve_precedence(precedence: Precedence, schema: DestinationSchema) -> Pre
 
     fields: dict[str, list[str]] = {}
     for paths, order in entries:
-        # A link to a generic has more than two ends: Port.address leads to Ip.interface, and that to Bond.address.
+        # A link to a generic has more than two ends. For example, Ip.interface is the opposite end of both Port.address
+        # and Bond.address.
         for path in sorted(find_reachable(opposite_ends, paths)):
             fields.setdefault(path, order)
     return Precedence(sources=precedence.sources, kinds=kinds, fields=fields)
@@ -54,8 +55,9 @@ def resolve_precedence(precedence: Precedence, schema: DestinationSchema) -> Pre
 def format_precedence_lines(precedence: Precedence, kind: str, field: str, sources: Iterable[str]) -> dict[str, str]:
     """Return, for each of the sources in an open conflict, the line of ``[destination.precedence]`` that prefers it.
 
-    A list for a field beats all others. The line therefore starts with the sources that ``precedence`` already ranks,
-    so that it changes no earlier decision. With ``sources = ["netbox"]``, the line that prefers a sheet is::
+    A field's entry overrides all other entries. To preserve earlier decisions, the line therefore starts with the
+    sources that ``precedence`` already ranks. For example, with ``sources = ["netbox"]`` in the settings,
+    the line that prefers a sheet is::
 
         fields."DcimDevice.serial" = ["netbox", "sheet"]
     """
@@ -80,7 +82,7 @@ def _pair_one_to_one_ends(schema: DestinationSchema) -> dict[str, set[str]]:
 
 
 def _sort_by_specificity(names: Iterable[str], schema: DestinationSchema) -> list[str]:
-    """Sort kinds or fields: those of node kinds first, then those of generics from the narrowest to the widest."""
+    """Sort kinds or fields: node kinds first, then generics from the narrowest to the widest."""
 
     def key(name: str) -> tuple[bool, int, str]:
         kind = name.partition(".")[0]
@@ -110,7 +112,7 @@ def _resolve_field(name: str, schema: DestinationSchema) -> list[str]:
 
 
 def _iter_owned_ends(kind: str, field: str, schema: DestinationSchema) -> Iterator[str]:
-    """Yield ``Kind.field`` for an attribute, or for each end of cardinality one, starting with this one."""
+    """Yield ``Kind.field`` for an attribute, or for each end of cardinality one, starting with the given end."""
     relationship = schema.kinds[kind].relationships.get(field)
     if relationship is None:
         if field in schema.kinds[kind].attributes:

@@ -1,12 +1,12 @@
-"""Released values: what a source has supplied and has let go of (ADR 0081).
+"""Combine and filter released values, which a source supplied in the past but no longer claims (ADR 0081).
 
-Suppose that a sheet has given sw1 the serial ``A`` and the tag ``leased``, and that both fields leave its mapping. The
-sheet then claims and owns neither, so another source may write any serial. But nobody has said that sw1 has no serial
-and no such tag. Both are therefore remembered as *released* by the sheet. Like the values that a source is silent
-about, they yield only to the blank of a source that has supplied them.
+For example, a spreadsheet has given sw1 the serial number ``A`` and the tag ``leased``, and both fields are then
+removed from its mapping. The spreadsheet no longer claims or owns them, so another source may write any serial number.
+However, no source has stated that the values are wrong, so both are remembered as *released* by the spreadsheet. As
+with unstated values, a blank clears a released value only if it comes from a source that has supplied that value.
 
-A released value is remembered for as long as it is the baseline of its field, and its source does not claim that field
-again. It has the shape of a claim that has only values, links and peers.
+A released value is remembered as long as it is the baseline of its field, and its source does not claim the field
+again. Released values are stored as a ``Claim`` that has only values, links and peers.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ledger.plan.values import is_blank
 
 
 def add_values(earlier: Claim, later: Claim) -> Claim:
-    """Return the values, links and peers of both claims. If both have a value or a link, ``later`` wins."""
+    """Return the values, links and peers of both claims. If both set the same value or link field, ``later`` wins."""
     peers = dict(earlier.peers)
     for name, peer_ids in later.peers.items():
         peers[name] = sorted({*peer_ids, *earlier.peers.get(name, ())})
@@ -26,7 +26,7 @@ def add_values(earlier: Claim, later: Claim) -> Claim:
 
 
 def subtract_values(claim: Claim, other: Claim) -> Claim:
-    """Return the values and links of the fields that ``other`` lacks, and the peers that it does not list."""
+    """Return the values, links and peers of ``claim``, without the fields that ``other`` sets or the peers it lists."""
     remaining = claim.omit(other.fields)
     peers = {}
     for name, peer_ids in claim.peers.items():
@@ -36,8 +36,11 @@ def subtract_values(claim: Claim, other: Claim) -> Claim:
     return Claim(values=remaining.values, links=remaining.links, peers=peers)
 
 
-def select_standing(claim: Claim, baseline: Baseline) -> Claim:
-    """Return the values, links and peers of a claim that no write has replaced, and that have not lost a conflict."""
+def select_matching_baseline(claim: Claim, baseline: Baseline) -> Claim:
+    """Return the values, links and peers of a claim that match the baseline.
+
+    This excludes blanks, values that a write has replaced, and values that have lost a conflict.
+    """
     values = {}
     for name, value in claim.values.items():
         if not is_blank(value) and same_bytes(value, baseline.values.get(name)):

@@ -1,27 +1,50 @@
-"""Which source owns each field. The planner, the writer and the projection share these rules.
+"""Decide which source owns each field. The planner, the writer and the projections share these rules.
 
-A source *claims* the objects that it maps, with their values and links. Of the sources that claim a field, one *owns*
-it. A claimed value that differs from the owner's is a *conflict*. Conflicts are not stored: they follow from the claims
-and the owners. ``docs/concepts/several-sources.md`` describes the rules for users.
+For example, a spreadsheet is the first source to supply a serial number for ``sw1``, so it owns that field:
 
-A claim is what its source *last said*. If a row or a cell is missing, the source is *silent*: its values stay in the
-claim, but are *unstated*. A value that no source states is *unconfirmed* (ADR 0081). For example, a sheet owns the
-serial ``A``, NetBox has ``B``, and then the sheet falls silent:
+>>> device, precedence = ObjectOwnership(kind="DcimDevice"), Precedence()
+>>> device.set_claim("sheet", Claim(identity={"name": "sw1"}, values={"serial": "A"}), precedence)
+>>> device.owners
+{'serial': 'sheet'}
 
-=======================  ==========================================================================
-NetBox repeats ``B``     Nothing changes. It is still a conflict.
-NetBox says ``C``        That is new, so it replaces the unconfirmed value. NetBox owns the field.
-NetBox has a blank       It takes back ``B``, and ``A`` stays.
-The sheet has a blank    It takes back ``A``, which is cleared. NetBox's next pass writes ``B``.
-The sheet lets go        ``A`` is released, and has no owner. NetBox's next pass writes ``B``.
-=======================  ==========================================================================
+NetBox has a different serial number. Its claim is recorded, but its value is a conflict and is not written:
 
-The settings' precedence decides a conflict first, and then a person's *choice* (see ``choices``).
+>>> device.set_claim("netbox", Claim(identity={"name": "sw1"}, values={"serial": "B"}), precedence)
+>>> device.decide_write("netbox", "serial", "B", precedence)
+WriteVerdict(may_write=False, conflict='open')
 
-Only an attribute, or a relationship of cardinality one, has an owner. The value of a relationship is a node id.
+Later, the column is missing from the spreadsheet. Missing data does not change values or ownership (ADR 0081), so the
+sheet still owns ``A``, but the value is now unconfirmed. The next event decides what happens to it:
 
-Blank text is no value. The log can still have claims on it, which must fold as they always did. Whoever decides
-something therefore reads the ownership ``without_blanks``, and the next plan that claims the object makes that final.
+============================  ==================================================================================
+NetBox repeats ``B``          Nothing changes. ``B`` is still a conflict.
+NetBox changes to ``C``       A new value replaces an unconfirmed value. NetBox writes ``C`` and owns the field.
+NetBox has a blank            NetBox retracts ``B``, and ``A`` stays.
+The sheet has a blank         The sheet retracts ``A``, which is cleared. NetBox's next pass writes ``B``.
+The sheet releases the field  ``A`` stays, without an owner. NetBox's next pass writes ``B``.
+============================  ==================================================================================
+
+This package uses the following terms. ``docs/concepts/several-sources.md`` describes the rules for users.
+
+===========  =====================================================================================================
+claim        The values and links that one source last supplied for one object, whether or not they were written.
+claimant     A source that maps the object. Enriching it (``update_only``) or listing it as a peer does not count.
+owner        The source whose value a field should have. Only attributes and cardinality-one relationships have an
+             owner. The value of such a relationship is a node id.
+conflict     A stated value that differs from the owner's value. Conflicts are derived from claims, not stored.
+choice       A person's decision on a conflict. The precedence in the settings takes priority over a choice.
+stated       Present in the source's latest data. If the row or cell is missing, the value stays in the claim and
+             is *unstated*.
+unconfirmed  Supplied by a source in the past, but not stated by any source now.
+released     No longer claimed, but remembered so that another source's blank does not clear the value.
+retracted    No longer claimed, and not remembered.
+baseline     The last value that the ledger wrote, or found to agree with the source. Any other value at the
+             destination is a manual edit.
+===========  =====================================================================================================
+
+Blank text does not count as a value. The log can still contain claims on blank text, and replaying the log must always
+give the same result. Code that makes a decision therefore calls ``without_blanks`` first. The next plan that claims the
+object removes the blanks permanently.
 """
 
 from __future__ import annotations
@@ -33,15 +56,14 @@ from typing import Any, Literal
 
 from pydantic import BaseModel, Field
 
-from ledger.core.principal import Principal
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import Precedence
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.choices import Choice, ChoiceVerdict
 from ledger.ownership.field_history import FieldHistory
-from ledger.ownership.releases import add_values, select_standing, subtract_values
+from ledger.ownership.releases import add_values, select_matching_baseline, subtract_values
 from ledger.plan.canonical import Identity, canonical_json_text, same_bytes
-from ledger.plan.claims import Claim, OwnedValue, Restoration, hash_value, keep_hashes, rename_keys
+from ledger.plan.claims import Claim, OwnedValue, hash_value, keep_hashes, rename_keys
 from ledger.plan.kinds import KindRenames
 from ledger.plan.manifest import DriftPolicies
 from ledger.plan.values import is_blank, omit_blanks
@@ -51,7 +73,7 @@ ConflictStatus = Literal["open", "overruled", "prevails", "chosen"]
 
 @dataclass(frozen=True, slots=True)
 class Conflict:
-    """A source's value that differs from the owner's. ``choice`` is what a person has decided about it."""
+    """A source's value that differs from the owner's value. ``choice`` is a person's decision on it, if any."""
 
     field: str
     owner: str
@@ -68,7 +90,7 @@ class Conflict:
 def decide_conflict(
     precedence: Precedence, kind: str, field: str, *, owner: str, source: str, choice: ChoiceVerdict | None = None
 ) -> ConflictStatus:
-    """Return the status of a conflict that ``source`` has with ``owner``. Precedence comes before a choice."""
+    """Return the status of a conflict between ``source`` and ``owner``. Precedence takes priority over a choice."""
     if precedence.outranks(owner, source, kind, field):
         return "overruled"
     if precedence.outranks(source, owner, kind, field):
@@ -78,7 +100,7 @@ def decide_conflict(
 
 @dataclass(frozen=True, slots=True)
 class WriteVerdict:
-    """Whether a source may write a value and, if that value is a conflict, what became of it."""
+    """Whether a source may write a value, and the status of the conflict if there is one."""
 
     may_write: bool
     conflict: ConflictStatus | Literal["forced"] | None = None
@@ -87,19 +109,20 @@ class WriteVerdict:
 class ObjectOwnership(BaseModel):
     """The claims on one object and the owner of each field.
 
+    :meth:`decide_write` decides whether a source may write a value, and :meth:`set_claim` records the result of a run.
+
     Attributes:
         claims: The current claim of each source.
-        owners: The owning source of each field that has one. The owner's claim always has a value for that field.
+        owners: The owner of each owned field. The owner's claim always has a value for that field.
         created_by: The source that created the object, or None if it was not created through this ledger.
-        orphan_of: The last source that mapped the object, if none maps it now.
-        dropped_rows: For each source that has stopped mapping the object, its last claim. It asserts nothing. A
-            row that returns finds its node by it.
-        released: The values, links and peers that each source has supplied and has let go of. They have no
-            owner. See ``releases``.
-        former_identities: The identities that sources have replaced with another one.
-        former_ids: The node ids that the object had before it was deleted and a revert created it again.
-        baseline_overrides: The baselines that differ from what is claimed. Read them with :meth:`get_baseline`.
-        choices: What people have chosen, by field. A choice ends when it no longer covers the owner's value.
+        orphan_of: The last claimant, if the object has no claimant now.
+        dropped_rows: The last claim of each source that has stopped mapping the object. These claims are not in force.
+            They allow a row that reappears to be matched to its node.
+        released: The values, links and peers that each source has released. They have no owner. See ``releases``.
+        former_identities: The identities that the object had before sources renamed it.
+        former_ids: The node ids that the object had before it was deleted and a revert recreated it.
+        baseline_overrides: The baselines that differ from the stated values. Read them with :meth:`get_baseline`.
+        choices: The choice on each field. A choice ends when it no longer covers the owner's value.
     """
 
     kind: str
@@ -116,12 +139,12 @@ class ObjectOwnership(BaseModel):
 
     @property
     def claimants(self) -> list[str]:
-        """The sources that map the object. One that only enriches it, or lists it as a peer, does not."""
+        """The sources that map the object, sorted by name."""
         return sorted(source for source, claim in self.claims.items() if claim.identity is not None)
 
     @property
-    def keepers(self) -> list[str]:
-        """The sources whose claims keep others from deleting the object: all but those that only enrich it."""
+    def sources_blocking_delete(self) -> list[str]:
+        """The sources whose claims prevent other sources from deleting the object. ``update_only`` claims do not."""
         return sorted(source for source, claim in self.claims.items() if not claim.update_only)
 
     @property
@@ -140,7 +163,7 @@ class ObjectOwnership(BaseModel):
         return any(is_blank(value) for claim in self.claims.values() for value in claim.values.values())
 
     def without_blanks(self, precedence: Precedence) -> ObjectOwnership:
-        """Return the ownership as it is after :meth:`release_blanks`. It is a copy only if that changes something."""
+        """Return a copy with :meth:`release_blanks` applied, or this object itself if it has no blanks."""
         if not self.has_blanks:
             return self
         released = self.model_copy(update={"owners": dict(self.owners)})
@@ -152,16 +175,16 @@ class ObjectOwnership(BaseModel):
     def decide_write(
         self, source: str, field: str, value: Any, precedence: Precedence, *, force: bool = False
     ) -> WriteVerdict:
-        """Decide whether ``source`` may set a field to ``value``. The planner and the writer both ask this.
+        """Decide whether ``source`` may set a field to ``value``. Both the planner and the writer call this.
 
-        ``force`` wins an open conflict, but does not go against the precedence or a choice. A chosen value is
-        written only by force too, so that reviews and approval rules see the takeover. For a blank, also ask
-        :meth:`find_protector`.
+        ``force`` wins an open conflict, but does not override the precedence or a choice. Writing a chosen value also
+        requires ``force``, so that reviews and approval rules see the change of owner. If the value is blank, the
+        caller must also check :meth:`find_source_blocking_clear`.
         """
         if is_blank(value):
             # A blank is never a conflict, but it does not clear a value that another source states.
-            return WriteVerdict(may_write=not self.list_other_holders(source, field))
-        if self.is_kept_out(source, field, value, precedence):
+            return WriteVerdict(may_write=not self.list_confirming_sources(field, excluding=source))
+        if self.is_overruled_while_unowned(source, field, value, precedence):
             return WriteVerdict(may_write=False, conflict="overruled")
         conflict = self._find_conflict(source, field, value)
         if conflict is None or self._replaces_unconfirmed(source, field, value):
@@ -173,68 +196,68 @@ class ObjectOwnership(BaseModel):
             return WriteVerdict(may_write=force, conflict=status)
         return WriteVerdict(may_write=status == "prevails", conflict=status)
 
-    def find_protector(self, source: str, field: str) -> str | None:
-        """Return a source whose unstated value or single link the blank of ``source`` must not clear, if there is one.
+    def find_source_blocking_clear(self, source: str, field: str) -> str | None:
+        """Return a source whose unstated or released value prevents ``source`` from clearing a field, or None.
 
-        A blank takes back only what its own source has said, and then no silent source has a veto. Only the
-        destination can tell whether a person has changed the field since.
+        A blank may clear such a value only if ``source`` has supplied the same value itself. This method cannot tell
+        whether a manual edit has replaced the value since. The caller must check that at the destination.
         """
-        said = self.get_last_said(source).get(field)
-        for supplier, unstated in self.collect_unstated().items():
-            if field in unstated.fields and not same_bytes(unstated.get(field), said):
-                return supplier
+        supplied = self.get_supplied(source, include_dropped_row=True).get(field)
+        for other_source, unstated in self.collect_unstated().items():
+            if field in unstated.fields and not same_bytes(unstated.get(field), supplied):
+                return other_source
         return None
 
     def list_replaced(self, source: str, claim: Claim | None) -> list[str]:
-        """Return the fields that a new claim takes from their silent owners."""
+        """Return the fields in which a new claim replaces another owner's unconfirmed value."""
         if claim is None:
             return []
         contested = self.find_contested(source, claim)
         return sorted(field for field in contested if self._replaces_unconfirmed(source, field, claim.get(field)))
 
     def list_vacated(self, source: str, claim: Claim | None) -> list[str]:
-        """Return the fields that a source gives up with a new claim, and for which a rival has another value."""
+        """Return the fields that ``source`` owns but omits from a new claim, and that have a conflict."""
         disputed = {conflict.field for conflict in self.iter_conflicts() if conflict.owner == source}
         return sorted(disputed.difference(claim.fields if claim else ()))
 
     def _replaces_unconfirmed(self, source: str, field: str, value: Any) -> bool:
-        if self.list_other_holders(source, field) or self._ask_choice(source, field, value):
+        """Return whether ``value`` is new for this source, no choice covers it, and the owned value is unconfirmed."""
+        if self.list_confirming_sources(field, excluding=source) or self._get_choice_verdict(source, field, value):
             return False
-        said = self.get_last_said(source).get(field)
-        if said is not None:
-            return not same_bytes(value, said)
+        supplied = self.get_supplied(source, include_dropped_row=True).get(field)
+        if supplied is not None:
+            return not same_bytes(value, supplied)
         last_row = self.claims.get(source, Claim())
         if not last_row.has_row:
             last_row = self.dropped_rows.get(source, last_row)
         return hash_value(value) != last_row.unmapped.get(field)
+
+    # Queries
 
     def get_value(self, field: str) -> Any:
         """Return the owner's value of an owned field."""
         return self.claims[self.owners[field]].get(field)
 
     def get_owned_value(self, field: str) -> OwnedValue:
-        """Return the owner of an owned field together with its value, as a plan records them."""
-        return OwnedValue(owner=self.owners[field], value=self.get_value(field))
+        """Return the owner of a field and the owner's value, as a plan records them.
 
-    def get_defender(self, field: str) -> OwnedValue:
-        """Return the source and the value to which another has lost: the owner's or, without one, the chosen ones."""
+        If the field has a choice but no owner, return the chosen source and value instead.
+        """
         if field in self.owners:
-            return self.get_owned_value(field)
+            return OwnedValue(owner=self.owners[field], value=self.get_value(field))
         return OwnedValue(owner=self.choices[field].source, value=self.choices[field].value)
 
-    def list_holders(self, field: str) -> list[str]:
-        """Return the sources that state the owner's value of a field now."""
+    def list_confirming_sources(self, field: str, *, excluding: str | None = None) -> list[str]:
+        """Return the sources that currently state the owner's value of a field, except the source ``excluding``."""
         if field not in self.owners:
             return []
-        holders = []
+        sources = []
         for source, claim in sorted(self.claims.items()):
-            if field not in claim.unstated and same_bytes(claim.get(field), self.get_value(field)):
-                holders.append(source)
-        return holders
-
-    def list_other_holders(self, source: str, field: str) -> list[str]:
-        """Return the sources other than ``source`` that state the owner's value of a field now."""
-        return [holder for holder in self.list_holders(field) if holder != source]
+            if source == excluding or field in claim.unstated:
+                continue
+            if same_bytes(claim.get(field), self.get_value(field)):
+                sources.append(source)
+        return sources
 
     def iter_conflicts(self) -> Iterator[Conflict]:
         """Yield the conflicts by field and source, including those that precedence or a choice decides."""
@@ -255,9 +278,9 @@ class ObjectOwnership(BaseModel):
         return {field: self.get_owned_value(field) for field in contested}
 
     def choose_identity(self) -> Identity | None:
-        """Return the best name for the object: the identity of the source that owns most of its fields.
+        """Return the best name for the object: the identity from the source that owns the most identifying fields.
 
-        An identity in which a field differs from its owner's value is never chosen.
+        An identity that contains a conflicting value is never chosen. Returns None if no identity qualifies.
         """
         lost = {(conflict.source, conflict.field) for conflict in self.iter_conflicts()}
         ranked = []
@@ -270,116 +293,63 @@ class ObjectOwnership(BaseModel):
         _, _, identity = max(ranked)
         return identity
 
-    def list_linking_sources(self, field: str, peer: str) -> list[str]:
-        """Return the sources whose link to ``peer`` is in force on this end of a relationship, even if unstated."""
+    def list_linking_sources(
+        self, field: str, peer: str, *, include_unstated: bool = True, include_update_only: bool = True
+    ) -> list[str]:
+        """Return the sources whose link to ``peer`` is in force on this end of a relationship.
+
+        With ``include_unstated=False``, return only the sources that currently state the link. With
+        ``include_update_only=False``, return only the sources whose link can prevent the deletion of ``peer``.
+        """
         if field in self.owners and self.get_value(field) != peer:
             return []
         sources = []
         for source, claim in sorted(self.claims.items()):
+            if field in claim.unstated and not include_unstated:
+                continue
+            if claim.update_only and not include_update_only:
+                continue
             is_from_dropped_row = field in claim.unstated and source in self.dropped_rows and not claim.has_row
             if claim.links_to(field, peer) and not is_from_dropped_row:
                 sources.append(source)
         return sources
 
-    def list_link_holders(self, field: str, peer: str) -> list[str]:
-        """Return those of them that state the link now."""
-        sources = self.list_linking_sources(field, peer)
-        return [source for source in sources if field not in self.claims[source].unstated]
+    def get_supplied(self, source: str, *, include_dropped_row: bool = False) -> Claim:
+        """Return the values, links and peers that a source claims (stated or unstated) or has released.
 
-    def list_link_keepers(self, field: str, peer: str) -> list[str]:
-        """Return the linking sources that keep ``peer`` from being deleted. One that only enriches does not."""
-        sources = self.list_linking_sources(field, peer)
-        return [source for source in sources if not self.claims[source].update_only]
-
-    def get_supplied(self, source: str) -> Claim:
-        """Return the values, links and peers that a source claims, stated or not, or has released."""
-        return add_values(self.released.get(source, Claim()), self.claims.get(source, Claim()))
-
-    def get_last_said(self, source: str) -> Claim:
-        """Return what :meth:`get_supplied` does and, if the source has dropped the object, the rest of its last row."""
-        supplied = self.get_supplied(source)
-        if source not in self.dropped_rows or self.claims.get(source, Claim()).has_row:
-            return supplied
-        return add_values(self.dropped_rows[source], supplied)
+        With ``include_dropped_row``, add the other values of the source's last row if it has dropped the object.
+        """
+        claim = self.claims.get(source, Claim())
+        supplied = add_values(self.released.get(source, Claim()), claim)
+        if include_dropped_row and source in self.dropped_rows and not claim.has_row:
+            return add_values(self.dropped_rows[source], supplied)
+        return supplied
 
     def collect_unstated(self) -> dict[str, Claim]:
-        """Return, by source, the baselines that it has supplied and is now silent about or has released."""
+        """Return the unstated and released values that are still the baselines of their fields, by source."""
         by_source = dict(self.released)
         for source, claim in self.claims.items():
             if not claim.unstated:
                 continue
-            standing = select_standing(claim.select(claim.unstated), self.get_baseline())
-            if not standing.is_empty:
-                by_source[source] = add_values(by_source.get(source, Claim()), standing)
+            matching = select_matching_baseline(claim.select(claim.unstated), self.get_baseline())
+            if not matching.is_empty:
+                by_source[source] = add_values(by_source.get(source, Claim()), matching)
         return dict(sorted(by_source.items()))
-
-    def collect_unconfirmed(self) -> dict[str, Claim]:
-        """Return the values, links and peers that no source states now, each under one source that supplied it.
-
-        An orphan has none, because it is reported as a whole. So is an object whose rows are missing, as while its
-        delete waits or is rejected. Neither do the identifiers of a silent row count.
-        """
-        unstated = {} if self.orphan_of else self.collect_unstated()
-        if not unstated or self._are_rows_missing():
-            return {}
-        covered = Claim(**dict(self.combine_claims()))
-        by_source = {}
-        for source, supplied in unstated.items():
-            identifiers = self.claims.get(source, Claim()).identity or {}
-            owned_by_others = [field for field, owner in self.owners.items() if owner != source]
-            unconfirmed = subtract_values(supplied, covered).omit([*identifiers, *owned_by_others])
-            if not unconfirmed.is_empty:
-                by_source[source] = unconfirmed
-                covered = add_values(covered, unconfirmed)
-        return by_source
-
-    def _are_rows_missing(self) -> bool:
-        """Return whether the sources that map the object are silent about all of it, even about its identifiers."""
-        for source in self.claimants:
-            claim = self.claims[source]
-            if claim.stated.all_fields or set(claim.unstated).isdisjoint(claim.identity or ()):
-                return False
-        return bool(self.claimants)
 
     def _find_conflict(self, source: str, field: str, value: Any) -> Conflict | None:
         owner = self.owners.get(field)
         if owner is None or owner == source or value is None or same_bytes(value, self.get_value(field)):
             return None
-        return Conflict(field, owner, self.get_value(field), source, value, self._ask_choice(source, field, value))
+        choice = self._get_choice_verdict(source, field, value)
+        return Conflict(field, owner, self.get_value(field), source, value, choice)
 
     # Choices
 
-    def collect_disputed_values(self, field: str) -> dict[str, Any]:
-        """Return the values of a field's conflicts, for each source that has last said one of them."""
-        values = []
-        for conflict in self.iter_conflicts():
-            if conflict.field == field:
-                values += [conflict.owner_value, conflict.value]
-        disputed = {}
-        for source, claim in sorted(self.claims.items()):
-            if any(same_bytes(claim.get(field), value) for value in values):
-                disputed[source] = claim.get(field)
-        return disputed
+    def is_overruled_while_unowned(self, source: str, field: str, value: Any, precedence: Precedence) -> bool:
+        """Return whether a choice overrules ``value`` in a field that has no owner but still has the chosen value.
 
-    def has_same_dispute(self, earlier: ObjectOwnership | None, field: str) -> bool:
-        """Return whether a field has the disputed values that it had in an earlier version of this object."""
-        if earlier is None:
-            return False
-        return same_bytes(self.collect_disputed_values(field), earlier.collect_disputed_values(field))
-
-    def choose(self, field: str, source: str, chooser: Principal) -> None:
-        """Prefer a source's disputed value to the others. The field changes its owner only with that source's run."""
-        disputed = self.collect_disputed_values(field)
-        if source not in disputed:
-            return
-        chosen = disputed[source]
-        overruled = {rival: value for rival, value in disputed.items() if not same_bytes(value, chosen)}
-        self._set_choice(field, Choice(source=source, value=chosen, overruled=overruled, chooser=chooser))
-
-    def is_kept_out(self, source: str, field: str, value: Any, precedence: Precedence) -> bool:
-        """Return whether an overruled value must stay out of a field that has lost its owner, but not the chosen value.
-
-        An ordinary entry lets go of an object whose row is missing, and one such export must not undo a choice.
+        Unless its entry is ``update_only``, a source releases an object whose row is missing. A single incomplete
+        export must not undo a person's choice.
         """
         choice = self.choices.get(field)
         if choice is None or field in self.owners or same_bytes(value, choice.value):
@@ -388,23 +358,29 @@ class ObjectOwnership(BaseModel):
             return False
         return any(same_bytes(supplied.get(field), choice.value) for supplied in self.collect_unstated().values())
 
-    def list_kept_out(self, source: str, claim: Claim | None, precedence: Precedence) -> list[str]:
-        """Return the fields that a new claim does not get for that reason, although they have no owner."""
+    def list_overruled_while_unowned(self, source: str, claim: Claim | None, precedence: Precedence) -> list[str]:
+        """Return the fields of a new claim to which :meth:`is_overruled_while_unowned` applies."""
         if claim is None:
             return []
-        return [field for field in self.choices if self.is_kept_out(source, field, claim.get(field), precedence)]
+        return [
+            field
+            for field in self.choices
+            if self.is_overruled_while_unowned(source, field, claim.get(field), precedence)
+        ]
 
     def list_chosen(self, source: str, claim: Claim | None, fields: Collection[str]) -> list[str]:
-        """Return those of some fields in which a person has chosen this source with the value of a new claim."""
+        """Return the ``fields`` for which a person has chosen this source and the value in its new claim."""
         if claim is None:
             return []
-        return sorted(field for field in fields if self._ask_choice(source, field, claim.get(field)) == "chosen")
+        return sorted(
+            field for field in fields if self._get_choice_verdict(source, field, claim.get(field)) == "chosen"
+        )
 
-    def _ask_choice(self, source: str, field: str, value: Any) -> ChoiceVerdict | None:
+    def _get_choice_verdict(self, source: str, field: str, value: Any) -> ChoiceVerdict | None:
         return self.choices[field].decide(source, value) if field in self.choices else None
 
     def _update_choices(self, source: str, owned_before: Container[str]) -> None:
-        """Compare the choices with what a source now states. Neither silence nor a missing row ends one."""
+        """Update the choices after a source's claim has changed. Missing data never ends a choice."""
         for field, choice in self.choices.items():
             claim = self.claims.get(source, Claim())
             value = claim.stated.get(field)
@@ -412,11 +388,12 @@ class ObjectOwnership(BaseModel):
             if value is not None:
                 remaining = choice.follow(source, value, was_owner=field in owned_before)
             elif source == choice.source and claim.has_row and field not in claim.unstated:
-                remaining = None  # It has taken the chosen value back.
-            self._set_choice(field, remaining)
+                remaining = None  # The source has retracted the chosen value.
+            self.set_choice(field, remaining)
 
-    def _set_choice(self, field: str, choice: Choice | None) -> None:
-        # Copies of this object share the dictionary, so it is replaced.
+    def set_choice(self, field: str, choice: Choice | None) -> None:
+        # Shallow copies of this object share the dictionary, so replace it instead of modifying it.
+        """Replace the choice on a field. Remove it if ``choice`` is None or does not cover the owner's value."""
         self.choices = _omit(self.choices, [field])
         if choice is None:
             return
@@ -427,38 +404,38 @@ class ObjectOwnership(BaseModel):
     # Baselines
 
     def get_baseline(self) -> Baseline:
-        """Return a copy of the last values that the ledger wrote or saw in agreement. Unclaimed nulls are left out."""
+        """Return a copy of the object's baselines. Empty fields that no source claims are omitted."""
         return self.combine_claims().overlay(self.baseline_overrides)
 
     def set_baseline(self, baseline: Baseline) -> None:
-        """Replace the baselines. A field that is left out gets its claimed value.
+        """Replace the baselines. An omitted field gets its claimed value as its baseline.
 
-        This forgets each released value that is no longer a baseline, or whose source claims the field again.
+        A released value is forgotten if it is no longer the baseline, or if its source claims the field again.
         """
         self.baseline_overrides = baseline.subtract(self.combine_claims())
         still_released = {}
         for source, released in self.released.items():
             unclaimed = subtract_values(released, self.claims.get(source, Claim()))
-            standing = select_standing(unclaimed, self.get_baseline())
-            if not standing.is_empty:
-                still_released[source] = standing
+            matching = select_matching_baseline(unclaimed, self.get_baseline())
+            if not matching.is_empty:
+                still_released[source] = matching
         self.released = still_released
 
     def drop_outdated_owners(self) -> None:
-        """End the ownership of each unconfirmed value that is no longer the baseline, as after a person removed it."""
+        """Remove the owner of each unconfirmed value that is no longer the baseline, such as after a manual removal."""
         for field, owner in list(self.owners.items()):
-            if field not in self.claims[owner].unstated or self.list_holders(field):
+            if field not in self.claims[owner].unstated or self.list_confirming_sources(field):
                 continue
-            overrides = self.baseline_overrides  # They have the baselines of all unconfirmed fields.
+            overrides = self.baseline_overrides  # The baseline of an unconfirmed field is always an override.
             if not same_bytes(self.get_value(field), overrides.values.get(field, overrides.links.get(field))):
                 del self.owners[field]
 
     def combine_claims(self) -> Baseline:
-        """Return the fields as the sources state them: the value of each owner, and the peers of all lists."""
+        """Return the fields as the sources state them: each owner's confirmed value, and the union of listed peers."""
         combined = Baseline()
         for field, owner in self.owners.items():
             claim = self.claims[owner]
-            if field in claim.unstated and not self.list_holders(field):
+            if field in claim.unstated and not self.list_confirming_sources(field):
                 continue
             if field in claim.links:
                 combined.links[field] = claim.links[field]
@@ -482,18 +459,28 @@ class ObjectOwnership(BaseModel):
         retracted: Claim | None = None,
         vacated: Collection[str] = (),
     ) -> None:
-        """Replace the claim of a source, or release the object if ``claim`` is None.
+        """Replace the claim of a source, and update the owners, choices and baselines.
 
-        The source becomes the owner of each stated field that has none, is ``forced``, or is its own by precedence.
-        It takes none of the ``protected`` fields from their owners. What it no longer claims is released, unless it
-        is ``retracted``. A ``vacated`` field passes only to a source that states the same value.
+        The source becomes the owner of each stated field that has no owner, or whose owner it outranks. Values that the
+        source no longer claims are released.
 
-        A plan claims a new value only if it has written or found it, so that becomes the baseline of a field which the
-        source owns. All other baselines stay, even if their fields are released or pass to another source.
+        A plan claims a new value only after writing it or finding it at the destination. A new value therefore becomes
+        the baseline if the source owns the field. All other baselines stay the same, even if their fields are released
+        or pass to another source.
+
+        Args:
+            source: The source whose claim changes.
+            claim: The new claim, or None to release the object.
+            precedence: The ranking of the sources.
+            forced: Fields that the source takes over regardless of their current owner.
+            protected: Fields that the source must not take over.
+            retracted: Values that are forgotten instead of released.
+            vacated: Fields that may pass only to another source that states the same value.
         """
         baseline = self.get_baseline()
-        kept_out = self.list_kept_out(source, claim, precedence)
-        self._release_all(source, retracted or Claim())  # The new baseline takes out what is still claimed.
+        overruled = self.list_overruled_while_unowned(source, claim, precedence)
+        # Release everything first. set_baseline() then removes the values that are still claimed from ``released``.
+        self._release_all(source, retracted or Claim())
         previous = self.claims.pop(source, Claim())
         owned_before = [field for field in self.choices if self.owners.get(field) == source]
         claimed_fields, unstated = [], []
@@ -510,12 +497,12 @@ class ObjectOwnership(BaseModel):
             owner = self.owners.get(field)
             is_available = owner is None or precedence.outranks(source, owner, self.kind, field)
             may_take = field in forced or (is_available and field not in unstated)
-            if may_take and field not in protected and field not in kept_out:
+            if may_take and field not in protected and field not in overruled:
                 self.owners[field] = source
         for field in previous.fields:
-            # A field has no owner if only a null was claimed, which a plan from elsewhere can do.
+            # A field has no owner if only null was claimed, which can happen in a plan from another tool.
             if field not in claimed_fields and self.owners.get(field) == source:
-                self._hand_over(field, previous, precedence, must_agree=field in vacated)
+                self._reassign_owner(field, previous, precedence, must_agree=field in vacated)
 
         if self.claimants:
             self.orphan_of = None
@@ -525,18 +512,15 @@ class ObjectOwnership(BaseModel):
         self._update_choices(source, owned_before)
         self._advance_baseline(baseline, source, previous.stated, forced)
 
-    def retire(self, source: str, precedence: Precedence) -> None:
-        """End the claim of a source by a person's decision, so that the other sources may also clear its values."""
-        self.set_claim(source, None, precedence, retracted=self.get_supplied(source))
-        for field, choice in self.choices.items():
-            self._set_choice(field, choice.without(source))
-
     def _release_all(self, source: str, retracted: Claim) -> None:
         if source in self.claims or source in self.released:
             self.released = self.released | {source: subtract_values(self.get_supplied(source), retracted)}
 
     def _choose_former_claimant(self, enriching: str) -> str:
-        """Return who may prune the object, now that its last claimant only enriches it and so never deletes."""
+        """Return the source that may prune the object after its last claimant has switched to ``update_only``.
+
+        An ``update_only`` source never deletes, so an earlier claimant is preferred.
+        """
         others = sorted(self.dropped_rows.keys() - {enriching})
         if self.created_by in others:
             return self.created_by
@@ -545,7 +529,8 @@ class ObjectOwnership(BaseModel):
     def _advance_baseline(self, baseline: Baseline, source: str, previous: Claim, forced: Collection[str]) -> None:
         if source in self.claims:
             claim = self.claims[source].stated
-            # A value that had lost may only now get its field. That is empty until a write shows otherwise.
+            # The source may just have gained a field in which its value had lost a conflict. If that field has no
+            # baseline, it counts as empty until a write is recorded.
             empty = Baseline(values=dict.fromkeys(claim.values), links=dict.fromkeys(claim.links))
             baseline = empty.overlay(baseline)
             changed = [field for field in claim.fields if not same_bytes(claim.get(field), previous.get(field))]
@@ -556,7 +541,8 @@ class ObjectOwnership(BaseModel):
     def claim_write(self, source: str, written: Claim, fields: Collection[str], precedence: Precedence) -> None:
         """Add a write to the claim of its source, for a plan that has no claims of its own.
 
-        ``fields`` are all that the operation wrote. Those that ``written`` lacks are no longer claimed.
+        ``fields`` lists every field that the operation wrote. A listed field that is missing from ``written`` is no
+        longer claimed.
         """
         previous = self.claims.get(source, Claim())
         claim = Claim(
@@ -575,106 +561,32 @@ class ObjectOwnership(BaseModel):
             for field in self.owners
             if field in fields and not same_bytes(self.get_value(field), claim.get(field))
         ]
-        # Precedence alone takes over no field here, because the destination still has the value of its owner.
+        # Fields that were not written still have their owners' values, so precedence must not reassign them.
         self.set_claim(source, claim, precedence, overwritten, protected=self.owners.keys() - set(fields))
         baseline = Baseline(values=written.values, links=dict(written.links), peers=written.peers)
         self.set_baseline(self.get_baseline().omit(fields).overlay(baseline))
 
-    def restore(self, source: str, earlier: Restoration, *, is_new: bool, was_claimant: bool = False) -> None:
-        """Return fields of ``source`` to their earlier owners, after :meth:`set_claim` has applied its revert.
-
-        A field that the revert takes back from another source is a forced conflict, which ``set_claim`` handles.
-        ``is_new`` says that the revert has created a deleted object again, and ``was_claimant`` that the source mapped
-        the object until the revert.
-        """
-        for field, owner in earlier.owners.items():
-            is_still_claimed = self.claims.get(owner, Claim()).get(field) is not None
-            if self.owners.get(field) == source and is_still_claimed:
-                self.owners[field] = owner
-                self._set_choice(field, None)  # Or the next pass would write the chosen value again.
-        if earlier.dropped_by is None or is_new:
-            if not self.claimants:
-                self.orphan_of = earlier.orphan_of
-        elif was_claimant and source not in self.claimants:
-            self._undo_mapping(source, earlier.orphan_of, earlier.dropped_by)
-        if is_new:
-            for field in self.claims.get(source, Claim()).fields:  # They are unstated if the delete had to wait.
-                self.owners.setdefault(field, source)
-            self.created_by, self.former_ids = earlier.created_by, earlier.former_ids
-
-    def restore_released(self, source: str, supplied: Claim, recreated: Container[str], *, is_new: bool) -> None:
-        """Take what a revert has brought back for released, unless its source still claims it.
-
-        ``recreated`` has the nodes that the revert has created again, and ``is_new`` says that this is one of them.
-        """
-        # No claim has the new id of a peer, so the revert's writes have not made its links the baselines.
-        baseline = self.get_baseline()
-        for field, peer_id in supplied.links.items():
-            if peer_id in recreated and (is_new or baseline.links.get(field) is None):
-                baseline.links[field] = peer_id
-        for field, peer_ids in supplied.peers.items():
-            baseline.change_peers(field, added=[peer_id for peer_id in peer_ids if peer_id in recreated])
-
-        claim = self.claims.get(source)
-        if is_new and claim is not None:  # It has come back with the old ids of its peers.
-            links = {field: supplied.links.get(field, peer_id) for field, peer_id in claim.links.items()}
-            self.claims[source] = claim.model_copy(update={"links": links})
-
-        self.released[source] = add_values(supplied, self.released.get(source, Claim()))
-        self.set_baseline(baseline)
-
-    def _undo_mapping(self, source: str, orphan_of: str | None, dropped_by: Collection[str]) -> None:
-        """Leave the object as if ``source`` had not begun to map it. Another source may have dropped it meanwhile."""
-        if source not in dropped_by:
-            self.dropped_rows.pop(source, None)
-        if self.claimants:
-            return
-        dropped_since = sorted(self.dropped_rows.keys() - set(dropped_by))
-        if self.created_by in dropped_since:
-            self.orphan_of = self.created_by
-        elif dropped_since:
-            self.orphan_of = dropped_since[0]
-        else:
-            self.orphan_of = orphan_of
-
-    def restore_enrichments(self, deleted: ObjectOwnership) -> None:
-        """Give an object that a revert has created again the ``update_only`` claims that went with its delete.
-
-        A revert restores only the claim of its own source. The other values would have no owner, and that source's
-        next blank would erase them.
-        """
-        baseline = self.get_baseline()
-        restored = {source: claim for source, claim in deleted.claims.items() if claim.update_only}
-        self.claims = restored | self.claims
-        for field, owner in deleted.owners.items():
-            if owner in restored and self.claims[owner].get(field) is not None:
-                self.owners[field] = owner
-        for source in sorted(restored):  # The owner of such a field was an ordinary claim that has not come back.
-            for field in self.claims[source].fields:
-                self.owners.setdefault(field, source)
-        self.set_baseline(baseline)
-
     def release_blanks(self, precedence: Precedence) -> None:
-        """Drop every claim on blank text. A field that it owned passes to a source that has a value, if one does."""
+        """Drop every claim on blank text. Each affected field passes to a source that states a value, if any."""
         baseline, former = self.get_baseline(), self.claims
         self.claims = {
             source: claim.model_copy(update={"values": omit_blanks(claim.values)}) for source, claim in former.items()
         }
         for field, owner in list(self.owners.items()):
             if self.claims[owner].get(field) is None:
-                self._hand_over(field, former[owner], precedence)
-        # The heir has yet to write its value, so the field is still expected to be empty.
+                self._reassign_owner(field, former[owner], precedence)
+        # The new owner has not written its value yet, so the field is still expected to be empty.
         baseline.values = {field: None if is_blank(value) else value for field, value in baseline.values.items()}
         self.set_baseline(baseline)
 
     def unlink(self, removed: Collection[str], precedence: Precedence) -> None:
-        """Drop every claim on a link to one of the deleted nodes."""
+        """Drop every claim on a link to a deleted node. ``removed`` contains the ids of the deleted nodes."""
         baseline = self.get_baseline()
         baseline.unlink(removed)
         self.claims = {source: remove_peers(claim, removed) for source, claim in self.claims.items()}
         for field, owner in list(self.owners.items()):
             if self.claims[owner].get(field) is None:
-                self._hand_over(field, self.claims[owner], precedence)
+                self._reassign_owner(field, self.claims[owner], precedence)
         for source, claim in list(self.claims.items()):
             remaining = keep_hashes(claim.unmapped) if claim.is_empty else claim
             if remaining is None:
@@ -683,39 +595,11 @@ class ObjectOwnership(BaseModel):
                 self.claims[source] = remaining
         for field, choice in self.choices.items():
             is_peer_removed = isinstance(choice.value, str) and choice.value in removed
-            self._set_choice(field, None if is_peer_removed else choice)
-        self.set_baseline(baseline)
-
-    def transfer(self, source: str, to: str, *, issuers: Collection[str] = ()) -> None:
-        """Pass everything of a source to another one. Where both claim a field, the value of ``to`` is kept.
-
-        ``issuers`` are the systems from which ``to`` already has row ids (see ``Claim.issuer``). If there are any, row
-        ids from other systems are forgotten, because ``to`` may use the same ids for other objects.
-        """
-        baseline = self.get_baseline()
-        if source in self.claims:
-            old = self.claims.pop(source)
-            if issuers and old.issuer not in issuers:
-                old = old.model_copy(update={"rows": {}, "issuer": None})
-            self.claims[to] = _merge_claims(old, self.claims.get(to, old))
-        if source in self.released:
-            self.released[to] = add_values(self.released.pop(source), self.released.get(to, Claim()))
-        dropped = self.dropped_rows.pop(source, None)
-        if dropped is not None and (not issuers or dropped.issuer in issuers):
-            self.dropped_rows.setdefault(to, dropped)
-        if to in self.claimants:
-            self.dropped_rows.pop(to, None)
-        self.owners = {field: to if owner == source else owner for field, owner in self.owners.items()}
-        for field, choice in self.choices.items():
-            self._set_choice(field, choice.transfer(source, to))
-        if self.created_by == source:
-            self.created_by = to
-        if self.orphan_of == source:
-            self.orphan_of = to
+            self.set_choice(field, None if is_peer_removed else choice)
         self.set_baseline(baseline)
 
     def rename_fields(self, names: Mapping[str, str]) -> None:
-        """Follow a change of the schema. ``names`` has the new name of each renamed field, by its old name."""
+        """Rename fields after a schema change. ``names`` maps old names to new names."""
         self.claims = {source: claim.rename_fields(names) for source, claim in self.claims.items()}
         self.dropped_rows = {source: claim.rename_fields(names) for source, claim in self.dropped_rows.items()}
         self.released = {source: claim.rename_fields(names) for source, claim in self.released.items()}
@@ -725,7 +609,7 @@ class ObjectOwnership(BaseModel):
         self.former_identities = [rename_keys(identity, names) for identity in self.former_identities]
 
     def rename_kinds(self, renames: KindRenames) -> None:
-        """Follow a rename of the object's kind, or of the kind of a peer in its identity."""
+        """Rename the object's kind, and the kinds of the peers in its identities, after a schema change."""
         self.kind = renames.translate(self.kind)
         self.claims = {source: renames.translate_claim(claim) for source, claim in self.claims.items()}
         self.dropped_rows = {source: renames.translate_claim(claim) for source, claim in self.dropped_rows.items()}
@@ -737,10 +621,11 @@ class ObjectOwnership(BaseModel):
         if previous.identity != claim.identity and previous.identity not in self.former_identities:
             self.former_identities.append(previous.identity)
 
-    def _hand_over(self, field: str, former: Claim, precedence: Precedence, *, must_agree: bool = False) -> None:
-        """Pass a field to another source that states it: by precedence, then to one that agrees with ``former``.
+    def _reassign_owner(self, field: str, former: Claim, precedence: Precedence, *, must_agree: bool = False) -> None:
+        """Pass a field to another source that states it, or leave the field without an owner.
 
-        ``former`` is the claim of the owner that lets go.
+        ``former`` is the previous owner's claim. Candidates are ranked by precedence, then by whether they agree with
+        the previous owner's value, and then by name. With ``must_agree``, only sources that agree are candidates.
         """
         value = former.get(field)
 
@@ -757,27 +642,29 @@ class ObjectOwnership(BaseModel):
         self.owners[field] = min(candidates, key=rank)
 
 
-def find_link_protector(source: str, ends: Sequence[tuple[ObjectOwnership | None, str, str]]) -> str | None:
-    """Return a source whose unstated link ``source`` must not remove, as :meth:`ObjectOwnership.find_protector` does.
+def find_source_blocking_unlink(source: str, ends: Sequence[tuple[ObjectOwnership | None, str, str]]) -> str | None:
+    """Return a source whose unstated or released link prevents ``source`` from removing that link, or None.
 
-    Each end is the ownership of a node, its relationship and the peer. The first is the one that ``source`` writes.
+    This is :meth:`ObjectOwnership.find_source_blocking_clear` for links. Each item of ``ends`` contains a node's
+    ownership, the relationship's name and the peer's id. The first item is the end that ``source`` writes.
     """
-    suppliers = []
+    blocking_sources = []
     for index, (owned, field, peer) in enumerate(ends):
         if owned is None:
             continue
-        # A dropped row counts only if it returns. The row at the other end would take it back in every pass.
-        said = owned.get_last_said(source) if index == 0 else owned.get_supplied(source)
-        if said.links_to(field, peer):
+        # A dropped row counts only on the written end, where the row has reappeared. Otherwise, the row at the opposite
+        # end would retract the link in every pass.
+        supplied = owned.get_supplied(source, include_dropped_row=index == 0)
+        if supplied.links_to(field, peer):
             return None
-        for supplier, unstated in owned.collect_unstated().items():
+        for other_source, unstated in owned.collect_unstated().items():
             if unstated.links_to(field, peer):
-                suppliers.append(supplier)
-    return min(suppliers, default=None)
+                blocking_sources.append(other_source)
+    return min(blocking_sources, default=None)
 
 
 def remove_peers(claim: Claim, removed: Collection[str]) -> Claim:
-    """Return a claim without its links to some deleted nodes."""
+    """Return a copy of a claim without its links to the ``removed`` nodes."""
     links = {field: peer for field, peer in claim.links.items() if peer not in removed}
     peers = {}
     for field, node_ids in claim.peers.items():
@@ -791,29 +678,12 @@ def _omit(values: Mapping[str, Any], fields: Collection[str]) -> dict[str, Any]:
     return {field: value for field, value in values.items() if field not in fields}
 
 
-def _merge_claims(old: Claim, new: Claim) -> Claim:
-    mapped = old if new.identity is None else new
-    both = add_values(old.stated, new.stated)
-    stated = Claim(
-        identity=mapped.identity,
-        rows=mapped.rows,
-        issuer=mapped.issuer,
-        update_only=old.update_only and new.update_only,
-        row_keys=sorted({*old.row_keys, *new.row_keys}) if mapped.identity is None else [],
-        values=both.values,
-        links=both.links,
-        peers=both.peers,
-        unmapped=old.unmapped | new.unmapped,
-    )
-    return stated.add_unstated(add_values(old, new))
-
-
 @dataclass(frozen=True, slots=True, eq=False)
 class RenamedObjects(Mapping[str, ObjectOwnership]):
-    """Ownership by node id, which is renamed on each access, because all objects together would take much memory.
+    """Ownership by node id. Renames are applied on each access, because copying all objects takes too much memory.
 
     Attributes:
-        fields: For each kind in ``recorded``, the new names of its fields by their old names.
+        fields: For each kind in ``recorded``, a mapping from old field names to new names.
     """
 
     recorded: Mapping[str, ObjectOwnership]
@@ -840,10 +710,10 @@ class RenamedObjects(Mapping[str, ObjectOwnership]):
 
 
 class EncodedObjects(Mapping[str, ObjectOwnership]):
-    """Ownership by node id, which is decoded on each access.
+    """Ownership by node id, decoded on each access.
 
     Attributes:
-        documents: The JSON text of each node. Its claims are canonical, and lack the attributes that are empty.
+        documents: The JSON text for each node. Claims are in canonical form, with empty attributes omitted.
     """
 
     documents: dict[str, str]
@@ -851,11 +721,12 @@ class EncodedObjects(Mapping[str, ObjectOwnership]):
 
 @dataclass(frozen=True, slots=True)
 class Ownership:
-    """The ownership of a destination's objects, by node id, at a position of its log.
+    """The ownership of a destination's objects, by node id, at one position of its log.
 
     Attributes:
-        inherited: On a branch, the nodes whose ownership is that of the default branch. It may not have them all.
-        drift_policies: The ``on_drift`` settings of each source. They are read only with all objects.
+        inherited: On a branch, the nodes whose ownership comes from the default branch. Some of these nodes may not
+            exist on the branch.
+        drift_policies: The ``on_drift`` settings of each source. They are loaded only when all objects are read.
     """
 
     objects: Mapping[str, ObjectOwnership] = dataclasses.field(default_factory=dict)
@@ -866,27 +737,28 @@ class Ownership:
     drift_policies: Mapping[str, DriftPolicies] = dataclasses.field(default_factory=dict)
 
     def get_without_blanks(self, node_id: str) -> ObjectOwnership | None:
-        """Return the ownership of a node as if no source had claimed blank text, or None if it has none."""
+        """Return the ownership of a node without claims on blank text, or None if nothing is recorded for the node."""
         owned = self.objects.get(node_id)
         return None if owned is None else owned.without_blanks(self.precedence)
 
     def may_have_key(self, node_id: str, key: str) -> bool:
-        """Return whether a node's ownership may have a source, or an attribute of a claim. Only False is certain.
+        """Return whether a node's ownership may contain ``key``, which names a source or an attribute of ``Claim``.
 
-        This decodes nothing, so a scan can pass over most nodes quickly.
+        False positives are possible, but false negatives are not. The JSON is not decoded, so a scan can skip most
+        nodes quickly.
         """
         if not isinstance(self.objects, EncodedObjects):
             return True
         return canonical_json_text(key) in self.objects.documents[node_id]
 
     def follow_renames(self, schema: DestinationSchema) -> Ownership:
-        """Return this ownership with the names of a schema that may be newer than the log's last record."""
+        """Return a copy that uses the names in ``schema``, which may have renames that the log has not recorded yet."""
         kinds = self.field_history.find_kind_renames(schema)
         fields = {}
         for change in self.field_history.find_changes(schema):
             if change.renamed:
                 fields.update(dict.fromkeys(self.field_history.list_kind_names(change.kind_id), change.renamed))
-        # A source's policies have the names of its last run, even after the log has recorded a rename.
+        # A source's policies use the names from its last run, even after the log has recorded a rename.
         policies = {}
         for source, by_path in self.drift_policies.items():
             policies[source] = {

@@ -153,7 +153,7 @@ def _record_other_ends(
     """Follow the links that were written from the ends of other nodes."""
     for name, peer_id in baseline.links.items():
         is_owned_by_other = owned.owners.get(name, run.source) != run.source
-        is_kept_by_other = is_owned_by_other and bool(owned.list_other_holders(run.source, name))
+        is_kept_by_other = is_owned_by_other and bool(owned.list_confirming_sources(name, excluding=run.source))
         if peer_id in writes.unlinked_by and planned.stated.links.get(name) != peer_id and not is_kept_by_other:
             baseline.links[name] = None
     for name, target in planned.links.items():

@@ -24,9 +24,12 @@ from ledger.events.catalog import (
     SchemaRecorded,
 )
 from ledger.ownership.baseline import Baseline
+from ledger.ownership.disputes import has_same_dispute, record_choice
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.link_ends import LinkEnds
+from ledger.ownership.reverts import restore_enrichments, restore_owners, restore_released
 from ledger.ownership.rules import ObjectOwnership, remove_peers
+from ledger.ownership.transfers import retract_claim, transfer_claim
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.kinds import KindRenames
 from ledger.plan.model import PlannedOperation
@@ -101,9 +104,9 @@ async def fold_transfer(tx: Transaction, transfer: OwnershipTransferred, positio
         batch = await OwnershipBatch.load(tx, position, base, node_ids)
         for owned in batch.objects.values():
             if transfer.to is None:
-                owned.retire(transfer.source, precedence)
+                retract_claim(owned, transfer.source, precedence)
             else:
-                owned.transfer(transfer.source, transfer.to, issuers=issuers)
+                transfer_claim(owned, transfer.source, transfer.to, issuers=issuers)
         await batch.save()
 
 
@@ -116,8 +119,8 @@ async def fold_choices(tx: Transaction, resolved: ConflictResolved, position: in
     batch = await OwnershipBatch.load(tx, position, base, node_ids)
     for chosen in resolved.choices:
         owned = batch.objects.get(chosen.node_id)
-        if owned is not None and owned.has_same_dispute(shown.get(chosen.node_id), chosen.field):
-            owned.choose(chosen.field, chosen.source, resolved.principal)
+        if owned is not None and has_same_dispute(owned, shown.get(chosen.node_id), chosen.field):
+            record_choice(owned, chosen.field, chosen.source, resolved.principal)
     await batch.save()
 
 
@@ -251,7 +254,7 @@ class _RunEnd:
         deleted = StoredOwnership(rows)
         for node_id, former_id in former_ids.items():
             if node_id in batch.objects and former_id in deleted:
-                batch.objects[node_id].restore_enrichments(deleted[former_id])
+                restore_enrichments(batch.objects[node_id], deleted[former_id])
 
     async def _find_deleted_peers(self, changes: Iterable[ClaimChange]) -> set[str]:
         """Return the claimed peers that were deleted while the run waited, such as the cable of a port."""
@@ -312,7 +315,7 @@ class _RunEnd:
         baseline, released = owned.get_baseline(), owned.released
         is_new, was_claimant = node_id in self._run.created_node_ids, self._run.source in owned.claimants
         owned.set_claim(self._run.source, claim, self._precedence, forced)
-        owned.restore(self._run.source, change.restore, is_new=is_new, was_claimant=was_claimant)
+        restore_owners(owned, self._run.source, change.restore, is_new=is_new, was_claimant=was_claimant)
         owned.released = released
         owned.set_baseline(baseline)
 
@@ -381,7 +384,7 @@ class _RunEnd:
             for node_id, owned in batch.objects.items():
                 for source, planned in restored[node_id].items():
                     supplied = resolve_peers(self._run, planned)
-                    owned.restore_released(source, supplied, recreated, is_new=node_id in recreated)
+                    restore_released(owned, source, supplied, recreated, is_new=node_id in recreated)
             await batch.save()
 
     # Deletes

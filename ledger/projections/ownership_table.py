@@ -17,6 +17,7 @@ from ledger.database.connections import Record, Session
 from ledger.events.catalog import PolicyChanged, Precedence, SchemaRecorded
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.rules import EncodedObjects, ObjectOwnership
+from ledger.ownership.unconfirmed import collect_unconfirmed
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import Claim
 from ledger.projections.branches import Base, read_base
@@ -226,7 +227,7 @@ def _encode_resolved(owned: ObjectOwnership) -> str:
 
 def _encode_unconfirmed(owned: ObjectOwnership) -> str:
     sources_by_field: dict[str, list[str]] = {}
-    for source, unconfirmed in owned.collect_unconfirmed().items():
+    for source, unconfirmed in collect_unconfirmed(owned).items():
         for field in unconfirmed.all_fields:
             sources_by_field.setdefault(field, []).append(source)
     return canonical_json_text(sources_by_field)

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.precedence import resolve_precedence
-from ledger.ownership.rules import ObjectOwnership, Ownership, find_link_protector
+from ledger.ownership.rules import ObjectOwnership, Ownership, find_source_blocking_unlink
 from ledger.plan.canonical import Identity
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.values import same_value
@@ -260,7 +260,7 @@ class ClaimIndex:
         self._index_on_demand(node_id)
         state = self.get(node_id) if node_id in self._kept else None
         if state is not None:
-            return [source for source in state.keepers if source != self.source]
+            return [source for source in state.sources_blocking_delete if source != self.source]
         return [self._listing_sources[node_id]] if node_id in self._listing_sources else []
 
     def get_other_peers(self, node_id: str, field: str) -> Collection[str]:
@@ -279,18 +279,20 @@ class ClaimIndex:
         """Return whether a claim of another source on a link is in force, on either of its ends."""
         for node_id, field, peer_id in self._list_ends(node, name, peer):
             state = self.get_shared(node_id)
-            if state is not None and set(state.list_link_holders(field, peer_id)) - {self.source}:
+            if state is None:
+                continue
+            if set(state.list_linking_sources(field, peer_id, include_unstated=False)) - {self.source}:
                 return True
         return False
 
-    def find_protector(self, node_id: str, field: str) -> str | None:
+    def find_source_blocking_clear(self, node_id: str, field: str) -> str | None:
         """Return another source whose unstated value or single link this one may not clear."""
         state = self.get(node_id) if self._has_unstated(node_id) else None
-        return None if state is None else state.find_protector(self.source, field)
+        return None if state is None else state.find_source_blocking_clear(self.source, field)
 
     def has_protected_value(self, node: NodeRecord, name: str) -> bool:
         """Return whether an attribute still has an unstated value that only other sources have supplied."""
-        if name not in node.values or self.find_protector(node.id, name) is None:
+        if name not in node.values or self.find_source_blocking_clear(node.id, name) is None:
             return False
         attribute = self._mapping.schema.kinds[node.kind].attributes[name]
         return same_value(attribute, node.values[name], self.get_baseline(node.id).values[name])
@@ -300,7 +302,7 @@ class ClaimIndex:
         if not self._has_unstated(node.id) and not self._has_unstated(peer.id):
             return False
         ends = [(self.get(node_id), field, peer_id) for node_id, field, peer_id in self._list_ends(node, name, peer)]
-        return find_link_protector(self.source, ends) is not None
+        return find_source_blocking_unlink(self.source, ends) is not None
 
     def _has_unstated(self, node_id: str) -> bool:
         self._index_on_demand(node_id)

@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ledger.infrahub.nodes import PeerPointer
-from ledger.ownership.releases import add_values, select_standing, subtract_values
+from ledger.ownership.releases import add_values, select_matching_baseline, subtract_values
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim, ClaimChange, FoundValues, Restoration, keep_hashes, merge_claims
@@ -167,8 +167,8 @@ def _find_values_to_protect(
     before, after, _ = history.get_versions(node)
     by_source = {}
     for source in sorted({*before.claims, *before.released}):
-        supplied = select_standing(before.get_supplied(source), before.get_baseline())
-        replaced = subtract_values(supplied, select_standing(supplied, after.get_baseline()))
+        supplied = select_matching_baseline(before.get_supplied(source), before.get_baseline())
+        replaced = subtract_values(supplied, select_matching_baseline(supplied, after.get_baseline()))
         reclaimed = subtract_values(before.released.get(source, Claim()), after.released.get(source, Claim()))
         values = _translate_peers(history, add_values(replaced, reclaimed), create_ids)
         if source == history.source:

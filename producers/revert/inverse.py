@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from ledger.infrahub.cascades import Link
 from ledger.infrahub.nodes import PeerPointer, is_readable
-from ledger.ownership.rules import find_link_protector
+from ledger.ownership.rules import find_source_blocking_unlink
 from producers.planner.deletes.composition import Composition
 from producers.planner.match.declared import DeclaredObject
 from producers.revert.model import ChangedRelationship, Note, RevertConflict, RevertContext, build_conflict, list_ends
@@ -239,13 +239,13 @@ def _find_link_claimants(context: RevertContext, relationship: ChangedRelationsh
             # be changed back, and ``freeze_edited_or_claimed_single`` asks for it.
             if relationship.dropped and name in owned.owners:
                 continue
-            sources.update(owned.list_link_holders(name, peer.id))
+            sources.update(owned.list_linking_sources(name, peer.id, include_unstated=False))
         # An unstated link on a single end may be replaced, which is decided there too.
         ends = [(context.history.get(node), name, peer.id) for node, name, peer in link.list_ends(context.schema)]
         has_single_end = any(name in owned.get_baseline().links for owned, name, _ in ends)
-        protector = find_link_protector(context.history.source, ends)
-        if protector is not None and not has_single_end:
-            sources.add(protector)
+        blocking_source = find_source_blocking_unlink(context.history.source, ends)
+        if blocking_source is not None and not has_single_end:
+            sources.add(blocking_source)
         sources.discard(context.history.source)
         if sources:
             claimants[link] = min(sources)

@@ -15,6 +15,7 @@ from ledger.events.catalog import Precedence
 from ledger.infrahub.nodes import PeerPointer
 from ledger.lifecycle.transfers import TransferHistory
 from ledger.ownership.rules import ObjectOwnership, Ownership
+from ledger.ownership.transfers import transfer_claim
 from ledger.plan.canonical import same_bytes
 from ledger.plan.values import is_blank
 from ledger.store.ledger import Ledger
@@ -44,7 +45,7 @@ class TransferredObjects(Mapping[str, ObjectOwnership]):
         if self.history.transfers:
             owned = owned.model_copy(deep=True)
         for transfer in self.history.transfers:
-            owned.transfer(transfer.source, transfer.recipient)
+            transfer_claim(owned, transfer.source, transfer.recipient)
         return owned
 
     def __contains__(self, node_id: object) -> bool:
@@ -158,9 +159,9 @@ class OwnershipHistory:
         """Return the source whose claim keeps a revert from writing a value or a peer's id, if there is one."""
         owned = self.get(node)
         if owned.decide_write(self.source, name, value, self.now.precedence).may_write:
-            return owned.find_protector(self.source, name) if is_blank(value) else None
+            return owned.find_source_blocking_clear(self.source, name) if is_blank(value) else None
         if name not in owned.owners:
-            return owned.get_defender(name).owner
+            return owned.get_owned_value(name).owner
         if not is_blank(value) and self.find_owners_to_restore(node).get(name) == self.source:
             return None  # The run gave the field away, and the revert takes it back.
         others = [source for source, claim in owned.claims.items() if source != self.source and name in claim.fields]

@@ -17,6 +17,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal
 from ledger.database.errors import CommandRefusedError
 from ledger.events.catalog import ChosenValue, ConflictResolved, Precedence
+from ledger.ownership.disputes import record_choice
 from tests.ownership.test_renamed_fields import build_schema, change_schema
 from tests.support.harness.lab import Inventory, Lab, is_settled
 from tests.support.harness.pipeline import Pipeline
@@ -156,7 +157,7 @@ async def test_choice_follows_a_renamed_field(tmp_path: Path) -> None:
 async def test_writer_refuses_a_plan_that_invents_a_choice(lab: Lab) -> None:
     await disagree(lab)
     forged = await lab.get_state("h")
-    forged.choose("note", "b", Principal(name="ada"))
+    record_choice(forged, "note", "b", Principal(name="ada"))
     ownership = replace(await lab.read_ownership(), objects={lab.find("h").id: forged})
     assert await lab.apply(await lab.plan("b", host(note="b"), ownership=ownership)) is ExitCode.STALE
     assert lab.find("h").read("note") == "a"

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import doctest
+
 import pytest
 
 from ledger.events.catalog import Precedence
+from ledger.ownership import rules
+from ledger.ownership.reverts import restore_owners
 from ledger.ownership.rules import Conflict, ObjectOwnership, WriteVerdict
+from ledger.ownership.transfers import transfer_claim
 from ledger.plan.claims import Claim, Restoration
 
 NO_PRECEDENCE = Precedence()
@@ -103,11 +108,17 @@ def test_object_becomes_orphan_of_its_last_claimant() -> None:
 @pytest.mark.parametrize("value", ["edge", "core"])
 def test_restoration_takes_neither_field_nor_existing_object(value: str) -> None:
     device = build_device(netbox="core", cmdb=value)
-    device.restore("cmdb", Restoration(owners={"note": "cmdb"}, created_by="cmdb"), is_new=False)
+    restore_owners(device, "cmdb", Restoration(owners={"note": "cmdb"}, created_by="cmdb"), is_new=False)
     assert (device.owners, device.created_by) == ({"note": "netbox"}, None)
 
 
 def test_transfer_to_a_source_with_another_value_keeps_the_baseline() -> None:
     device = build_device(netbox="core", cmdb="edge")
-    device.transfer("netbox", "cmdb")
+    transfer_claim(device, "netbox", "cmdb")
     assert (device.get_value("note"), device.get_baseline().values) == ("edge", {"note": "core"})
+
+
+def test_worked_example_gives_the_results_that_it_shows() -> None:
+    results = doctest.testmod(rules)
+    assert results.attempted > 0
+    assert results.failed == 0

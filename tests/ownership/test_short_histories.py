@@ -13,7 +13,9 @@ from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal
 from ledger.events.catalog import Precedence
 from ledger.ownership.baseline import Baseline
-from ledger.ownership.rules import ObjectOwnership, find_link_protector
+from ledger.ownership.disputes import record_choice
+from ledger.ownership.rules import ObjectOwnership, find_source_blocking_unlink
+from ledger.ownership.unconfirmed import collect_unconfirmed
 from ledger.plan.claims import Claim
 from tests.ownership.field_model import BLANK, DROPPED, SILENT, Field, apply_pass, choose, create_field
 from tests.support.harness.lab import Inventory, Lab
@@ -50,10 +52,10 @@ def may_write(state: ObjectOwnership, part: str, source: str, statement: str, pr
     if statement != BLANK:
         return True
     if part == "values":
-        return state.find_protector(source, "f") is None
+        return state.find_source_blocking_clear(source, "f") is None
     peer = read_value(state, part)
-    is_stated_by_others = bool(set(state.list_link_holders("f", peer)) - {source})
-    return not is_stated_by_others and find_link_protector(source, [(state, "f", peer)]) is None
+    is_stated_by_others = bool(set(state.list_linking_sources("f", peer, include_unstated=False)) - {source})
+    return not is_stated_by_others and find_source_blocking_unlink(source, [(state, "f", peer)]) is None
 
 
 def copy_state(state: ObjectOwnership) -> ObjectOwnership:
@@ -64,7 +66,7 @@ def run_pass(state: ObjectOwnership, part: str, source: str, statement: str, pre
     """Ask and change the ownership as the planner and the fold do."""
     claim, retracted = None, None
     if statement == SILENT:
-        claim = ROW.add_unstated(state.get_last_said(source))
+        claim = ROW.add_unstated(state.get_supplied(source, include_dropped_row=True))
     elif statement == BLANK:
         claim, retracted = ROW, state.get_supplied(source)
     elif statement != DROPPED:
@@ -105,7 +107,7 @@ def test_rules_follow_the_model(part: str, ranks: tuple[int, ...], length: int) 
 
             assert read_value(after, part) == field.value, history
             assert part == "peers" or after.owners.get("f") == get_owner(field), history
-            assert after.orphan_of or bool(after.collect_unconfirmed()) == field.is_unconfirmed, history
+            assert after.orphan_of or bool(collect_unconfirmed(after)) == field.is_unconfirmed, history
 
             # Histories that end in the same state have the same future.
             key = field, frozenset(after.dropped_rows), frozenset(after.released)
@@ -146,7 +148,7 @@ def test_choices_follow_the_model(part: str, ranks: tuple[int, ...], length: int
                 )
             elif source in before.parties:
                 field, after = choose(before, source), copy_state(state)
-                after.choose("f", SOURCES[source], Principal(name="ada"))
+                record_choice(after, "f", SOURCES[source], Principal(name="ada"))
                 assert not field.open_rivals, history
             else:
                 continue

@@ -10,6 +10,8 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import Precedence
 from ledger.ownership.rules import ObjectOwnership
+from ledger.ownership.transfers import retract_claim, transfer_claim
+from ledger.ownership.unconfirmed import collect_unconfirmed
 from ledger.plan.claims import Claim, hash_value, merge_claims
 from ledger.plan.errors import OwnershipConflictError
 from producers.planner.result import Plan
@@ -233,7 +235,7 @@ async def test_writer_refuses_to_clear_an_unconfirmed_value(lab: Lab, field: str
     await fall_silent(lab)
     recorded = await lab.read_ownership()
     unaware = dict(recorded.objects)
-    unaware[lab.find("sw1").id].retire("sheet", Precedence())
+    retract_claim(unaware[lab.find("sw1").id], "sheet", Precedence())
     run = await lab.plan(
         "netbox", build_inventory(sw1={field: BLANK[field]}, sw2={}), ownership=replace(recorded, objects=unaware)
     )
@@ -252,15 +254,15 @@ def state(request: pytest.FixtureRequest) -> ObjectOwnership:
 
 
 def test_unconfirmed_values_follow_a_renamed_source_and_a_renamed_field(state: ObjectOwnership) -> None:
-    state.transfer("sheet", "assets")
+    transfer_claim(state, "sheet", "assets")
     state.rename_fields({"note": "serial"})
 
-    assert state.collect_unconfirmed() == {"assets": Claim(values={"serial": "F1"}, peers={"tags": ["t"]})}
+    assert collect_unconfirmed(state) == {"assets": Claim(values={"serial": "F1"}, peers={"tags": ["t"]})}
     assert not state.is_empty
 
 
 def test_retired_source_has_no_unconfirmed_values(state: ObjectOwnership) -> None:
-    state.retire("sheet", Precedence())
+    retract_claim(state, "sheet", Precedence())
 
     assert state.is_empty
 
@@ -268,7 +270,7 @@ def test_retired_source_has_no_unconfirmed_values(state: ObjectOwnership) -> Non
 def test_unconfirmed_link_ends_with_its_peer(state: ObjectOwnership) -> None:
     state.unlink({"t"}, Precedence())
 
-    assert state.collect_unconfirmed() == {"sheet": Claim(values={"note": "F1"})}
+    assert collect_unconfirmed(state) == {"sheet": Claim(values={"note": "F1"})}
 
 
 def test_merge_keeps_the_silence_and_the_new_values_of_both_sides() -> None:
@@ -295,4 +297,4 @@ def test_hashes_outlast_the_last_link_of_a_claim_and_block_no_delete(update_only
 
     state.unlink(["ams"], Precedence())
 
-    assert (state.claims["git"].unmapped, state.keepers) == (claim.unmapped, [])
+    assert (state.claims["git"].unmapped, state.sources_blocking_delete) == (claim.unmapped, [])

@@ -442,7 +442,7 @@ async def test_losing_value_is_not_new_when_its_entry_returns(team: AssetTeam, h
     await team.sync_sheet({"name": "sw1", "serial": "typo"}, {"name": "sw2", "serial": "F2"})
     await team.sync_sheet(mapping=[enrich("LabTag", ["name"], mapped("name"))])
     state = await team.get_state("sw2")
-    assert (state.keepers, state.owners.get("serial")) == (["netbox"], None)
+    assert (state.sources_blocking_delete, state.owners.get("serial")) == (["netbox"], None)
     await team.sync("scanner", [{"name": "sw1", "serial": "F1"}], [HOSTS])
     await team.sync("scanner", [{"name": "sw1"}], [HOSTS])
 

@@ -25,7 +25,7 @@ from ledger.core.schema import DestinationSchema
 from ledger.infrahub.cascades import Link, iter_links
 from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.nodes import NodeKey, PeerPointer
-from ledger.ownership.rules import ObjectOwnership, Ownership, find_link_protector
+from ledger.ownership.rules import ObjectOwnership, Ownership, find_source_blocking_unlink
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import ClaimChange, OwnedValue
 from ledger.plan.describe import SecretFields, format_field, format_object
@@ -151,9 +151,9 @@ class _Rules:
         findings = []
         for node, item in self._effects.removed.items():
             state = self._get_ownership(node)
-            keepers = set() if state is None else set(state.keepers)
-            keepers.update(self._iter_linking_sources(item, written))
-            if rivals := keepers - {self._source}:
+            sources = set() if state is None else set(state.sources_blocking_delete)
+            sources.update(self._iter_linking_sources(item, written))
+            if rivals := sources - {self._source}:
                 name = format_object(item.kind, item.identity, secrets=SecretFields(self._schema))
                 findings.append(_report_delete(name, min(rivals)))
         return findings
@@ -165,11 +165,11 @@ class _Rules:
             if state is None or state.kind not in self._schema.kinds:
                 continue
             for name in self._schema.kinds[state.kind].relationships:
-                keepers = state.list_link_keepers(name, deleted.id)
-                if not keepers or NodeField(peer.id, name) in written:  # A write is judged with the other writes.
+                sources = state.list_linking_sources(name, deleted.id, include_update_only=False)
+                if not sources or NodeField(peer.id, name) in written:  # A write is judged with the other writes.
                     continue
                 if Link(PeerPointer(state.kind, peer.id), name, deleted).is_dependency(self._schema):
-                    yield from keepers
+                    yield from sources
 
     def check_existing_creates(self) -> OwnershipResult:
         """Note each create whose object a source knows, and refuse it if Infrahub would."""
@@ -289,12 +289,12 @@ class _Rules:
             name = written.name
             if state.decide_write(self._source, name, value, self._precedence, force=written in granted).may_write:
                 continue
-            defender = state.get_defender(name)
-            if value is not None and self._is_same_value(state.kind, name, value, defender.value):
+            owned_value = state.get_owned_value(name)
+            if value is not None and self._is_same_value(state.kind, name, value, owned_value.value):
                 continue
-            rival = defender.owner
+            rival = owned_value.owner
             if rival == self._source:  # Even the owner may not clear a value that another source also claims.
-                rival = state.list_other_holders(self._source, name)[0]
+                rival = state.list_confirming_sources(name, excluding=self._source)[0]
             yield _build_violation(written, state, rival, value)
 
     def _check_blanks(self) -> Iterator[_Violation]:
@@ -304,7 +304,7 @@ class _Rules:
             state = self._get_ownership(written.node) if is_blank(value) else None
             if state is None:
                 continue
-            rival = state.find_protector(self._source, written.name)
+            rival = state.find_source_blocking_clear(self._source, written.name)
             if rival is None:
                 continue
             supplied = state.get_supplied(rival).get(written.name)
@@ -343,7 +343,7 @@ class _Rules:
         if replaced:
             return None
         owned_ends = [(self._get_ownership(end.field.node), end.field.name, end.peer) for end in ends]
-        return find_link_protector(self._source, owned_ends)
+        return find_source_blocking_unlink(self._source, owned_ends)
 
     def _has_owner(self, written: NodeField) -> bool:
         state = self._get_ownership(written.node)
@@ -354,14 +354,14 @@ class _Rules:
         for end in ends:
             state = self._get_ownership(end.field.node)
             if state is not None:
-                sources += state.list_link_holders(end.field.name, end.peer)
+                sources += state.list_linking_sources(end.field.name, end.peer, include_unstated=False)
         return [source for source in sources if source != self._source]
 
 
 def _build_violation(
     owned: NodeField, state: ObjectOwnership, rival: str, ours: Any, reviewed: OwnedValue | None = None
 ) -> _Violation:
-    claim = state.get_last_said(rival)
+    claim = state.get_supplied(rival, include_dropped_row=True)
     return _Violation(owned, state.kind, owned.name in claim.links, rival, claim.get(owned.name), ours, reviewed)
 
 

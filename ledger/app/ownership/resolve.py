@@ -22,6 +22,7 @@ from ledger.database.log import BindingRow
 from ledger.events.catalog import ChosenValue, ConflictResolved, Precedence
 from ledger.events.commit import SourceName
 from ledger.lifecycle.proposals import BRANCH_PREFIX
+from ledger.ownership.disputes import collect_disputed_values, has_same_dispute
 from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan.describe import escape_name, format_object
 from ledger.store.ledger import Ledger
@@ -119,7 +120,7 @@ def _validate_selection(selection: Sequence[SelectedValue]) -> None:
 
 def _require_choosable(preview: ChoicePreview, owned: ObjectOwnership, precedence: Precedence) -> None:
     source, field = preview.selected.source, preview.selected.field
-    parties = owned.collect_disputed_values(field)
+    parties = collect_disputed_values(owned, field)
     if source not in parties:
         raise ConflictError(f"Source '{source}' has no conflict in {preview.subject}.", next_action=_LOOK_AGAIN)
     for rival in parties:
@@ -151,7 +152,7 @@ async def resolve_conflicts(
     affected_sources: set[str] = set()
     for preview in previews:
         owned, field = ownership.objects[preview.selected.node_id], preview.selected.field
-        if not owned.has_same_dispute(shown.get(preview.selected.node_id), field):
+        if not has_same_dispute(owned, shown.get(preview.selected.node_id), field):
             raise ConflictError(
                 f"The values for {preview.subject} have changed since they were shown.", next_action=_LOOK_AGAIN
             )

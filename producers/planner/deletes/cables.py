@@ -30,7 +30,7 @@ def omit_cable_ends(context: PlanningContext, matches: Matches, graph: DeleteGra
         row = matches.get_row(link.peer.id)
         if row is not None and port_end.field in row.peers:
             continue
-        if others := _list_other_keepers(context, port_end):
+        if others := _list_other_linking_sources(context, port_end):
             # The message of the blocked delete must name them, because nothing in this source can remove the link.
             graph.labels[link.peer.id] = f"{graph.get_label(link.peer.id)}, according to {' and '.join(others)},"
         else:
@@ -65,8 +65,10 @@ def _iter_cable_ends(graph: DeleteGraph) -> Iterator[Link]:
         yield from filter(composition.is_cable_end, iter_links(item))
 
 
-def _list_other_keepers(context: PlanningContext, port_end: Link) -> list[str]:
+def _list_other_linking_sources(context: PlanningContext, port_end: Link) -> list[str]:
     # A source that lists the port under the cable also claims the cable, which blocks its delete anyway.
     state = context.claims.get(port_end.holder.id)
-    keepers = [] if state is None else state.list_link_keepers(port_end.field, port_end.peer.id)
-    return [source for source in keepers if source != context.source]
+    if state is None:
+        return []
+    sources = state.list_linking_sources(port_end.field, port_end.peer.id, include_update_only=False)
+    return [source for source in sources if source != context.source]

@@ -211,7 +211,7 @@ class _Separator:
             owner = contested[name].owner
             status = decide_conflict(claims.precedence, state.kind, name, owner=owner, source=claims.source)
             # A source is silent while its delete waits, so even an overruled row would replace its value.
-            if status == "open" or (status == "overruled" and not state.list_holders(name)):
+            if status == "open" or (status == "overruled" and not state.list_confirming_sources(name)):
                 return True
         return False
 

@@ -169,8 +169,9 @@ class _ChangeBuilder:
         # A field changes its owner only when a claim is recorded, so a takeover records even an unchanged claim.
         state, node = context.claims.get(object_id), context.destination.nodes.get(object_id)
         forced = [name for name in self._forced.get(object_id, ()) if name in asserted]
-        kept_out = state.list_kept_out(context.source, stated, context.claims.precedence) if state else []
-        has_free_field = state is not None and bool(set(asserted).difference(state.owners, kept_out))
+        precedence = context.claims.precedence
+        overruled = state.list_overruled_while_unowned(context.source, stated, precedence) if state else []
+        has_free_field = state is not None and bool(set(asserted).difference(state.owners, overruled))
         takes_over = bool(forced) or has_free_field or _outranks_an_owner(context, object_id, asserted)
         is_changed = takes_over or not is_repeated
 
@@ -184,7 +185,7 @@ class _ChangeBuilder:
             after = state
             if is_changed:
                 after = state.model_copy(update={name: copy(value) for name, value in state})
-                after.set_claim(context.source, claim, context.claims.precedence, forced + replaced, vacated=vacated)
+                after.set_claim(context.source, claim, precedence, forced + replaced, vacated=vacated)
             if after.baseline_overrides.fields:
                 protected = self._unstated_finder.find_protected_fields(node, after)
                 agreed = self._edits.list_agreed_fields(node, after, ignored=protected)

@@ -150,8 +150,8 @@ def _compare_with_owner(context: PlanningContext, end: End, value: Any) -> Field
     status = state.decide_write(context.source, name, value, context.claims.precedence, force=force).conflict
     if status is None:
         return None
-    defender = state.get_defender(name)
-    return FieldConflict(field=name, value=value, owner=defender.owner, owner_value=defender.value, status=status)
+    owned_value = state.get_owned_value(name)
+    return FieldConflict(field=name, value=value, owner=owned_value.owner, owner_value=owned_value.value, status=status)
 
 
 # Reporting them

@@ -76,7 +76,7 @@ class EditFinder:
             return Edit.NONE
         if name not in baseline and self._is_adopted(node, name):
             return Edit.ERASE if is_blank(wanted) else Edit.NONE
-        if is_blank(wanted) and self._claims.find_protector(node.id, name):
+        if is_blank(wanted) and self._claims.find_source_blocking_clear(node.id, name):
             return Edit.REPAIR  # The baseline is another source's value, so the blank is nothing new.
         attribute = self._context.schema.kinds[node.kind].attributes[name]
         return Edit.REPAIR if same_value(attribute, wanted, expected) else Edit.REPLACE
@@ -213,7 +213,7 @@ class EditFinder:
             return Edit.NONE
         if is_adopted:  # Another row may give the end a peer.
             return Edit.NONE if end in self._wanted_peers else Edit.ERASE
-        if end not in self._wanted_peers and self._claims.find_protector(*end):
+        if end not in self._wanted_peers and self._claims.find_source_blocking_clear(*end):
             return Edit.REPAIR  # The baseline is another source's link, so the null is nothing new.
         return Edit.REPAIR if self._wanted_peers.get(end) == expected_id else Edit.REPLACE
 

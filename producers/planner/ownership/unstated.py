@@ -25,7 +25,7 @@ from functools import cached_property
 from ledger.core.text import format_count
 from ledger.infrahub.nodes import PeerPointer
 from ledger.lifecycle.scopes import Scope
-from ledger.ownership.releases import select_standing, subtract_values
+from ledger.ownership.releases import select_matching_baseline, subtract_values
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.claims import Claim, ClaimChange, hash_value, keep_hashes
@@ -219,7 +219,7 @@ class UnstatedValueFinder:
             if node is None or previous is None or node.id in dropped_objects:
                 continue
             dropped = subtract_values(previous.stated, (change.claim or Claim()).stated)
-            standing = select_standing(dropped, self._claims.get_baseline(node.id))
+            standing = select_matching_baseline(dropped, self._claims.get_baseline(node.id))
             names = set()
             for name in standing.values:
                 if not self._has_cell(node.id, name):
@@ -251,7 +251,7 @@ class UnstatedValueFinder:
                 is_protected_on_peer = reverse is not None and self._protects_edits(source, peer.kind, reverse)
                 if is_protected_on_peer or self._protects_edits(source, node.kind, name):
                     names.add(name)
-        return {name for name in names if not state.list_holders(name)}  # A stated field follows its owner.
+        return {name for name in names if not state.list_confirming_sources(name)}  # A stated field follows its owner.
 
     def _protects_edits(self, source: str, kind: str, name: str) -> bool:
         policies = self._claims.drift_policies.get(source, {})
