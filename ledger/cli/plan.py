@@ -284,7 +284,7 @@ class PlanView:
         """Print the changes, or the whole review if verbose. Planning has already printed its warnings."""
         origin = replace(review.origin, warnings=())
         if self.verbose:
-            render_review(review.plan, console, detail=self.detail, ledger=review.ledger, origin=origin)
+            render_review(review.plan, console, detail=self.detail, verbose=True, ledger=review.ledger, origin=origin)
         else:
             render_changes(review.plan, console, detail=self.detail, ledger=review.ledger, origin=origin)
 
@@ -319,7 +319,7 @@ def plan(
         allow_only(context, "--from-plan", "--name", "--detail")
         name = selection.get_name()
         run = f"{get_source_name(get_settings(context), name)}/{from_plan}" if name else from_plan
-        return show(context, run, detail=detail, output=output.value)
+        return show(context, run, detail=detail, output=output.value, verbose=verbose)
     from ledger.app.planning.plans import create_plan  # The planner is slow to import, and `show` does not need it.
 
     query = selection.to_query()
@@ -416,8 +416,13 @@ def show(
         Literal["table", "json", "ndjson", "markdown"],
         typer.Option("--output", "-o", metavar="FORMAT", help="table, json, ndjson, or markdown for a pull request."),
     ] = "table",
+    verbose: VerboseOption = False,
 ) -> int:
-    """Show what a saved plan would change, its conflicts with other sources, and whether the plan is stale."""
+    """Show what a saved plan would change, its conflicts with other sources, and whether the plan is stale.
+
+    Add --detail to see every object with its values. Add --verbose to see how the plan was made and the order of its
+    writes.
+    """
     review = call_app(context, lambda app: review_plan(app, run))
     saved = review.plan
     require_kind(kind, saved.kinds)
@@ -429,6 +434,7 @@ def show(
             saved,
             get_stdout_console(),
             detail=detail,
+            verbose=verbose,
             unchanged=unchanged,
             kind=kind,
             ledger=review.ledger,

@@ -98,17 +98,17 @@ class PlanOrigin:
         """Whether the plan was made without a configuration file, for a destination that its user chose."""
         return bool(self.document or self.reverts) and not self.configuration
 
-    def format_header(self) -> dict[str, str]:
-        """Return the rows of the review header, by label."""
-        read = {"extract": sanitize_message(self.destination_read)} if self.destination_read else {}
+    def format_header(self, *, verbose: bool) -> dict[str, str]:
+        """Return the rows of the review header, by label. ``verbose`` adds the file and how each side was read."""
+        read = {"extract": sanitize_message(self.destination_read)} if verbose and self.destination_read else {}
         if self.document is not None:
             return {"document": "standard input" if self.document == "-" else escape_name(self.document)} | read
         if self.configuration is None:
             return {"file": "not recorded (no run.json)"}
-        header = {"file": escape_name(self.configuration)}
+        header = {"file": escape_name(self.configuration)} if verbose else {}
         if self.location is not None:
             header["read from"] = sanitize_message(self.location)
-        if self.source_read is not None:
+        if verbose and self.source_read is not None:
             header["source read"] = sanitize_message(self.source_read)
         if self.overrides:
             header["overrides"] = ", ".join(f"{name}={value}" for name, value in self.mask_overrides().items())

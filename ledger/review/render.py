@@ -96,11 +96,12 @@ def render_changes(
     printer.finish(Text(describe_totals(saved), style="bold"))
 
 
-def render_review(
+def render_review(  # noqa: PLR0913 - Each option of `show` is a keyword argument.
     saved: SavedPlan,
     console: Console,
     *,
     detail: bool = False,
+    verbose: bool = False,
     unchanged: bool = False,
     kind: str | None = None,
     ledger: ReviewContext = NO_LEDGER,
@@ -112,6 +113,8 @@ def render_review(
         saved: The plan.
         console: The console to print to.
         detail: List every resource that differs, with its fields.
+        verbose: Also show how the plan was made and how it will be executed, such as its tiers. Anything that could
+            change a reviewer's decision must be printed without this option.
         unchanged: Also list the resources that do not differ. Otherwise they are only counted.
         kind: Show only resources of this kind.
         ledger: Information about the plan from the ledger.
@@ -119,17 +122,18 @@ def render_review(
     """
     printer = Printer(console)
     resources = saved.resources(kind, unchanged=unchanged or kind is not None)
-    print_header(printer, saved, origin, ledger)
+    print_header(printer, saved, origin, ledger, verbose=verbose)
     print_verification_failures(printer, saved)
     print_stale(printer, ledger.stale)
     print_waivers(printer, ledger.waivers)
     print_holds(printer, saved, resources, ledger, detail=detail)
     print_warnings(printer, origin)
     print_branch_agnostic(printer, resources, detail=detail)
-    print_table(printer, saved, kind)
+    print_table(printer, saved, kind, with_tiers=verbose)
     print_change_groups(printer, resources)
     print_filtered_rows(printer, origin, resources, kind)
-    print_shared(printer, resources)
+    if verbose:
+        print_shared(printer, resources)
     print_conflicts(printer, add_forced_claims(resources, saved.claims, kind), detail=detail)
     print_protected(printer, resources)
     print_undone_edits(printer, resources, detail=detail)
@@ -137,7 +141,7 @@ def render_review(
     changes = [item for item in resources if unchanged or item.action != "none"]
     if problems and not detail:  # The section on problems stands for the objects that have them.
         changes = [item for item in changes if not item.has_problem]
-    print_changes(printer, changes, detail=detail)
+    print_changes(printer, changes, detail=detail, with_tiers=verbose)
     print_recorded_deletes(printer, saved, resources, detail=detail)
     print_blocked_deletes(printer, resources, detail=detail)
     print_executed_deletes(printer, resources, kind, detail=detail)
@@ -146,7 +150,7 @@ def render_review(
     print_unmatched_rows(printer, origin.unmatched_rows if origin else (), detail=detail)
     print_problems(printer, problems)
     print_selected(printer, origin.selected if origin else ())
-    print_notes(printer, saved, resources, kind)
+    print_notes(printer, saved, resources, kind, verbose=verbose)
     printer.finish(Text(saved.summary.line, style="bold"))
 
 
@@ -188,14 +192,14 @@ def render_markdown(
     with _capture(sections, "Approval") as printer:
         print_holds(printer, saved, resources, ledger, detail=detail)
     with _capture(sections, "Summary") as printer:
-        print_table(printer, saved, kind)
+        print_table(printer, saved, kind, with_tiers=True)
         print_change_groups(printer, resources)
-        print_header(printer, saved, origin, ledger)
+        print_header(printer, saved, origin, ledger, verbose=True)
         print_filtered_rows(printer, origin, resources, kind)
         print_unmatched_rows(printer, origin.unmatched_rows if origin else (), detail=detail)
         print_shared(printer, resources)
         print_selected(printer, origin.selected if origin else ())
-        print_notes(printer, saved, resources, kind)
+        print_notes(printer, saved, resources, kind, verbose=True)
     with _capture(sections, "Deletes") as printer:
         print_executed_deletes(printer, resources, kind, detail=detail)
         print_blocked_deletes(printer, resources, detail=True)
@@ -207,7 +211,7 @@ def render_markdown(
     for title, action in {"Updates": "update", "Creates": "create", "Not applied": "skip"}.items():
         with _capture(sections, title) as printer:
             listed = [item for item in resources if item.action == action and not item.is_skipped_delete]
-            print_changes(printer, listed[:_MAX_RESOURCES], detail=True)
+            print_changes(printer, listed[:_MAX_RESOURCES], detail=True, with_tiers=True)
     text = f"## {saved.summary.line}\n"
     for index, (title, body) in enumerate(sections.items(), start=1):
         reserved = _RESERVED_BYTES * (len(sections) - index)

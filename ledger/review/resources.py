@@ -179,13 +179,18 @@ def _print_excerpt(printer: Printer, lines: Sequence[str], *, indent: int) -> No
         printer.add_line(Text(line, style=_EXCERPT_STYLES.get(line[:1], "")), indent)
 
 
-def print_changes(printer: Printer, resources: Iterable[Resource], *, detail: bool) -> None:
-    """Print all resources except deletes, by tier and kind."""
+def print_changes(printer: Printer, resources: Iterable[Resource], *, detail: bool, with_tiers: bool) -> None:
+    """Print all resources except deletes, grouped by kind, or by tier and kind."""
+
+    def get_group(resource: Resource) -> tuple[int, str]:
+        return (resource.tier if with_tiers else 0), resource.kind
+
     listed = [resource for resource in resources if resource.action != "remove" and not resource.is_skipped_delete]
-    listed.sort(key=lambda item: (item.tier, item.kind, COVERAGE_ACTIONS.index(item.action), _get_name_order(item)))
-    for (tier, kind), members in groupby(listed, key=lambda item: (item.tier, item.kind)):
+    listed.sort(key=lambda item: (get_group(item), COVERAGE_ACTIONS.index(item.action), _get_name_order(item)))
+    for (tier, kind), members in groupby(listed, key=get_group):
         group = list(members)
-        heading = Text(f"tier {tier} · {escape_name(kind)}", style="bold")
+        prefix = f"tier {tier} · " if with_tiers else ""
+        heading = Text(prefix + escape_name(kind), style="bold")
         if detail:
             _print_detailed_group(printer, heading, group)
         else:

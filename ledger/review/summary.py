@@ -31,26 +31,31 @@ STYLES: Mapping[CoverageAction, str] = {
 _MAX_SELECTION_LENGTH = 500
 
 
-def print_header(printer: Printer, saved: SavedPlan, origin: PlanOrigin | None, ledger: ReviewContext) -> None:
-    """Print the plan's source, destination, run and checksum."""
+def print_header(
+    printer: Printer, saved: SavedPlan, origin: PlanOrigin | None, ledger: ReviewContext, *, verbose: bool
+) -> None:
+    """Print the plan's source, destination, run and checksum. ``verbose`` adds how the plan was made."""
     grid = Table.grid(padding=(0, 2))
     grid.add_column(style="bold", no_wrap=True)
     grid.add_column(overflow="fold")
-    for name, value in _describe_plan(saved, origin, ledger).items():
+    rows = _describe_inputs(saved, origin, ledger, verbose=verbose) | _describe_artifact(saved, verbose=verbose)
+    for name, value in rows.items():
         grid.add_row(Text(name), Text(value))
     printer.add_line(Text("Plan", style="bold"))
     printer.add_block(grid, 2)
 
 
-def _describe_plan(saved: SavedPlan, origin: PlanOrigin | None, ledger: ReviewContext) -> dict[str, str]:
-    """Return the rows of the header, by label."""
-    manifest, summary = saved.manifest, saved.summary
+def _describe_inputs(
+    saved: SavedPlan, origin: PlanOrigin | None, ledger: ReviewContext, *, verbose: bool
+) -> dict[str, str]:
+    """Return the header's rows about the source, the destination and the planning options, by label."""
+    manifest = saved.manifest
     binding = manifest.destination_binding
     rows = {"source": escape_name(manifest.source or "not recorded")}
     if manifest.reverts:
         rows["reverts"] = escape_name(manifest.reverts)
     elif origin is not None:
-        rows |= origin.format_header()
+        rows |= origin.format_header(verbose=verbose)
     planned_for = escape_name(str(binding)) if binding else "not recorded (an older plan)"
     if ledger.other_destination is None:
         rows["destination"] = planned_for
@@ -61,17 +66,25 @@ def _describe_plan(saved: SavedPlan, origin: PlanOrigin | None, ledger: ReviewCo
         rows["only"] = shorten_text(", ".join(manifest.only), _MAX_SELECTION_LENGTH)
     if manifest.lineage:
         rows["lineage"] = _describe_lineage(manifest.lineage)
-    rows |= {
-        "run": escape_name(manifest.run_id),
-        "created": escape_name(manifest.created_at),
-        "config": escape_name(manifest.config_version),
-        "checksum": manifest.plan_checksum,
-        "format": _describe_format(manifest.format_version),
-        "operations": _describe_operations(summary),
-    }
+    return rows
+
+
+def _describe_artifact(saved: SavedPlan, *, verbose: bool) -> dict[str, str]:
+    """Return the header's rows about the saved plan itself, by label."""
+    manifest, summary = saved.manifest, saved.summary
+    rows = {"run": escape_name(manifest.run_id)}
+    if verbose:
+        rows["created"] = escape_name(manifest.created_at)
+    rows["config"] = escape_name(manifest.config_version)  # The revision, which H20 requires.
+    rows["checksum"] = manifest.plan_checksum
+    if verbose or manifest.format_version not in APPLICABLE_FORMATS:
+        rows["format"] = _describe_format(manifest.format_version)
+    if verbose:
+        rows["operations"] = _describe_operations(summary)
     if summary.deletes:
         rows["deletes"] = f"{summary.deletes:,} to execute, removing {format_count(summary.removed, 'object')}"
-    rows["claims"] = _describe_claims(saved)
+    if verbose or manifest.claims is None:  # A reviewer must know if the plan has ignored ownership.
+        rows["claims"] = _describe_claims(saved)
     return rows
 
 
@@ -127,8 +140,8 @@ def print_warnings(printer: Printer, origin: PlanOrigin | None) -> None:
     printer.add_section(f"Warnings from planning ({len(warnings):,})", "bold yellow", lines)
 
 
-def print_table(printer: Printer, saved: SavedPlan, only_kind: str | None) -> None:
-    """Print the tiers and action counts of each kind, or of the resources that affect one."""
+def print_table(printer: Printer, saved: SavedPlan, only_kind: str | None, *, with_tiers: bool) -> None:
+    """Print the action counts of each kind, or of the resources that affect ``only_kind``."""
     resources = saved.resources(only_kind, unchanged=False)
     totals = Counter((resource.kind, resource.action) for resource in resources)
     tiers: dict[str, set[int]] = defaultdict(set)
@@ -139,23 +152,34 @@ def print_table(printer: Printer, saved: SavedPlan, only_kind: str | None) -> No
         if only_kind in (None, kind):
             totals[kind, "none"] += count
             tiers[kind].add(tier)
-    if not tiers:
-        return
+    if tiers:
+        cascaded = Counter(item.kind for resource in resources for item in resource.cascade[1:])
+        printer.add_block(_build_table(totals, cascaded, tiers, with_tiers=with_tiers), 2)
 
+
+def _build_table(
+    totals: Counter[tuple[str, CoverageAction]],
+    cascaded: Counter[str],
+    tiers: Mapping[str, set[int]],
+    *,
+    with_tiers: bool,
+) -> Table:
     table = Table(box=None, padding=(0, 2, 0, 0), header_style="bold", pad_edge=False)
     table.add_column("kind", overflow="fold")
-    table.add_column("tiers", justify="right", no_wrap=True)
+    if with_tiers:
+        table.add_column("tiers", justify="right", no_wrap=True)
     for action in COVERAGE_ACTIONS:
         table.add_column(f"{SIGNS[action]} {action}", justify="right", header_style=f"bold {STYLES[action]}")
-    cascaded = Counter(item.kind for resource in resources for item in resource.cascade[1:])
     if cascaded:
         table.add_column("- cascade", justify="right", header_style="bold red")
     for kind in sorted(tiers):
         cells = [_format_cell(totals[kind, action], STYLES[action]) for action in COVERAGE_ACTIONS]
         if cascaded:
             cells.append(_format_cell(cascaded[kind], "red"))
-        table.add_row(Text(escape_name(kind)), Text(_format_tiers(tiers[kind])), *cells)
-    printer.add_block(table, 2)
+        if with_tiers:
+            cells.insert(0, Text(_format_tiers(tiers[kind])))
+        table.add_row(Text(escape_name(kind)), *cells)
+    return table
 
 
 def _format_cell(count: int, style: str) -> Text:
@@ -219,7 +243,9 @@ def print_released(printer: Printer, saved: SavedPlan, kind: str | None) -> None
     printer.add_section(title, "bold", lines)
 
 
-def print_notes(printer: Printer, saved: SavedPlan, resources: Sequence[Resource], kind: str | None) -> None:
+def print_notes(
+    printer: Printer, saved: SavedPlan, resources: Sequence[Resource], kind: str | None, *, verbose: bool
+) -> None:
     """Print notes about deletes, missing coverage, an empty plan, withdrawals and the kind filter."""
     summary = saved.summary
     notes = []
@@ -232,7 +258,7 @@ def print_notes(printer: Printer, saved: SavedPlan, resources: Sequence[Resource
         notes.append(f"The ledger only counts {objects} whose differences this run did not apply.")
         notes.append("`apply-ledger plan --continue-on-error --detail` lists the present ones.")
     count = sum(1 for resource in resources if resource.steps)
-    if count:
+    if count and verbose:
         subject = "object needs" if count == 1 else "objects need"
         notes.append(f"{count:,} {subject} more than one operation, for example to break a cycle.")
     if summary.in_sync:

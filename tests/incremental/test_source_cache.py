@@ -114,7 +114,8 @@ async def test_plan_says_which_read_was_made(source: SourceEdits, server: Logged
 
     run = await source.plan()
 
-    assert read_plan_origin(run.run_dir).format_header()["source read"] == "incremental (1 of 9 rows fetched)"
+    header = read_plan_origin(run.run_dir).format_header(verbose=True)
+    assert header["source read"] == "incremental (1 of 9 rows fetched)"
     assert json.loads((run.run_dir / "cursors.json").read_bytes())["A"] == {"LabView0": server.log[-1]["time"]}
     assert (await source.plan(full_extract=True)).source_read_detail == "full (requested)"
 

@@ -46,7 +46,8 @@ async def test_owner_keeps_its_field_and_tags_are_merged(lab: Lab) -> None:
     assert lab.get_peers("h", "tags") == {"red", "both", "blue"}
     text = render_text(run.run_dir)
     assert '* LabHost \'h\' note: this source has "b", the owner a has "a"' in text
-    assert "1 update affects an object shared with another source: a (1)" in text
+    assert "shared with a\n" in text
+    assert "1 update affects an object shared with another source: a (1)" in render_text(run.run_dir, verbose=True)
     async with lab.pipeline.open_ledger() as ledger:
         assert (await ledger.ownership.count_open_conflicts())[lab.pipeline.binding] == 1
     assert is_settled(await lab.plan("a", host(note="a", tags=["red", "both"])))

@@ -107,7 +107,7 @@ def test_review_lists_each_object_once(tmp_path: Path) -> None:
         operations, {"id-a": {"asset": ("A", "B")}, "id-c": {"name": ("old", "c"), "parent": (parent, None)}}
     )
     run_dir = save(tmp_path, "run", operations, coverage=coverage)
-    assert "more than one operation" in render_text(run_dir)
+    assert "more than one operation" in render_text(run_dir, verbose=True)
     assert {line.strip() for line in render_text(run_dir, detail=True).splitlines()} >= {
         "+ new  in 2 writes",
         "parent: LabSite 'a'",

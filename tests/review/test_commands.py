@@ -37,9 +37,13 @@ def test_review_shows_origin(cli: CommandLine) -> None:
     planning = cli.run(*PLAN, "--source-setting", "directory=./data", "--verbose")
     assert planning.returncode == 0, planning.stderr
     run = next(row.split()[3] for row in planning.stderr.splitlines() if row.startswith("next: apply-ledger apply "))
-    for output in (planning, cli.run("show", run), cli.run("show", run, "--detail")):
+    default = cli.run("show", run)
+    for output in (planning, default, cli.run("show", run, "--verbose"), cli.run("-v", "diff", "--from-plan", run)):
         rows = [" ".join(row.split()) for row in output.stdout.splitlines()]
-        assert f"file {cli.folder / 'config.yml'}" in rows
+        is_verbose = output is not default
+        assert (f"file {cli.folder / 'config.yml'}" in rows) is is_verbose
+        for label in ("extract ", "created ", "format ", "operations ", "claims ", "kind tiers ", "tier 0 "):
+            assert any(row.startswith(label) for row in rows) is is_verbose, label
         assert f"read from {cli.folder / 'data'}" in rows
         assert "overrides directory=./data" in rows
         assert "1 of 3 rows of tags" in rows

@@ -32,7 +32,7 @@ class TestOrigin:
     @pytest.mark.parametrize("detail", DEPTHS)
     @pytest.mark.rules("G12")
     def test_origin_is_shown_without_secrets(self, run_dir: Path, detail: bool) -> None:
-        text = render_text(run_dir, detail=detail, origin=self.ORIGIN)
+        text = render_text(run_dir, detail=detail, verbose=True, origin=self.ORIGIN)
         rows = [" ".join(row.split()) for row in text.splitlines()]
         assert "file /etc/sync/netbox.yml" in rows
         assert "read from /data/day0" in rows

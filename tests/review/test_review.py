@@ -45,7 +45,7 @@ def test_header_shows_source_destination_and_checksum(run_dir: Path, detail: boo
     checksum = json.loads((run_dir / "plan/manifest.json").read_bytes())["plan_checksum"]
     for expected in ("from-netbox-demo", "http://infrahub.example:8000 [main]", RUN_ID, "5f2c9b1e7a4d3c8f", checksum):
         assert expected in text
-    assert "7 in 2 tiers" in text
+    assert "planned without ownership" in text
 
 
 @pytest.mark.rules("A85", "C49", "H3")
@@ -110,18 +110,21 @@ def test_deletes_are_listed_as_not_executed(run_dir: Path, detail: bool) -> None
     assert "- old" not in text
 
 
-def test_table_has_one_line_for_each_kind_with_its_tiers(tmp_path: Path) -> None:
+def test_changes_are_grouped_by_kind_and_verbose_adds_their_tiers(tmp_path: Path) -> None:
     def rack(name: str, tier: int) -> PlannedOperation:
         return operation("create", "LocationRack", {"name": name}, {}, tier=tier)
 
     plan = save_plan(tmp_path / "a", [create("BuiltinTag", {"name": "t"}), rack("a", 1), rack("b", 2), rack("c", 4)])
-    rows = [row.split() for row in render_text(plan).splitlines() if row.endswith("0") and row.split()[0][0].isupper()]
+    assert "\nLocationRack\n  + a\n  + b\n  + c\n" in render_text(plan)
+    text = render_text(plan, verbose=True)
+    rows = [row.split() for row in text.splitlines() if row.endswith("0") and row.split()[0][0].isupper()]
     assert rows == [["BuiltinTag", "0", "1", "0", "0", "0", "0"], ["LocationRack", "1-4", "3", "0", "0", "0", "0"]]
 
 
 def test_recorded_deletes_are_not_counted_as_something_to_write(run_dir: Path, tmp_path: Path) -> None:
-    assert "7 in 2 tiers: 5 to write, 2 left alone (not in the source)" in render_text(run_dir)
-    assert "operations   1 in 1 tier\n" in render_text(save_plan(tmp_path / "a", [create("BuiltinTag", {"name": "t"})]))
+    assert "7 in 2 tiers: 5 to write, 2 left alone (not in the source)" in render_text(run_dir, verbose=True)
+    plan = save_plan(tmp_path / "a", [create("BuiltinTag", {"name": "t"})])
+    assert "operations   1 in 1 tier\n" in render_text(plan, verbose=True)
 
 
 @pytest.mark.parametrize("width", [40, 80, 200])

@@ -69,7 +69,7 @@ def test_every_change_in_a_long_value_is_visible(tmp_path: Path, shape: str) -> 
     differences = {"text": Difference(observed=old, desired=new)}
     changed = [line("update", "B", {"name": "b"}, differences=differences)]
     plan = save_plan(tmp_path / "a", [update("B", {"name": "b"}, {"text": new})], changed)
-    review = render_text(plan, detail=True, width=400).partition("tier 0")[2]
+    review = render_text(plan, detail=True, verbose=True, width=400).partition("tier 0")[2]
     for text in (review, " ".join(format_pair(old, new))):
         assert (text.count("10.0.0.14"), text.count("10.0.0.166")) == (2, 2)
         assert len(text) < 1_500
