@@ -135,7 +135,7 @@ def _list_name_parts(kind: str, identity: Mapping[str, Any], secrets: SecretFiel
     values: list[str] = []
     for field in sorted(identity, key=_get_name_order):
         value = identity[field]
-        if value in (None, "", _DEFAULT_NAMESPACE):
+        if value in (None, "", _DEFAULT_NAMESPACE) or _is_row_position(field, value):
             continue
         if secrets.is_secret_identifier(kind, field, value):
             values.append(SENSITIVE)
@@ -146,6 +146,14 @@ def _list_name_parts(kind: str, identity: Mapping[str, Any], secrets: SecretFiel
         else:
             values.append(format_value(_mask_parts(value, secrets)))
     return peer_names + values
+
+
+def _is_row_position(field: str, value: Any) -> bool:
+    """Return whether a part of an identity is the position that a plan records for a skipped row without an id.
+
+    The position counts only data rows, so it would contradict the spreadsheet's row number in the message beside it.
+    """
+    return field == "_source_id" and str(value).startswith("row ")
 
 
 def _get_name_order(field: str) -> tuple[bool, bool, str]:

@@ -32,7 +32,18 @@ VALUE_COLUMN = "value"
 """The column that has an item of a list, if the item is not an object."""
 
 
-class PartialRow(dict[str, Any]):
+class FileRow(dict[str, Any]):
+    """The columns of a row that was read from a file.
+
+    Attributes:
+        sheet_row: The number that a spreadsheet program shows beside the row, if it is from a CSV file or a workbook.
+            This counts the header, titles and blank rows. It is only for messages, and never identifies the row.
+    """
+
+    sheet_row: int | None = None
+
+
+class PartialRow(FileRow):
     """A row that lacks some columns because their values are unknown, so that no filter may take them for empty."""
 
     def __init__(self, columns: Mapping[str, Any], unknown_columns: Collection[str]) -> None:
@@ -40,7 +51,7 @@ class PartialRow(dict[str, Any]):
         self.unknown_columns = unknown_columns
 
 
-class UnreadableRow(dict[str, Any]):
+class UnreadableRow(FileRow):
     """A row that cannot be read, although the others can.
 
     That of a host whose file is empty or broken has only its key, as if the host had not answered. A CSV row whose
@@ -113,7 +124,7 @@ def find_keys(value: Any, path: ColumnPath) -> list[str] | None:
 
 def find_value(value: Any, path: ColumnPath, default: Any = ABSENT) -> Any:
     """Return the value at the end of a path, or ``default`` if there is none."""
-    if len(path) == 1 and type(value) is dict:  # A shortcut for most fields of most rows.
+    if len(path) == 1 and isinstance(value, dict):  # A shortcut for most fields of most rows.
         return value.get(path[0], default)
     keys = find_keys(value, path)
     if keys is None:

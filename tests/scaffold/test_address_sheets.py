@@ -80,8 +80,8 @@ def test_folder_of_three_sheets_arrives_linked_and_names_the_rows_that_do_not_fi
     (trial.folder / "second/ports.csv").write_text(ports + "sw1,e9,WAN, ref 7\n")
     output = init(trial, "ip_addresses.csv", ADDRESSES + "10.9.3.1,24,SW2,Loopback0,\n10.9.3.2,24,sw1,,\n")
 
-    assert "'10.9.3.1/24' (ip_addresses row 4)" in output
-    assert "ip_addresses row 5" in output
+    assert "'10.9.3.1/24' (ip_addresses row 5)" in output
+    assert "ip_addresses row 6" in output
     assert "ports.csv line 5" in output
     entries = {entry["name"]: entry for entry in yaml.safe_load(trial.read())["schema_mapping"]}
     link = {"name": "interface", "mapping": ["Device", "Interface"], "reference": "InterfaceLayer3"}
@@ -114,7 +114,7 @@ def test_bad_mask_neither_creates_nor_deletes(
     (trial.folder / "second" / file_name).write_text(f"{heading},Netmask\n10.8.0.0,24\n{row},{mask}\n")
 
     output = trial.run("sync", "--yes", "--prune", "--continue-on-error")
-    assert "row 2" in output
+    assert "row 3" in output
     assert "delete" not in output
     assert len(sandbox.journal.entries()) == writes
 
@@ -155,7 +155,7 @@ def test_sheet_of_addresses_is_never_taken_for_ports(trial: Trial, file_name: st
 @pytest.mark.usefixtures("sandbox")
 def test_port_of_an_unknown_switch_is_a_problem_and_makes_no_device(trial: Trial) -> None:
     output = init(trial, "ports.csv", "\n".join(["Switch,Port", *(f"sw{number},e1" for number in range(4, 10))]))
-    assert all(f"ports row {number}" in output for number in range(2, 7))
+    assert all(f"ports row {number}" in output for number in range(3, 8))
     assert [entry["name"] for entry in yaml.safe_load(trial.read())["schema_mapping"]] == ["InterfacePhysical"]
 
 

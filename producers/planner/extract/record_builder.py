@@ -96,7 +96,9 @@ class RecordBuilder:
     def build(self, row: SourceRow) -> MappedRow:
         """Return the record of a row, or raise ``PlanningError`` if ``row`` is ambiguous in a transform."""
         entry, columns = self._entry, row.columns
-        record = SourceRecord(entry, row.number, row.item_numbers, url_type=parse_url_type(columns))
+        record = SourceRecord(
+            entry, row.number, row.item_numbers, url_type=parse_url_type(columns), sheet_row=row.sheet_row
+        )
         unknown = find_unknown_cells(entry, columns, self._mapping.markers)
         if unknown.isdisjoint(entry.id_paths):  # Otherwise the next row with the serial TBD would pass for a rename.
             _set_row_id(row, record)
@@ -203,7 +205,7 @@ class RecordBuilder:
         if value is ABSENT:
             return False
         if mapped.relationship is not None and (ancestor := row.find_ancestor(value)):
-            _set_references(record, mapped.name, (ParentRow(ancestor.position),))
+            _set_references(record, mapped.name, (ParentRow(ancestor.position, location=ancestor.location),))
             return True
         value = convert_value(value, mapped, is_cell=self._is_text and not mapped.is_static)
         if mapped.attribute is not None:
@@ -236,10 +238,10 @@ class RecordBuilder:
     def build_missing_list(self, row: SourceRow) -> MissingList | None:
         """Return the list that a placeholder or an unidentifiable row stands for, unless all its items are excluded."""
         if not row.missing_levels:
-            return MissingList(self._entry, row.position, links={}, is_unreadable_row=True)
+            return MissingList(self._entry, row.location, links={}, is_unreadable_row=True)
         if self._excludes_all_items(row):
             return None
-        return MissingList(self._entry, row.get_real_row().position, self._read_parent_links(row))
+        return MissingList(self._entry, row.get_real_row().location, self._read_parent_links(row))
 
     def _excludes_all_items(self, placeholder: SourceRow) -> bool:
         """Return whether a filter such as that on ``_parent.status`` decides without seeing an item."""

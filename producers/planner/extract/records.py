@@ -84,6 +84,7 @@ class SourceRecord:
         origin: Where a document or a revert declares the object. Empty for a real row.
         client_id: The object's name in that document.
         row_keys: The identifiers of an ``update_only`` row, as the source spells them. Merged rows have several.
+        sheet_row: The number that a spreadsheet program shows for the row. Messages prefer it to ``row_number``.
     """
 
     entry: EntryMapping
@@ -103,6 +104,7 @@ class SourceRecord:
     origin: str = ""
     client_id: str | None = None
     row_keys: tuple[ObjectRef, ...] = ()
+    sheet_row: int | None = None
 
     @property
     def kind(self) -> str:
@@ -116,13 +118,14 @@ class SourceRecord:
 
     @property
     def position(self) -> str:
-        """What tells the record's row from all others of this read, such as ``devices row 3``."""
+        """The key of the row in this read, such as ``devices row 3``. Messages use :attr:`location` instead."""
         return format_position(self.entry.row_set, self.row_number, self.item_numbers)
 
     @property
     def location(self) -> str:
         """The record's place in the source, such as ``devices row 3, id 17``."""
-        place = self.origin or self.position
+        number = self.sheet_row or self.row_number
+        place = self.origin or format_position(self.entry.row_set, number, self.item_numbers)
         return place if self.row_id is None else f"{place}, id {escape_text(self.row_id)}"
 
     def describe(self, ref: ObjectRef | None) -> str:
@@ -153,14 +156,14 @@ class MissingList(NamedTuple):
     """A nested list that a row lacks, as one entry would map it.
 
     Attributes:
-        position: That of the row.
+        location: The row's place in messages.
         links: The references to their parent that all its items would have, by field. None stands for an item of an
             outer list that is missing too. If there are no links, any object of the entry may be an item.
         is_unreadable_row: Whether the row itself is missing in this way, because none of its cells can be trusted.
     """
 
     entry: EntryMapping
-    position: str
+    location: str
     links: Mapping[str, tuple[Reference, ...] | None]
     is_unreadable_row: bool = False
 

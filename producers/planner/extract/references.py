@@ -55,7 +55,14 @@ class RowId:
 
 @dataclass(frozen=True, slots=True)
 class ParentRow(RowId):
-    """A reference from an item of a nested list to the row around it, which needs no id. ``text`` is its position."""
+    """A reference from an item of a nested list to the row around it, which needs no id.
+
+    Attributes:
+        text: The position of that row, which snapshots record.
+        location: The place of that row in messages.
+    """
+
+    location: str = ""
 
 
 @dataclass(frozen=True, slots=True)

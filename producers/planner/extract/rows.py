@@ -28,6 +28,7 @@ from producers.config.paths import (
     VALUE_COLUMN,
     WHOLE_ROW,
     ColumnPath,
+    FileRow,
     PartialRow,
     find_value,
     get_path_value,
@@ -61,8 +62,20 @@ class SourceRow:
 
     @property
     def position(self) -> str:
-        """The row's place in the source, such as ``devices row 3``."""
+        """The key of the row in this read, such as ``devices row 3``. Messages use :attr:`location` instead."""
         return format_position(self.row_set, self.number, self.item_numbers)
+
+    @property
+    def sheet_row(self) -> int | None:
+        """The number that a spreadsheet program shows for the row. An item of a list has its parent's number."""
+        if self.parent is not None:
+            return self.parent.sheet_row
+        return self.columns.sheet_row if isinstance(self.columns, FileRow) else None
+
+    @property
+    def location(self) -> str:
+        """The row's place in messages, such as ``devices row 4`` for the third row below a sheet's header."""
+        return format_position(self.row_set, self.sheet_row or self.number, self.item_numbers)
 
     @property
     def has_only_key(self) -> bool:
@@ -148,7 +161,7 @@ class RowSet:
             if row_id is None:
                 continue
             if row_id in seen and not self._has_unknown_id(row, paths):
-                number = format_row_number(row.number, row.item_numbers)
+                number = format_row_number(row.sheet_row or row.number, row.item_numbers)
                 raise IncompleteExtractionError(
                     f"The source endpoint {self.name} returned id {escape_text(row_id)} again in row {number}, "
                     "which makes the read unreliable.",
@@ -204,7 +217,7 @@ def find_members(columns: Mapping[str, Any]) -> Any:
 def _build_list_error(row: SourceRow, path: str, problem: str) -> SourceUnreadableError:
     """Return an error for the whole read, because skipping the row would make its items look deleted."""
     return SourceUnreadableError(
-        f"The column {path} of {row.position} {problem}, so for_each cannot take rows from it.",
+        f"The column {path} of {row.location} {problem}, so for_each cannot take rows from it.",
         next_action="correct this row of the source, or for_each; give a list inside a list as [ports, addresses]",
     )
 

@@ -250,7 +250,7 @@ def _add_if_unreadable(by_position: dict[str, SourceRecord], entry: EntryMapping
     """Add the error of an unreadable row, once for all the entries that might select it."""
     if not isinstance(row.columns, UnreadableRow) or row.position in by_position:
         return
-    origin = row.position
+    origin = row.location
     if KEY_COLUMN in row.columns:
         origin += f", host {escape_text(row.columns[KEY_COLUMN])}"
     by_position[row.position] = SourceRecord(entry, row.number, errors=(row.columns.error,), origin=origin)

@@ -182,10 +182,10 @@ def _skip_merged_rows(
 
 def _describe_protection(lists: Sequence[MissingList], count: int) -> str:
     entry = lists[0].entry
-    positions = [missing.position for missing in lists[:MAX_EXAMPLES]]
-    if omitted := len(lists) - len(positions):
-        positions.append(f"and {omitted:,} more")
+    locations = [missing.location for missing in lists[:MAX_EXAMPLES]]
+    if omitted := len(lists) - len(locations):
+        locations.append(f"and {omitted:,} more")
     effect = f"schema_mapping.{entry.index} ({entry.kind}) leaves {format_count(count, 'object')} alone"
     if lists[0].is_unreadable_row:
-        return f"{effect}, because {', '.join(positions)} cannot be read"
-    return f"{effect}, because the list is missing in {', '.join(positions)}. Only an empty list drops its objects"
+        return f"{effect}, because {', '.join(locations)} cannot be read"
+    return f"{effect}, because the list is missing in {', '.join(locations)}. Only an empty list drops its objects"

@@ -299,6 +299,8 @@ class _Resolver:
         else:
             diagnosis = _diagnose(self._context, self._index, link, candidates)
         text = link.reference.text.replace("__", " / ") if len(link.field.paths) > 1 else link.reference.text
+        if isinstance(link.reference, ParentRow):
+            text = link.reference.location
         message = f"{self._index.describe(link.record)} refers to {name} {text!r}{diagnosis.detail}."
         error = UnresolvedReferenceError(message, next_action=diagnosis.advice).about(name)
         _add_error(self._context, link.record, error, self._problems, subject=f"{name} {diagnosis.cause}")

@@ -12,7 +12,7 @@ from typing import Any, ClassVar, TextIO
 
 from pydantic import Field
 
-from producers.config.paths import UnreadableRow
+from producers.config.paths import FileRow, UnreadableRow
 from producers.errors import SourceUnreadableError
 from producers.sources.context import SourceContext, SourceSettings, build_setting_error
 from producers.sources.files.directory import (
@@ -120,12 +120,15 @@ class _CsvFile:
             if len(line.cells) < len(columns):  # The file may have been cut off.
                 raise self._build_error(line.number, _describe_widths(header, line))
             row_count += 1
+            row: FileRow
             if error := self._find_row_error(header, line, delimiter):
                 errors.append(error)
-                yield UnreadableRow(None, error)
+                row = UnreadableRow(None, error)
             else:
                 cells = [None if _ERROR_TEXT.fullmatch(cell.strip()) else cell for cell in line.cells]
-                yield build_row(columns, cells)
+                row = build_row(columns, cells)
+            row.sheet_row = line.sheet_row
+            yield row
         if len(errors) > row_count / 2:  # The header or the delimiter is wrong, so even a row that fits may be shifted.
             raise errors[0]
 
@@ -135,14 +138,20 @@ class _CsvFile:
         if _look_like_rows(text_lines, delimiter, width=len(header.cells)):
             first_number = line.number - len(text_lines) + 1
             return build_file_error(
-                f"{self._name} line {first_number}",
+                self._format_place(first_number, line.sheet_row),
                 f"a quote is not closed until line {line.number}, so one cell holds what look like further rows",
                 f"close the quote, or put a space after each {delimiter!r} in that cell",
             )
         if len(line.cells) > len(header.cells):
             advice = f"put quotes around each cell that contains {delimiter!r}, or give each column a name"
-            return build_file_error(f"{self._name} line {line.number}", _describe_widths(header, line), advice)
+            place = self._format_place(line.number, line.sheet_row)
+            return build_file_error(place, _describe_widths(header, line), advice)
         return None
+
+    def _format_place(self, line_number: int, sheet_row: int) -> str:
+        """Name a line for a text editor, and also for a spreadsheet program if that shows another number."""
+        place = f"{self._name} line {line_number}"
+        return place if sheet_row == line_number else f"{place} (spreadsheet row {sheet_row})"
 
     def _rate_delimiter(self, delimiter: str) -> tuple[bool, bool, int]:
         """Prefer a delimiter that splits the header and the first rows alike, and then one with more columns."""
@@ -163,14 +172,16 @@ class _CsvFile:
         self._file.seek(0)
         reader = csv.reader(self._file, delimiter=delimiter, strict=strict)
         lines_read = 0
+        # Excel hides a line such as "sep=;", but shows PowerShell's type line as row 1.
+        first_row = 2 if self._skips_first_line and not self._declared_delimiter else 1
         try:
             if self._skips_first_line:
                 next(reader)  # The reader skips the line itself, so that its line numbers stay right.
                 lines_read = reader.line_num
-            for cells in reader:
+            for sheet_row, cells in enumerate(reader, start=first_row):
                 lines_read = reader.line_num
                 if any(cell.strip() for cell in cells):
-                    yield Line(reader.line_num, cells)
+                    yield Line(reader.line_num, cells, sheet_row)
         except csv.Error as exc:
             # An unclosed quote is noticed much later, so name the line in which its row starts.
             raise self._build_error(lines_read + 1, str(exc)) from exc

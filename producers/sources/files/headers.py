@@ -21,7 +21,7 @@ from collections.abc import Sequence, Set
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from producers.config.paths import PartialRow, is_nested_name
+from producers.config.paths import FileRow, PartialRow, is_nested_name
 from producers.sources.files.directory import build_file_error
 
 SAMPLE_LINES = 50
@@ -32,10 +32,16 @@ _LETTERS = re.compile(r"[^\W\d]+")
 
 
 class Line(NamedTuple):
-    """A line that is not blank, with its number from 1."""
+    """A line that is not blank.
+
+    Attributes:
+        number: The line's number in the file, from 1. If a CSV cell has line breaks, this is the row's last line.
+        sheet_row: The number that a spreadsheet program shows. A line break inside a cell does not count.
+    """
 
     number: int
     cells: Sequence[str]
+    sheet_row: int
 
     @property
     def texts(self) -> list[str]:
@@ -150,7 +156,7 @@ def _split_column(name: str, names: Sequence[str]) -> list[str]:
     return name.split(".") if is_nested_name(name) and not is_below_column else [name]
 
 
-def build_row(header: Sequence[Sequence[str]], cells: Sequence[str | None]) -> dict[str, Any]:
+def build_row(header: Sequence[Sequence[str]], cells: Sequence[str | None]) -> FileRow:
     """Return a row of texts and nested objects. It lacks the columns whose cells are None, which means unknown."""
     row: dict[str, Any] = {}
     unknown_columns = []
@@ -162,7 +168,7 @@ def build_row(header: Sequence[Sequence[str]], cells: Sequence[str | None]) -> d
             target = target.setdefault(parent, {})
         target[key] = cell
     _collapse_empty_objects(row)
-    return PartialRow(row, unknown_columns) if unknown_columns else row
+    return PartialRow(row, unknown_columns) if unknown_columns else FileRow(row)
 
 
 def _collapse_empty_objects(row: dict[str, Any]) -> str | dict[str, Any] | None:

@@ -77,7 +77,7 @@ def _read_table(sheet: Sheet, name: str, mapped: Set[str]) -> Iterator[Mapping[s
     sample = []
     for number, cells in islice(sheet.rows.items(), SAMPLE_LINES):
         if any(cells.values()):
-            sample.append(Line(number, [cells.get(column) or "" for column in columns]))
+            sample.append(Line(number, [cells.get(column) or "" for column in columns], sheet_row=number))
     header = find_header(sample, mapped, name)
     keys = parse_header(header, name)
 
@@ -87,6 +87,7 @@ def _read_table(sheet: Sheet, name: str, mapped: Set[str]) -> Iterator[Mapping[s
             cells = own_cells | covered.get(number, {})
             row = build_row(keys, [cells.get(column, "") for column in columns])
             row.pop("", None)  # Notes beside the table.
+            row.sheet_row = number
             yield row
 
 
