@@ -65,7 +65,7 @@ SECTIONS = {
         LazyCommand("history", "history:history", "Show what was written, by whom and why."),
         LazyCommand("blame", "history:blame", "Show which run last set each field of an object."),
         LazyCommand("conflicts", "ownership:conflicts", "List the fields on which sources disagree."),
-        LazyCommand("drift", "ownership:drift", "List the values that were changed outside the ledger."),
+        LazyCommand("drift", "ownership:drift", "List the manual edits in Infrahub."),
         LazyCommand("verify", "audit:verify", "Check that the ledger has not been altered."),
     ),
     "Set up and run the service": (

@@ -44,6 +44,7 @@ HEADINGS = {
     "operation_id": "operation",
     "run_id": "run",
     "recorded_at": "recorded",
+    "last_check": "last pass",
 }
 _COLUMN_GAP = 2
 _MIN_FOLDED_WIDTH = 24

@@ -263,7 +263,7 @@ def drift(
 
 def _print_differences(found: Sequence[DriftView]) -> None:
     if not found:
-        stderr.print("There is no drift.")
+        stderr.print("There are no manual edits to review.")
         return
     # An entry without a field is a deleted object, which has no values to show.
     rows = [_build_row(item, "written", "current") if item.field else _build_row(item) for item in found]

@@ -537,7 +537,7 @@ def _describe_request(approval: Approval, successor: str | None) -> Iterator[str
     for warning in approval.request.warnings:
         yield f"Note that {warning}."
     if decision := approval.decision:
-        grant = "Approved" if approval.request.needs_approver else "Released"
+        grant = "Approved" if approval.request.needs_approver else "Accepted"
         verdict = "Rejected" if approval.rejection else grant
         yield f"{verdict}{' in part' if decision.targets else ''} by {decision.principal}: {decision.reason}"
     if approval.lifted:

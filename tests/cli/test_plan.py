@@ -187,7 +187,7 @@ def test_document_from_stdin_keeps_its_content_and_destination(cli: CommandLine)
     planned = cli.summary(planning, 0)
     assert f"apply {planned['run']} --url {cli.sandbox.url} " in planning.stderr
     assert cli.read(0, "apply", *reviewed(planned))["applied"] == 2
-    assert "no drift" in cli.expect(0, "drift", "--branch", cli.branch)
+    assert "no manual edits" in cli.expect(0, "drift", "--branch", cli.branch)
 
 
 def test_edited_document_is_not_committed(cli: CommandLine) -> None:

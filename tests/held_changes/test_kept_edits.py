@@ -50,7 +50,7 @@ async def test_kept_edit_needs_no_attention(net: Network) -> None:
     assert (await get_sync(net.context, "net")).state == "in_sync"
     await require_left_alone(net)
     assert [item.kept_in for item in await check_drift(net.context)] == [run.run_id]
-    assert "There is no drift." in net.cli.expect(ExitCode.DONE, "drift")
+    assert "There are no manual edits to review." in net.cli.expect(ExitCode.DONE, "drift")
     assert all(report.is_intact for report in (await verify(net.context)).reports)
 
 

@@ -24,8 +24,13 @@ UPDATES = PlannedChanges(other_updates=2)
         ("approval_rule", PlannedChanges(delete=1, edits=1), "delete 1 object, overwrite the edit", "change nothing"),
         ("approval_rule", PlannedChanges(forced=2), "take over 2 values", "keep the owners"),
         ("mass_delete", PlannedChanges(cleared={"serial_number": 5}), "clear 5 serial numbers", "keep the values"),
-        ("mass_delete", PlannedChanges(unstated={"status": 5}), "stop managing 5 status values", "keep managing them"),
-        ("source_changed", PlannedChanges(released=1), "stop managing 1 object", "keep managing it"),
+        (
+            "mass_delete",
+            PlannedChanges(unstated={"status": 5}),
+            "release ownership of 5 status values",
+            "keep ownership",
+        ),
+        ("source_changed", PlannedChanges(released=1), "release ownership of 1 object", "keep ownership"),
         ("similar_key", PlannedChanges(other_creates=1), "create 1 object despite the similar key", "create nothing"),
         ("reassigned_ids", UPDATES, "trust the row ids: update 2 objects", "match the rows by key"),
         ("destination_changed", UPDATES, "repair Infrahub: update 2 objects", "keep the values"),
@@ -97,7 +102,7 @@ def test_small_request_names_its_objects(operations: list[PlannedOperation], tit
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("cells", "effect"), [({"description": None}, "clear"), ({}, "stop managing")])
+@pytest.mark.parametrize(("cells", "effect"), [({"description": None}, "clear"), ({}, "release ownership of")])
 def test_request_names_the_values_that_are_lost(site: Installation, cells: dict[str, None], effect: str) -> None:
     site.write("abcdef")
     site.cli.expect(ExitCode.DONE, *SYNC)

@@ -278,7 +278,7 @@ def test_run_is_stopped_and_reverted_by_a_team_that_uses_an_alias(service: Servi
     session.run(0, "revert", run_id)
     session.follow(7, "apply")
     session.follow(0, "approve", **service.approver)
-    assert "no drift" in cli.expect(0, "drift", "--branch", cli.branch)
+    assert "no manual edits" in cli.expect(0, "drift", "--branch", cli.branch)
 
 
 async def test_python_api_works_with_a_token(service: Service, team: RemoteTeam, tmp_path: Path) -> None:

@@ -70,7 +70,7 @@ def test_damaged_column_is_held_until_all_of_it_is_repaired(trial: Trial, sandbo
         assert read_column(sandbox) == SERIALS
         return " ".join(output.split())
 
-    assert "stop managing 6 serials" in export(["#REF!"] * 6, code=7)
+    assert "release ownership of 6 serials" in export(["#REF!"] * 6, code=7)
     export(SERIALS, code=0)
     assert "(to overwrite 6 serials)" in export(["2.10235E+11"] * 6, code=7)
     export(["2.10235E+11", *SERIALS[1:]], code=7)

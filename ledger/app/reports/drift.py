@@ -82,7 +82,7 @@ async def _require_no_halted_run(ledger: Ledger, row: BindingRow) -> None:
         else:
             next_action = f"continue the run as `apply-ledger runs show {run.run_id}` suggests"
         raise UnavailableError(
-            f"Cannot check for drift, because run {run.run_id} is {run.status} after a part of its writes.",
+            f"Cannot list manual edits, because run {run.run_id} is {run.status} after a part of its writes.",
             next_action=next_action,
         )
 
@@ -97,11 +97,11 @@ async def _require_no_write(ledger: Ledger, row: BindingRow, *, after: int) -> N
         run_id = await ledger.history.find_last_writing_run(row.id, after)
     if current.in_flight and not current.has_live_lease:
         raise UnavailableError(
-            f"Cannot check for drift, because the writer of run {run_id} ended during a write to {row.binding}.",
+            f"Cannot list manual edits, because the writer of run {run_id} ended during a write to {row.binding}.",
             next_action=f"continue the run as `apply-ledger runs show {run_id}` suggests",
         )
     if run_id:
         raise UnavailableError(
-            f"Cannot check for drift while run {run_id} writes to {row.binding}.",
+            f"Cannot list manual edits while run {run_id} writes to {row.binding}.",
             next_action=f"try again when it has ended (`apply-ledger runs show {run_id}`)",
         )

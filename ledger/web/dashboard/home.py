@@ -190,7 +190,7 @@ def _describe_concern(sync: SyncStatus, concern: Concern) -> str:
         case "proposed":
             return "changes wait for a merge"
         case "no_worker":
-            return "no worker checks it"
+            return "no worker runs it"
         case "problems":
             return _describe_problems(sync)
         case "rejected":
@@ -221,7 +221,7 @@ def _describe_duration(sync: SyncStatus, concern: Concern, now: datetime) -> str
         case "problems":
             subject, since = "open", min(problem.since for problem in sync.problems)
         case "paused" | "no_worker":
-            subject, since = "not checked", sync.last_check
+            subject, since = "no pass", sync.last_check
         case "rejected":
             subject, since = "behind", sync.rejected_since
     if since is None:

@@ -235,7 +235,7 @@ STATES: Mapping[str, State] = {
     "refused": State("bad", "refused", "The plan was refused, and this attempt wrote nothing"),
     "waiting": State("warn", "waiting for approval", "The plan is waiting for approval"),
     "rejected": State("quiet", "rejected", "A person rejected the plan, or some of its changes"),
-    "edit_kept": State("quiet", "edit kept", "A person chose to keep what was set by hand in Infrahub"),
+    "edit_kept": State("quiet", "edit kept", "A person chose to keep a manual edit in Infrahub"),
     "superseded": State(
         "quiet", "superseded", "A later pass dropped or replaced its changes, or they were already waiting"
     ),
