@@ -1,1 +1,1 @@
-"""Planning: read a source, compare it with the destination, and save and commit the plan."""
+"""Read a source, compare it with Infrahub, save the differences as a plan, and submit that plan to be applied."""

@@ -1,4 +1,8 @@
-"""What the caches of the source and the destination share: their files, and when to read in full (ADR 0034)."""
+"""Provide the file storage and the expiry rules for the source cache and the destination cache (ADR 0034).
+
+A cache lets a sync read only the objects that have changed since the previous read. A sync reads everything again if
+the cache is missing, unreadable or expired.
+"""
 
 from __future__ import annotations
 
@@ -31,8 +35,8 @@ class CachePolicy:
     """Where the caches of a sync are, and when to read in full.
 
     Attributes:
-        full_resync_every: The number of incremental reads between two full ones. Zero means no limit.
-        full_reason: Why this read must be a full one, if it must. It still fills the caches.
+        full_resync_every: The number of incremental reads between two full reads. Zero means no limit.
+        full_reason: The reason to force a full read, if any. A forced read still fills the caches.
     """
 
     directory: Path
@@ -42,10 +46,10 @@ class CachePolicy:
 
 
 class CacheFile(BaseModel):
-    """Base class for what one read leaves to the next.
+    """Base class for the data that a read saves for the next read.
 
     Attributes:
-        incremental_reads: The number of reads since the full one.
+        incremental_reads: The number of reads since the last full read.
     """
 
     FILE_NAME: ClassVar[str]
@@ -58,7 +62,7 @@ class CacheFile(BaseModel):
         """Return the saved cache.
 
         Raises:
-            FullReadRequiredError: There is none, or the policy does not allow its use.
+            FullReadRequiredError: There is no usable cache, or the policy does not allow its use.
         """
         if policy.full_reason:
             raise FullReadRequiredError(policy.full_reason)

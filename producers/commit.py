@@ -1,4 +1,4 @@
-"""Plan commits, which ask the writer to apply a saved plan."""
+"""Build the commit for a saved plan. A commit is the message that asks the writer to apply the plan."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def build_commit(
         policy: How the writer handles crashes and unknown outcomes.
         expected_checksum: The checksum that was reviewed. None accepts any.
         configuration: The configuration file. Defaults to the path in ``run.json``.
-        select_binding: Receives the manifest's destination and returns another one to apply to, or None.
+        select_binding: Receives the manifest's destination and returns a different destination to apply to, or None.
 
     Raises:
         PlanArtifactError: The plan is incomplete, cannot be applied, or has deletes that the policy does not allow.
@@ -96,7 +96,7 @@ def build_commit(
 def _reporting_all_damage(raw: RawPlanArtifact, configuration: Path | None) -> Iterator[None]:
     """If the block refuses a plan whose files are damaged, name all of its faults in one error (G11).
 
-    The writer does the same for a plan that gets as far as a commit, so only a refusal pays for these checks.
+    The writer runs the same checks on every committed plan, so they only need to run here after a refusal.
     """
     try:
         yield
@@ -184,7 +184,7 @@ def _get_planned_binding(manifest: PlanManifest) -> DestinationBinding:
             f"The plan of run {manifest.run_id} does not record a destination.",
             checked=f"the destination of run {manifest.run_id}",
             expected="a destination_binding in the manifest",
-            found="none: the plan was made before it was recorded",
+            found="none: the plan was made before plans recorded their destination",
             next_action="name the destination with --url, or make a fresh plan",
         )
     return manifest.destination_binding
@@ -228,7 +228,7 @@ def read_run_files(root: Path, commit: PlanCommit) -> dict[str, bytes]:
     if raw.artifact_digest != commit.artifact_digest:
         raise InvalidPlanError(
             f"The plan of run {commit.run_id} was modified while it was being committed.",
-            checked=f"the plan of run {commit.run_id}, as it is stored for writers",
+            checked=f"the plan of run {commit.run_id}, when it was read to be stored",
             expected=f"the bytes that are committed, digest {commit.artifact_digest}",
             found=f"digest {raw.artifact_digest}",
             next_action=REPLAN,

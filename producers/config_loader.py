@@ -1,4 +1,4 @@
-"""Loading of infrahub-sync 2.0 configuration files: reading the YAML, applying overrides, and validating."""
+"""Load a configuration file in the infrahub-sync 2.0 format: read the YAML, apply overrides, and validate it."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def _describe_yaml_error(error: yaml.MarkedYAMLError) -> str:
     mark = error.problem_mark
     if mark is None:
         return str(error.problem)
-    # The problem quotes a tag or an alias, which is what YAML takes a password for that starts with ! or *.
+    # YAML reads a password that starts with ! or * as a tag or an alias, and quotes it in the problem's text.
     line_start = (mark.buffer or "")[mark.pointer - mark.column : mark.pointer]
     if is_secret_name(line_start):
         return f"it has invalid YAML at line {mark.line + 1}, column {mark.column + 1}, where a value may need quotes"
@@ -108,9 +108,9 @@ def load_configuration(path: Path, *, source_settings: Mapping[str, str] | None 
 
 
 def read_sync_name(path: Path) -> str | None:
-    """Return the ``name`` in a configuration file, or None if the file is unreadable or has no valid one.
+    """Return the ``name`` in a configuration file, or None if the file is unreadable or has no valid name.
 
-    If the name has a line of its own, only that is parsed. This is fast, and works despite a mistake further down.
+    If the name is on its own line, only that line is parsed. This is fast, and works despite errors further down.
     """
     try:
         if not path.is_file():  # Reading a pipe would block.
@@ -139,7 +139,7 @@ def _has_mapping(path: Path) -> bool:
 
 
 def find_configuration(directory: Path, name: str) -> Path:
-    """Return the one of :func:`list_configurations` that has the given ``name``.
+    """Return the configuration file with the given ``name``, among the files of :func:`list_configurations`.
 
     Raises:
         UsageError: No file has that name, or several do.
@@ -159,7 +159,8 @@ def _require_no_secret_override(overrides: Mapping[str, str]) -> None:
     secrets = sorted(find_secret_settings(overrides) | urls)
     if secrets:
         raise ConfigurationError(
-            f"The credential {', '.join(secrets)} cannot be passed with --source-setting, which run.json records.",
+            f"The credential {', '.join(secrets)} cannot be passed with --source-setting, "
+            "because that option is saved in run.json.",
             next_action="pass credentials through the environment",
         )
 

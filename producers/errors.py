@@ -1,4 +1,4 @@
-"""Planning errors. All of them occur before anything is written to a destination."""
+"""Define the errors that planning raises. All of them occur before anything is written to Infrahub."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from ledger.core.exit_codes import ExitCode
 
 
 class PlanRefusedError(ErrorGroup):
-    """No plan was saved, because of the configuration, some rows, or a guard."""
+    """No plan was saved, because the configuration or some rows are invalid, or a safety check failed."""
 
 
 class PlanningError(ApplyLedgerError):
-    """Something in the source or at the destination stands in the way of a plan."""
+    """Something in the source or at the destination prevents planning."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
 class InvalidRowError(PlanningError):
-    """A row does not fit its mapping, or asks for a change that no order of writes can make."""
+    """A row does not fit its mapping, or requires a change that cannot be applied in any order."""
 
 
 class UnresolvedReferenceError(PlanningError):

@@ -1,4 +1,4 @@
-"""Publishing of plan commits to Kafka."""
+"""Publish commits to Kafka. A commit is the message that asks the writer to apply a saved plan."""
 
 from __future__ import annotations
 

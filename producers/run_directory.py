@@ -1,7 +1,8 @@
-"""The folder of a sync and the folders of its runs.
+"""Create and lock the directory of a sync, and read and write the files that describe each run.
 
-``<root>/<sync-name>/<run_id>/`` with the root ``.infrahub-sync-cache`` or ``INFRAHUB_SYNC_CACHE_DIR``. A run id is
-``YYYYMMDDTHHMM-<8 hexadecimal digits>`` in UTC.
+Each run is stored in ``<root>/<sync-name>/<run_id>/``. The root is ``.infrahub-sync-cache``, unless the variable
+``INFRAHUB_SYNC_CACHE_DIR`` names a different directory. A run id has the form ``YYYYMMDDTHHMM-<8 hexadecimal digits>``,
+with the time in UTC.
 """
 
 from __future__ import annotations
@@ -40,15 +41,15 @@ class RunRecord(BaseModel):
 
     Attributes:
         mode: Whether the read of the destination was ``full`` or ``incremental``.
-        destination_read: The same in words, with the reason or the number of objects fetched.
-        source_read: The same for the source, if it has a change log.
+        destination_read: A description of that read, with the reason or the number of objects fetched.
+        source_read: A description of the read of the source, if the source has a change log.
         summary: The plan's counts, replaced by the run summary after an apply.
         document: The path of the document that replaces a configuration, or ``-`` for standard input.
         reverts: The id of the run that the plan undoes.
         prune: Which objects the plan was asked to prune, as in its manifest.
         hold_adopted: Whether it was also asked to plan the deletes of adopted objects, and to hold them.
         allow_rowcount_drop: Whether the guard against mass deletes was switched off.
-        ignore_unclaimed: Whether the plan is of a pass, which records no deletes for unclaimed objects.
+        ignore_unclaimed: Whether the plan was made by a pass, which records no deletes for unclaimed objects.
         only: The kinds and objects to which the plan was narrowed.
         selected: The result for each of those objects.
         unmatched_rows: The names of the rows of ``update_only`` entries that have no object.
@@ -115,7 +116,8 @@ def get_cache_root(environ: Mapping[str, str]) -> Path:
 def create_sync_directory(sync_directory: Path) -> None:
     """Create a sync's directory if necessary, and make Git ignore it, because it has copies of the source's data.
 
-    Below the default root, a new one is private to its user. Any other root may be shared, so the umask decides there.
+    Below the default root, a new directory is private to its user. Any other root may be shared, so the umask decides
+    the permissions there.
 
     Raises:
         OSError: The directory is not writable.

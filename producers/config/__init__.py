@@ -1,1 +1,1 @@
-"""The model of a sync configuration, and its checks. :mod:`producers.config_loader` reads one from a file."""
+"""Define and validate the configuration of a sync. :mod:`producers.config_loader` loads it from a file."""

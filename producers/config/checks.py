@@ -1,7 +1,11 @@
-"""The errors and warnings of a configuration that its pydantic models do not cover.
+"""Check a configuration for the errors and warnings that its pydantic models do not detect.
 
-Unknown keys and settings without an effect give a warning. Two kinds of keys are errors, because ignoring them would
-change the plan: those that infrahub-sync implements and apply-ledger does not, and near misses of a protective key.
+Unknown keys, and settings that have no effect, normally cause only a warning. In two cases a key is an error, because
+ignoring the key would change the plan:
+
+* infrahub-sync implements the key, but apply-ledger does not.
+* The key appears to be a misspelt or misplaced setting that prevents writes or deletes. An example is ``updateOnly``
+  instead of ``update_only``.
 """
 
 from __future__ import annotations
@@ -55,7 +59,7 @@ class UnknownKey:
     Attributes:
         table: The dotted path of its table.
         label: Its name with a spelling suggestion.
-        protective_key: The one of ``PROTECTIVE_KEYS`` that it probably means, misspelt or in the wrong place.
+        protective_key: The key in ``PROTECTIVE_KEYS`` that was probably meant, but was misspelt or misplaced.
     """
 
     table: str
@@ -159,8 +163,8 @@ def _check_order(config: SyncConfiguration) -> Iterator[ConfigurationError]:
     missing = [kind for kind in config.kinds if kind not in config.order]
     if missing:
         advice = (
-            "remove the entries of each such kind from schema_mapping, because infrahub-sync ignores a kind that "
-            "order lacks. To start syncing one, add it to order"
+            "remove the entries of these kinds from schema_mapping, because infrahub-sync ignores a kind that "
+            "is not listed in 'order'. To start syncing such a kind, add it to order"
         )
         yield _key_error("order", f"does not list {', '.join(missing)}", advice)
 
@@ -169,7 +173,9 @@ def _check_near_misses(unknown: Iterable[UnknownKey]) -> Iterator[ConfigurationE
     for key in unknown:
         if meant := key.protective_key:
             advice = f"write {meant} {PROTECTIVE_KEYS[meant]}, or remove the key"
-            yield _key_error(sanitize_message(str(key)), "is unknown, so it would protect nothing", advice)
+            yield _key_error(
+                sanitize_message(str(key)), "is unknown, so it would not prevent any write or delete", advice
+            )
 
 
 def _check_update_only(config: SyncConfiguration) -> Iterator[ConfigurationError]:
@@ -177,10 +183,10 @@ def _check_update_only(config: SyncConfiguration) -> Iterator[ConfigurationError
     for index, entry in enumerate(config.schema_mapping):
         location = f"schema_mapping.{index} ({entry.name})"
         is_update_only = config.is_update_only(entry)
-        # A source has one claim on an object, which either keeps that object alive or does not.
+        # A source has only one claim on an object, and that claim either prevents the object's deletion or does not.
         if is_update_only and entry.name in ordinary_kinds:
             problem = f"is set, but another entry creates objects of {entry.name}"
-            advice = "set it on all entries of the kind, or move this entry to a sync of its own"
+            advice = "set update_only on all entries of the kind, or move this entry to a sync of its own"
             yield _key_error(f"{location}.update_only", problem, advice)
         for field in entry.fields:
             is_identifier = field.name in (entry.identifiers or ())
@@ -242,7 +248,7 @@ def _check_field(location: str, mapped: FieldTable, hint: str) -> Iterator[Confi
         yield _key_error(location, "has reference_by but no reference", "add the peer's kind")
     if len(mapped.paths) > 1 and (mapped.reference is None or mapped.reference_by == "id"):
         advice = "add the peer's kind as reference, without reference_by: id, or join the columns in a transform"
-        yield _key_error(location, "has several columns, which can only be the identifiers of a peer", advice)
+        yield _key_error(location, "has several columns, but only the key of a linked object may have several", advice)
 
 
 def _key_error(key: str, problem: str, next_action: str) -> ConfigurationError:
@@ -300,7 +306,10 @@ def _warn_about_mapping(config: SyncConfiguration) -> Iterator[str]:
     first_identifiers: dict[str, list[str]] = {}
     for index, entry in enumerate(config.schema_mapping):
         if config.is_peer_entry(entry) and not config.order and entry.name not in peer_kinds:
-            yield f"schema_mapping.{index} ({entry.name}) has no mapping, so it only says how such peers are identified"
+            yield (
+                f"schema_mapping.{index} ({entry.name}) has no mapping, so it only defines the identifiers "
+                "for links to this kind"
+            )
         names = [field.name for field in entry.fields]
         repeated = {name for name in names if names.count(name) > 1}
         for name in sorted(repeated):
@@ -308,14 +317,15 @@ def _warn_about_mapping(config: SyncConfiguration) -> Iterator[str]:
         dotted = {transform.field for transform in entry.transforms if is_nested_name(transform.field)}
         for name in sorted(dotted):
             yield (
-                f"schema_mapping.{index} ({entry.name}).transforms: a nested value hides the result {name!r}. "
-                "Give it a column name without dots"
+                f"schema_mapping.{index} ({entry.name}).transforms: the result {name!r} is ignored "
+                "if the row has a nested value at that path. "
+                "Give the transform a field name without dots"
             )
         if not entry.identifiers or config.is_update_only(entry):  # Such an entry has identifiers of its own.
             continue
         used = first_identifiers.setdefault(entry.name, entry.identifiers)
         if used != entry.identifiers:
             yield (
-                f"schema_mapping.{index} ({entry.name}).identifiers differ from those of the kind's first entry, "
-                f"which are used: {', '.join(used)}"
+                f"schema_mapping.{index} ({entry.name}).identifiers differ from the kind's first entry. "
+                f"The first entry's identifiers are used: {', '.join(used)}"
             )

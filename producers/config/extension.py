@@ -1,4 +1,7 @@
-"""The schema extension beside a configuration, compared with the schema that Infrahub has now."""
+"""Find the parts of a schema extension that are not yet loaded into Infrahub.
+
+The schema extension is a file beside the configuration. It adds the kinds and fields that the mapping needs.
+"""
 
 from __future__ import annotations
 
@@ -35,12 +38,12 @@ class FieldDefinition(_Definition):
 
     @property
     def is_mandatory(self) -> bool:
-        """Whether an object needs a value. Unless the file says otherwise, that is so only for an attribute."""
+        """Whether an object needs a value. By default, attributes are mandatory and relationships are optional."""
         is_optional = self.peer is not None if self.optional is None else self.optional
         return not is_optional and self.default_value is None
 
     def is_loaded(self, kind: Kind) -> bool:
-        """Return whether a kind has this field with all its choices, and lets it be empty if it should."""
+        """Return whether a kind has this field with all its choices, and as an optional relationship if required."""
         if self.peer is not None:
             relationship = kind.relationships.get(self.name)
             return relationship is not None and (relationship.optional or not self.optional)
@@ -65,7 +68,7 @@ class _KindDefinition(_Definition):
 class SchemaExtension:
     """Tells what the extension of a configuration would add to a schema.
 
-    The file is parsed when the first question is asked. One that is missing or unusable adds nothing.
+    The file is parsed on first use. A missing or unusable file adds nothing.
     """
 
     def __init__(self, config_file: Path, schema: DestinationSchema) -> None:
@@ -78,7 +81,7 @@ class SchemaExtension:
         return find_extension_path(self._config_file)
 
     def is_loaded(self) -> bool:
-        """Return whether the schema has all that the extension states."""
+        """Return whether the schema contains everything that the extension defines."""
         for definition in self._definitions:
             kind = self._schema.kinds.get(definition.kind)
             if kind is None or self.adds_key(kind.kind) or self.adds_peers(kind.kind):

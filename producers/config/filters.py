@@ -1,12 +1,17 @@
-"""Row filters of a mapping entry.
+"""Evaluate the filters that select the source rows for a mapping entry.
 
-Filters see the raw source row, before transforms, and a row must match all of them. Each operation behaves as in
-infrahub-sync, so that existing configurations select the same rows: 0 and false count as empty, ``contains`` and ``not
-contains`` both fail on an empty field, and ``regex`` is anchored only at the start. Only ``has_value`` and
-``has_no_value`` are our own: to them, a marker such as ``N/A`` is as empty as a blank.
+Filters run before transforms, and a row must match every filter. Each operation behaves as in infrahub-sync, so that
+existing configurations select the same rows:
 
-A path such as ``tags.slug`` may also lead through a list. A row then matches if any item does, and matches a negation
-such as ``not contains`` if no item is the value. An empty list therefore passes ``not contains`` there.
+* The values 0 and false count as empty.
+* An empty field matches neither ``contains`` nor ``not contains``.
+* ``regex`` is anchored only at the start of the value.
+
+apply-ledger adds the operations ``has_value`` and ``has_no_value``. They treat text such as ``N/A`` as empty.
+
+A path such as ``tags.slug`` can refer to every item of a list. The row then matches if any item matches. A negated
+operation such as ``not contains`` matches if no item equals the filter's value. A row with an empty list of tags
+therefore matches ``not contains`` on ``tags.slug``.
 """
 
 from __future__ import annotations
@@ -40,7 +45,7 @@ _ITEM_OPERATIONS = {
     "is_empty": "is_not_empty",
     "has_no_value": "has_value",
 }
-"""What these operations ask of each item, if the path leads through a list. The others ask the same as of a value."""
+"""The operation to apply to each item if the path leads through a list. Unlisted operations apply unchanged."""
 
 _NEGATIONS = frozenset({"not contains", "!=", "not in", "is_empty", "has_no_value"})
 
@@ -72,7 +77,7 @@ class CompiledFilter:
         return self.accepts(follow_path(row, self.path), convert)
 
     def accepts(self, found: PathValues, convert: _Converter | None = None) -> bool:
-        """Return the same for what the filter's path leads to in a row."""
+        """Return whether the values that were found at the filter's path pass the filter."""
         if not found.crosses_list:
             return self._apply(self.operation, found.values[0] if found.values else None, convert)
         if self.operation in ("==", "!=") and isinstance(self.value, list):
@@ -85,7 +90,7 @@ class CompiledFilter:
         return not has_match if self.operation in _NEGATIONS else has_match
 
     def rejects_by_name(self, value: Any) -> bool:
-        """Return whether the filter lists a value as one that it excludes, as ``!= TBD`` does."""
+        """Return whether the filter explicitly excludes a value, as ``!= TBD`` does."""
         is_negation = self.operation in ("!=", "not in", "not contains")
         return is_negation and fold_cell(value) in map(fold_cell, self.operands)
 
@@ -181,7 +186,7 @@ def _is_within(field: Any, value: Any) -> bool:
         interface = ipaddress.ip_interface(field)
         if interface.ip != interface.network.network_address:  # An address with its mask, as NetBox writes it.
             field = str(interface.ip)
-    is_ip_within(field, field)  # Raises for text that is no address, even if no network is of its family.
+    is_ip_within(field, field)  # Raises for an invalid address, even if no network has the same IP version.
     networks = value if isinstance(value, list) else [value]
     is_ipv6 = ":" in field
     same_family = [network for network in networks if (":" in network) == is_ipv6]

@@ -1,4 +1,8 @@
-"""The two files that ``init`` writes beside a configuration: the schema extension, and the lock (ADR 0039)."""
+"""Locate the two files that ``init`` writes beside a configuration, and define the lock's format (ADR 0039).
+
+The schema extension adds kinds and fields to Infrahub's schema. The lock file records the output of ``init``, so that
+``init --update`` can recognise the user's later edits.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +18,10 @@ DEFAULT_CONFIG_FILE = Path("config.yml")
 EXTENSION_FILE = "schema-extension.yml"
 INIT_SOURCES = ("netbox", "nautobot", "csv", "json", "jsonl", "xlsx", "yaml")
 SIGNATURE = "# Written by `apply-ledger init`."
-"""How each file of ``init`` starts."""
+"""The first words of each file that ``init`` writes."""
 
 PLACEHOLDER_PREFIX = "unassigned-"
-"""Marks a peer that ``init`` makes up, as in ``unassigned-site`` or ``AMS/unassigned-floor``."""
+"""The prefix of a placeholder that ``init`` generates, as in ``unassigned-site`` or ``AMS/unassigned-floor``."""
 
 BUILT_IN_KINDS = ("BuiltinTag", "IpamNamespace")
 """The kinds of Infrahub itself that ``init`` maps, but never extends."""
@@ -27,7 +31,7 @@ class KnownColumns(BaseModel):
     """The columns of an endpoint that ``init`` has seen, as dotted paths.
 
     Attributes:
-        names: All columns of a file, or the custom fields of a server. Any other one is new.
+        names: All columns of a file, or the custom fields of a server. Any other column is new.
         empty: By kind, the columns that are only unmapped because none of that kind's rows had a value.
         misfits: By kind and column, a Jinja test for a value that its fields cannot hold. No row had such a value.
     """
@@ -40,7 +44,7 @@ class KnownColumns(BaseModel):
 
 
 class InitLock(BaseModel):
-    """What ``init`` has seen and written so far. Whatever differs from it in the other files is the user's edit.
+    """The record of what ``init`` has read and written. Any difference in the other files is the user's edit.
 
     Attributes:
         can_extend, pairs, creates, added: The options of ``init``.

@@ -1,6 +1,10 @@
-"""The setting ``na_values`` of a file source, which trims its cells and lists the markers for "unknown" (ADR 0057).
+"""Implement the ``na_values`` setting of file sources (ADR 0057).
 
-With ``na_values: [TBD]``, the row ``{"Name": "sw1 ", "Rack": "tbd"}`` is about sw1, and says nothing about its rack.
+The setting lists *markers*, which are cell values that mean "unknown". If the setting is present, spaces around the
+text of each cell are also removed.
+
+For example, with ``na_values: [TBD]``, the row ``{"Name": "sw1 ", "Rack": "tbd"}`` describes the device sw1 and leaves
+its rack unchanged.
 """
 
 from __future__ import annotations
@@ -19,7 +23,7 @@ class Markers:
     """The texts that mean "unknown". They are compared without regard to case and surrounding spaces."""
 
     def __init__(self, texts: Iterable[str | float]) -> None:
-        self._folded = frozenset(map(fold_cell, texts)) - {""}  # A blank takes a value back, so it is never a marker.
+        self._folded = frozenset(map(fold_cell, texts)) - {""}  # A blank clears a value, so it is never a marker.
 
     def __contains__(self, value: object) -> bool:
         return isinstance(value, str | int | float) and not isinstance(value, bool) and fold_cell(value) in self._folded
@@ -39,7 +43,7 @@ def trim_cells(value: Any) -> Any:
         return [trim_cells(item) for item in value]
     if not isinstance(value, dict):
         return value
-    trimmed = copy.copy(value)  # A subclass, such as ``PartialRow``, keeps what it knows.
+    trimmed = copy.copy(value)  # A subclass, such as ``PartialRow``, keeps its attributes.
     for name, item in value.items():
         trimmed[name] = trim_cells(item)
     return trimmed

@@ -1,7 +1,7 @@
-"""The infrahub-sync 2.0 configuration format, with one pydantic model per table.
+"""Define the infrahub-sync 2.0 configuration format, with one pydantic model for each section of the file.
 
-The models ignore unknown keys, which :mod:`producers.config.checks` reports. Unlike in infrahub-sync, ``static: false``
-and ``static: 0`` are valid constants.
+The models ignore unknown keys, and :mod:`producers.config.checks` reports those keys. Unlike infrahub-sync,
+apply-ledger accepts ``static: false`` and ``static: 0`` as constant values for a field.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ ReferenceBy = Literal["id", "key"]
 """What a plain value in a reference is: the id of the peer's row, or the values of the peer's identifiers."""
 
 FULL_RESYNC_EVERY = 0
-"""By default, only the age of the last full read calls for the next."""
+"""By default, the number of incremental reads is unlimited, and a cache expires only by age."""
 
 INTERPRETER_SETTING = "python"
 """The source setting that names the interpreter of an infrahub-sync adapter."""
@@ -102,7 +102,7 @@ class FieldTable(ConfigTable):
             return None
         paths = value if isinstance(value, list) else [value]
         if not paths or not all(isinstance(path, str) and path for path in paths):
-            raise ValueError("it must be the name of a column, or a list of them; quote a name that is a number")
+            raise ValueError("it must be the name of a column, or a list of names; put numeric names in quotes")
         return paths if len(paths) > 1 else paths[0]
 
     @property
@@ -184,7 +184,7 @@ class SyncConfiguration(ConfigTable):
     def _parse_period(cls, value: Any) -> int:
         match = re.fullmatch(r"([0-9]{1,12}) ?([smhdw])", value) if isinstance(value, str) else None
         if match is None:
-            raise ValueError("it needs a whole number and s, m (minutes), h, d or w, such as 7d")
+            raise ValueError("it needs a whole number and a unit (s, m for minutes, h, d or w), such as 7d")
         seconds = int(match[1]) * _SECONDS_PER_UNIT[match[2]]
         if seconds > MAX_PRUNE_AFTER:
             raise ValueError(f"it must be at most {MAX_PRUNE_AFTER // 86400}d")
@@ -207,7 +207,10 @@ class SyncConfiguration(ConfigTable):
 
     @property
     def is_tracking_renames(self) -> bool:
-        """Whether row ids identify objects. By default only those of servers do: a file's may be line numbers."""
+        """Whether row ids identify objects.
+
+        By default, this is true only for servers, because a file's ids may be line numbers.
+        """
         if self.uses_adapter:  # The ids of its rows are only names.
             return False
         if self.track_renames is not None:
@@ -222,7 +225,7 @@ class SyncConfiguration(ConfigTable):
 
     @property
     def markers(self) -> Markers | None:
-        """What means "unknown" in the cells of a file source, or None if its cells are not cleaned."""
+        """The texts that mean "unknown" in the cells of a file source, or None if its cells are not cleaned."""
         texts = self.source.settings.get(MARKERS_SETTING)
         is_file = self.source.name in FILE_SOURCES and not self.uses_adapter
         return Markers(texts) if is_file and isinstance(texts, list) else None

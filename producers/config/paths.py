@@ -1,11 +1,12 @@
-"""Dotted paths, by which a configuration names a value in a row or in a response.
+"""Resolve the dotted paths that a configuration uses to select a value in a row or in an HTTP response.
 
-A dot leads into an object, or is part of a name. ``site.name`` therefore finds "ams" in both of these rows::
+A dot either separates the keys of nested objects, or is part of a key. The path ``site.name`` therefore finds "ams" in
+both of these rows::
 
     {"site": {"name": "ams"}}
     {"site": 7, "site.name": "ams"}
 
-If a row has both, the nested value counts. Every other character stands for itself, so a path needs no quoting.
+If a row has both forms, the nested value is used. No other character is special, so a path needs no quoting.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ ColumnPath = tuple[str, ...]
 """The parts of a path between its dots."""
 
 PARENT_COLUMN = "_parent"
-"""The column in which a row from a nested list has the row that holds the list."""
+"""The column through which an item of a nested list refers to the row that contains the list."""
 
 KEY_COLUMN = "_key"
 """The column that has a row's name, if an object or a folder holds the rows by name."""
@@ -44,7 +45,7 @@ class FileRow(dict[str, Any]):
 
 
 class PartialRow(FileRow):
-    """A row that lacks some columns because their values are unknown, so that no filter may take them for empty."""
+    """A row that lacks some columns because their values are unknown. Filters must not treat them as empty."""
 
     def __init__(self, columns: Mapping[str, Any], unknown_columns: Collection[str]) -> None:
         super().__init__(columns)
@@ -54,8 +55,8 @@ class PartialRow(FileRow):
 class UnreadableRow(FileRow):
     """A row that cannot be read, although the others can.
 
-    That of a host whose file is empty or broken has only its key, as if the host had not answered. A CSV row whose
-    cells are shifted has no column at all.
+    If a host's file is empty or invalid, the host's row has only its key, as if the host had not answered. A CSV row
+    whose cells are shifted has no columns at all.
     """
 
     def __init__(self, key: str | None, error: SourceUnreadableError) -> None:
@@ -80,7 +81,10 @@ ABSENT = _Absent()
 
 
 def list_keyed_rows(members: Mapping[str, Any]) -> list[Mapping[str, Any]] | None:
-    """Return the rows of an object of objects, or None if it is not one. A null among them has only its key."""
+    """Return a row for each value of a mapping, or None if the values are not objects.
+
+    A null among the objects gives a row that has only its key.
+    """
     present = [item for item in members.values() if item is not None]
     if members and not present:
         return None
@@ -163,7 +167,7 @@ def get_path_value(row: Mapping[str, Any], path: ColumnPath) -> Any:
 
 @dataclass(slots=True)
 class PathValues:
-    """What a path leads to, if it may lead through lists. A null or an empty list on the way gives nothing at all.
+    """The values at a path that may lead through lists. A null or an empty list along the path gives no value.
 
     Attributes:
         values: The values at its end. There is at most one, unless it ``crosses_list``.

@@ -1,4 +1,7 @@
-"""The columns and keys of a source that hold secrets, by the names of :mod:`ledger.core.secret_names`."""
+"""Detect the columns and keys of a source that hold secrets.
+
+The rules for recognising a secret by its name are in :mod:`ledger.core.secret_names`.
+"""
 
 from __future__ import annotations
 
@@ -33,10 +36,10 @@ def may_be_secret(name: str) -> bool:
 
 
 def is_secret_column(name: str, values: Collection[Any], neighbours: Iterable[str]) -> bool:
-    """Return whether a column holds secrets. Two names say so only together with the values and the other columns.
+    """Return whether a column holds secrets.
 
-    A ``community`` is a password beside SNMP columns, unless its values are BGP communities. ``enable`` is one if it is
-    not a flag, as in Oxidized.
+    For two names, the answer also depends on the data. A ``community`` beside SNMP columns is a password, unless its
+    values are BGP communities. ``enable`` is a password, as in Oxidized, unless its values are flags.
 
     Args:
         name: The column or key.
@@ -57,7 +60,7 @@ def find_secret_key(value: Any, name: str = "") -> str | None:
     """Return a key that is named like a secret, at any depth of a JSON value, or None if it has none.
 
     Text that is JSON is searched too. A key with spaces may be a line of a configuration, and so contain the secret.
-    Only its first word is returned. ``name`` is that of the column or field that has the value.
+    Only its first word is returned. ``name`` is the name of the column or field that has the value.
     """
     pending: list[tuple[str, Any]] = [(name, value)]  # Source data can be nested too deeply for recursion.
     while pending:

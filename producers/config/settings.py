@@ -1,4 +1,8 @@
-"""The settings of a source or destination: credentials, ``${NAME}`` references, and the destination's address."""
+"""Process the settings of a source or destination.
+
+This module hides credentials, replaces each ``${NAME}`` with that environment variable, and determines the address and
+branch of the Infrahub server.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +41,7 @@ BRANCH_VARIABLE = "INFRAHUB_DEFAULT_BRANCH"
 
 
 def find_secret_settings(settings: Mapping[str, Any]) -> set[str]:
-    """Return the names of the settings that are credentials. A proxy's URL is one if it has user info."""
+    """Return the names of the settings that are credentials. A proxy's URL counts if it has user info."""
     names = {name for name in settings if _SECRET_NAME.fullmatch(str(name))}
     if "@" in str(reveal(settings.get("proxy"))):
         names.add("proxy")
@@ -80,7 +84,7 @@ def redact_secrets(text: str, secrets: Iterable[str]) -> str:
     spellings = set()
     for secret in secrets:
         spellings |= {secret, quote_plus(secret, errors="replace")}
-    for spelling in sorted(spellings, key=len, reverse=True):  # A short one must not leave the rest of a longer one.
+    for spelling in sorted(spellings, key=len, reverse=True):  # A short secret may be part of a longer secret.
         text = text.replace(spelling, "***")
     return text
 
@@ -148,7 +152,7 @@ def resolve_binding(
 ) -> DestinationBinding:
     """Return the destination's normalised address and branch, without credentials.
 
-    The precedence is that of infrahub-sync. The address comes from ``INFRAHUB_ADDRESS``, then ``INFRAHUB_URL``, then
+    The precedence is as in infrahub-sync. The address comes from ``INFRAHUB_ADDRESS``, then ``INFRAHUB_URL``, then
     the file. The branch comes from the file, then ``--branch``, then ``INFRAHUB_DEFAULT_BRANCH``, and is otherwise
     ``main``.
 
@@ -170,7 +174,7 @@ def resolve_binding(
 
 
 def resolve_file_token(config: SyncConfiguration, *, environ: Mapping[str, str]) -> SecretStr | None:
-    """Return the token in the file, or None. ``INFRAHUB_API_TOKEN`` is no fallback: it may be for another server."""
+    """Return the token in the file, or None. ``INFRAHUB_API_TOKEN`` is not used: it may be for another server."""
     token = _expand_settings(config, ("token",), environ).get("token")
     return token if isinstance(token, SecretStr) else None
 

@@ -1,6 +1,7 @@
-"""The rules of ``match``, by which different spellings name one object.
+"""Implement the ``match`` setting, which recognises different spellings of an object's name.
 
-Infrahub has the devices ``sw1`` and ``sw2.corp.example``, and a sheet's column is compared as a host name::
+In this example, Infrahub has the devices ``sw1`` and ``sw2.corp.example``. The names in a spreadsheet are looked up
+with the rule ``hostname``::
 
     index = SpellingIndex(["hostname"])
     index.add(["sw1"], first)
@@ -10,7 +11,7 @@ Infrahub has the devices ``sw1`` and ``sw2.corp.example``, and a sheet's column 
     index.find(["sw2"])  # [second]
     index.find(["sw2.lab.example"])  # [], because the domains differ
 
-Each rule reduces a text to a form that must then be equal. Nothing is matched because it is merely similar.
+Each rule normalises both names and then compares them exactly. There is no fuzzy matching.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ _FOLDED_INTERFACES = {prefix.casefold(): name for prefix, name in BASE_INTERFACE
 
 
 class Spelling(NamedTuple):
-    """What a rule compares.
+    """The normalised form of a value.
 
     Attributes:
         stem: Must be equal on both sides.
@@ -49,7 +50,7 @@ class Spelling(NamedTuple):
 
 
 def read_spelling(rule: MatchRule | None, value: Hashable) -> Spelling:
-    """Return what a rule compares of a value. Without a rule, that is the value without its surrounding spaces."""
+    """Normalise a value by a rule. Without a rule, only surrounding spaces are removed."""
     if not isinstance(value, str):
         return Spelling(value)
     text = value.strip()

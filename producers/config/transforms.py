@@ -1,12 +1,15 @@
-"""Transforms of a mapping entry: Jinja2 expressions that return Python values.
+"""Compile and run transforms, which are Jinja2 expressions that compute a column for each source row.
 
-Expressions run in Jinja's immutable sandbox. A missing column is an error. A result keeps its type, so the text
-``"17.10"`` stays text, and None clears the column (ADR 0057). Plug-ins add filters through the entry-point group
+Expressions run in Jinja's immutable sandbox. Plug-ins can add filters through the entry-point group
 ``apply_ledger.jinja_filters``.
 
-Each column is a variable. ``row['Serial No.']`` reads one whose name cannot be a variable. A column that is itself
-named ``row`` comes first, and ``_row`` serves instead. As in Ansible, the result ``omit`` leaves its column out.
-``serial | omit_unknown`` is short for ``omit if serial is unknown else serial``, where ``N/A`` is unknown, for example.
+Each column of the row is available as a variable, and reading a missing column is an error. If a column's name is not a
+valid variable name, the expression can use ``row['Serial No.']``. If the source has a column named ``row``, that column
+hides the variable, and the expression must use ``_row['Serial No.']`` instead.
+
+A result keeps its Python type, so the text ``"17.10"`` stays text. The result None clears the column (ADR 0057). As in
+Ansible, the result ``omit`` removes the column from the row. The test ``is unknown`` is true for values such as
+``N/A``, and ``serial | omit_unknown`` is short for ``omit if serial is unknown else serial``.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ ROW_VARIABLE = "row"
 UNAMBIGUOUS_ROW_VARIABLE = "_row"
 _ROW_VARIABLES = (ROW_VARIABLE, UNAMBIGUOUS_ROW_VARIABLE)
 _JINJA_WORDS = ("and", "else", "false", "if", "in", "is", "none", "not", "or", "self", "true")
-_OMIT = StrictUndefined(hint="omit can only be the whole result")
+_OMIT = StrictUndefined(hint="'omit' must be the whole result of an expression, not a part of it")
 
 _CACHED_EXPRESSIONS = 2048
 """How many different expressions a process remembers. The mapping of a whole NetBox has fewer than 200."""
@@ -47,11 +50,11 @@ UNKNOWN_MARKERS = frozenset({"n/a", "#n/a", "-", "--", "unknown", "not available
 
 
 def is_unknown(value: Any, keep: Any = (), also: Any = ()) -> bool:
-    """Return whether a value is a marker, in any case: one of ``UNKNOWN_MARKERS`` or ``also``, and not one to ``keep``.
+    """Return whether a value is in ``UNKNOWN_MARKERS`` or ``also``, and not in ``keep``. Case is ignored.
 
     ``keep`` and ``also`` are each a list or a single marker.
     """
-    if value is None:  # A blank takes a value back, even if the text "None" is a marker.
+    if value is None:  # A blank clears a value, even if the text "None" is a marker.
         return False
     marker = _fold_marker(value)
     is_marker = marker in UNKNOWN_MARKERS or _is_listed(marker, also)
@@ -78,14 +81,15 @@ def _trim_text(value: Any) -> Any:
 
 
 class _MaskError(ValueError):
-    """An address and its mask do not go together. The fault is the row's, and not the expression's."""
+    """An address and its mask are inconsistent. This is an error in the row, not in the expression."""
 
 
 def _with_mask(address: Any, mask: Any, network: bool = False) -> Any:
     """Return an address with the prefix length of a mask such as ``255.255.255.0``, ``24`` or ``/24``.
 
-    The address may have that length already. Without any, the row fails, because Infrahub would store a host. So does
-    a ``network`` with host bits. A row that fails has no key, which keeps its object from being deleted.
+    The address may already include that length. The row fails if it has no length at all, because Infrahub would store
+    a host address. The row also fails if a ``network`` has host bits. A failed row has no key, which prevents the
+    deletion of its object.
     """
     if is_blank(address):
         return address
@@ -101,7 +105,7 @@ def _with_mask(address: Any, mask: Any, network: bool = False) -> Any:
     if not lengths:
         raise _MaskError(f"The address {host!r} has no mask.")
     if len(lengths) > 1:
-        raise _MaskError(f"The address {address!r} has another length than its mask {mask!r}.")
+        raise _MaskError(f"The prefix length of the address {address!r} does not match its mask {mask!r}.")
     return f"{host}/{lengths.pop()}"
 
 
@@ -109,7 +113,7 @@ _BUILT_IN_FILTERS = {**FILTERS, "omit_unknown": _omit_unknown, "trim_text": _tri
 
 
 def _join_output(values: Iterable[Any]) -> Any:
-    """Return the only value that a template has put out, or else the text of all. Jinja's own would parse that text."""
+    """Return a template's only output value, or else all output as text. Jinja would parse that text."""
     parts = list(values)
     if not parts:
         return None
@@ -140,7 +144,7 @@ def _require_defined(value: Any) -> None:
 class _Method:
     """A method of a row's value, such as ``name.upper``, that can be called but not printed.
 
-    Its text would contain a memory address, and so give the field another value in each pass.
+    Its text would contain a memory address, and so give the field a different value in each pass.
     """
 
     def __init__(self, method: Callable[..., Any]) -> None:
@@ -285,8 +289,8 @@ def apply_transforms(
 ) -> dict[str, Any]:
     """Return a transformed copy of the row. Each transform sees the results of the earlier ones.
 
-    A transform that reads an unknown cell has no result. Otherwise its default would replace the real value. Those are
-    the ``unknown_cells``, which have markers, and the gaps of a ``PartialRow``.
+    A transform that reads an unknown cell has no result, because its default would otherwise replace the real value. A
+    cell is unknown if it is in ``unknown_cells``, which hold markers, or if a ``PartialRow`` lists it as unknown.
 
     Raises:
         InvalidRowError: An expression failed for this row.
@@ -323,7 +327,7 @@ def omit_unknown_results(
 ) -> Mapping[str, Any]:
     """Return a transformed row without the results that are empty because ``row`` lacks their columns.
 
-    Missing is not empty. Otherwise ``row.get('Serial No.')`` would clear the field of each row that has a gap.
+    Otherwise, ``row.get('Serial No.')`` would clear the field for each row in which that column is missing.
     """
     known: set[str] = set()
     unknown: set[str] = set()
@@ -356,7 +360,7 @@ def is_variable(column: str) -> bool:
     return column.isidentifier() and column.lower() not in _JINJA_WORDS
 
 
-# What an expression reads, as far as its text shows
+# Static analysis of the columns that an expression reads
 
 
 def is_deterministic(transforms: Iterable[TransformTable]) -> bool:
@@ -494,7 +498,7 @@ def _find_attribute_argument(call: nodes.Filter) -> str | None:
 def count_indirect_keys(entry: EntryTable) -> Counter[str]:
     """Return how often an entry may look up each key in a value whose path in the row is unknown.
 
-    ``name`` is one in ``{% for tag in tags %}{{ tag.name }}``, in ``tags | selectattr('name')``, in
+    ``name`` is such a key in ``{% for tag in tags %}{{ tag.name }}``, in ``tags | selectattr('name')``, in
     ``(rack or site).name``, and in the mapping ``place.name`` if ``place`` is the result of a transform.
     """
     results = {transform.field for transform in entry.transforms}
@@ -514,7 +518,7 @@ def count_indirect_keys(entry: EntryTable) -> Counter[str]:
 
 
 def _list_keys(node: nodes.Node) -> list[str]:
-    """Return the key of a lookup. Of a filter or a call, any argument that is text may be a dotted path."""
+    """Return the key of a lookup. For a filter or a call, any argument that is text may be a dotted path."""
     if isinstance(node, nodes.Getattr):
         return [node.attr]
     keys = []

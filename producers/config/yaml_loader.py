@@ -1,9 +1,11 @@
-"""The YAML loader for configurations, locks and schema extensions.
+"""Parse the YAML of configurations, lock files and schema extensions.
 
-libyaml is several times faster than PyYAML's own parser. But it crashes the process on deep nesting, and its errors say
-less. So it reads only what is shallow and valid. Anything else is parsed again in Python, which has the last word.
+libyaml is several times faster than PyYAML's Python parser, so it is tried first. However, libyaml crashes the process
+on deeply nested input, and its error messages are less detailed. Input that is deeply nested or invalid is therefore
+parsed again with the Python parser, whose result is final.
 
-Source files and documents have readers of their own, because they must not guess the types of values as YAML does.
+Source data, including YAML documents that list objects, is read by other modules. Those modules must not guess the
+types of values as a standard YAML parser does.
 """
 
 from __future__ import annotations

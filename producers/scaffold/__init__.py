@@ -1,16 +1,19 @@
-"""Scaffolding writes the first configuration of a sync, and a schema extension, from the source's rows and the schema.
+"""Generate the configuration of a sync from the source's rows and Infrahub's schema, for ``apply-ledger init``.
 
-It only reads. Start with ``pipeline``, which calls the stages in order. What it knows about names, NetBox and Nautobot
-is in the files of ``data``, whose format is in ``catalog``.
+The package also generates a *schema extension*, which is a schema file with the kinds and fields that Infrahub lacks.
+It never writes to the source or to Infrahub.
 
-table
-    The rows of an endpoint that describe one sort of object, such as the LAGs among the interfaces.
-column, field
-    A value in the rows of a table, and an attribute or relationship of a kind. A *link* is a column that holds peers.
-enrichment
-    Rows that describe objects which Infrahub already has. Their entry only updates.
-placeholder
-    An object that the source does not have, and that only exists because the schema requires a peer.
-duplicates
-    Rows that have the same value for one of the schema's keys. *Qualifying* their names tells them apart.
+Start reading at ``pipeline``, which calls the stages in order. The files in ``data`` list synonyms and describe NetBox
+and Nautobot. ``catalog`` defines the format of those files.
+
+The package uses these terms:
+
+* A *table* is a set of rows from one endpoint that describe one type of object, such as the LAGs among the interfaces.
+* A *column* is a named value in the rows of a table. A *link* is a column that refers to other objects, the *peers*.
+* A *field* is an attribute or a relationship of a kind in Infrahub.
+* An *entry* is the part of the configuration that maps one table to one kind.
+* An *enrichment* is a table that describes objects which already exist in Infrahub. Its entry only updates them.
+* A *placeholder* is an object that the source does not have. It is created because the schema requires a peer.
+* *Duplicates* are rows that have the same value for one of the schema's keys. To *qualify* their names is to make the
+  names unique, for example by adding the site.
 """

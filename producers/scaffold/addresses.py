@@ -1,10 +1,11 @@
-"""The values that a sheet of addresses spreads over two columns.
+"""Map the values that a spreadsheet of IP addresses splits across two columns.
 
     IP Address,Mask,Device,Interface
     10.0.0.1,255.255.255.0,sw1,mgmt0
 
-``Mask`` becomes a part of the address, and ``Device`` and ``Interface`` together name the port. The headings decide
-both. A row whose mask is blank, or whose port does not exist, is a problem that the plan reports.
+Here, ``Mask`` is appended to the address as a prefix length, and ``Device`` and ``Interface`` together identify the
+port. These columns are recognised by their headings. The plan reports a problem for each row whose mask is blank or
+whose port does not exist.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from producers.scaffold.schema import Schema, list_key_fields
 
 
 def build_port_link(entry: DraftEntry, link: Relationship, schema: Schema) -> Field | None:
-    """Return the field that finds a port by its device and its name, if a link takes one and the file has both."""
+    """Return the field that finds a port by device and name, if the link refers to a port and both columns exist."""
     kinds = [schema.parsed.kinds[name] for name in schema.parsed.concrete_kinds(link.peer)]
     named = schema.list_named_columns(entry.table.columns, entry.kind, link.name)
     if not named or not kinds or link.cardinality != "one" or find_host_link(entry.kind, schema):
@@ -45,7 +46,7 @@ def build_port_link(entry: DraftEntry, link: Relationship, schema: Schema) -> Fi
 def add_mask(entry: DraftEntry, written: Sequence[EntryTable]) -> None:
     """Join an address or a prefix that identifies new objects with its mask, or warn that it has none.
 
-    An entry that is ``written`` without the mask stays so, because each of its objects would be replaced.
+    If an entry in ``written`` has no mask, none is added, because that would replace each of the entry's objects.
     """
     earlier = [other for other in written if (other.name, other.mapping) == (entry.kind.kind, entry.table.endpoint)]
     may_join = not earlier or any("with_mask" in transform.expression for transform in earlier[0].transforms)
@@ -65,5 +66,5 @@ def add_mask(entry: DraftEntry, written: Sequence[EntryTable]) -> None:
             entry.warnings.append(
                 f"In {entry.row_set}, {field.column.name} has no prefix length in {format_count(len(bare), 'row')}, so "
                 "those addresses become hosts (/32 or /128). To prevent that, add a column Mask or Prefix Length, "
-                "delete the files that init has written, and run it again."
+                "delete the files that init has written, and run init again."
             )

@@ -1,8 +1,10 @@
-"""Filling the attributes of an entry from the columns of its table.
+"""Choose the source column for each attribute in a generated mapping.
 
-An attribute takes the first column that has one of its names and that ``conversions`` can fit to it: ``serial_number``
-takes NetBox's ``serial``, for example. An attribute that needs a value in every row then gets the object's name or a
-placeholder such as "unknown", or else the rows without a value are left out.
+An attribute is mapped to the first column that has a matching name and whose values ``conversions`` can convert. For
+example, the attribute ``serial_number`` is mapped to NetBox's column ``serial``.
+
+The source may lack values for a mandatory attribute. The attribute is then filled with the object's name, or with a
+placeholder such as "unknown". If neither is suitable, the rows without a value are filtered out.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ class AttributeMapper:
     can_extend: bool
 
     def map_attributes(self, entry: DraftEntry) -> None:
-        """Add a field for each attribute that a column can fill. Of a file, ``file_columns`` maps the optional ones."""
+        """Add a field for each attribute that a column can fill. For files, ``file_columns`` maps the optional ones."""
         for name in list_writable_attributes(entry.kind):
             attribute = entry.kind.attributes[name]
             is_needed = not attribute.optional or attribute.unique or name in entry.key_fields
@@ -71,7 +73,7 @@ class AttributeMapper:
             # Without any peer, nothing shows whether the names of a link's peers would fit.
             is_own_link = bool(column.peers) and not column.custom_type
             has_no_peer = is_own_link and not find_sample_peer(self.inventory, entry, column)
-            # A rack can be the peer of a relationship "location", but it is not what a text of that name means.
+            # A relationship "location" can refer to a rack, but a text attribute "location" does not mean the rack.
             is_vague = attribute.name in ("location", "parent", "owner")
             is_other_thing = is_vague and stem(column.name) != stem(attribute.name)
             if not has_no_peer and not is_other_thing:
@@ -107,7 +109,7 @@ class AttributeMapper:
             return
 
         if self.inventory.has_files and not is_key:
-            if entry.has_values(attribute.name):  # A blank cell says nothing.
+            if entry.has_values(attribute.name):  # A blank cell means that the value is unstated.
                 return
             entry.fields.pop(attribute.name, None)
             field = None
@@ -133,7 +135,7 @@ class AttributeMapper:
 
 
 def _choose_field(fields: Sequence[Field]) -> Field:
-    """Return the first field, unless it needs new choices and a derived column has the dropdown's own words.
+    """Return the first field, unless it needs new choices and a derived column fits the existing choices.
 
     A port's status of "up" or "down" is thus filled from Nautobot's flag ``enabled``, and not from its own status.
     """
@@ -145,14 +147,18 @@ def _choose_field(fields: Sequence[Field]) -> Field:
 
 
 def _note_default(entry: DraftEntry, attribute: Attribute) -> None:
-    """Say so if Infrahub will show a default that some rows do not have. No schema file can remove a default."""
+    """Add a comment if Infrahub will show a default for rows without a value. No schema file can remove a default."""
     if attribute.default is not None and not entry.is_filled(attribute.name):
         comment = f"Guess: Infrahub shows the schema's default of {attribute.default} where the source has no value."
         entry.fields[attribute.name].comments.append(comment)
 
 
 def _rank_column(column: Column, attribute: Attribute) -> tuple[bool, ...]:
-    """Prefer the column that an attribute would be added for, then one of the source's own, then the same name."""
+    """Rank a column for an attribute.
+
+    Prefer a column whose new field would have the attribute's name, then a built-in column, then a column with the same
+    name.
+    """
     return (
         attribute.name not in column.new_field_names,
         bool(column.custom_type),
@@ -164,7 +170,7 @@ def _copy_name(entry: DraftEntry, attribute: Attribute) -> None:
     """Map the table's name column, if it has one, to an attribute of free text that has no column yet."""
     is_free_text = attribute.traits.is_free_text and not attribute.enum
     column = next((column for column in entry.table.columns if column.is_name), None)
-    is_for_row_ids = attribute.name in name_prefixed_fields("id")  # Those of another source.
+    is_for_row_ids = attribute.name in name_prefixed_fields("id")  # It holds the ids of another source.
     if attribute.name in entry.fields or not is_free_text or is_for_row_ids or column is None:
         return
     comment = f"Guess: the name, because the schema needs a value for {attribute.name}."

@@ -1,4 +1,8 @@
-"""The format of the files in ``data``: the vocabulary, and a catalog for each source that is known."""
+"""Define and load the data files that ``init`` uses to generate a mapping.
+
+The files are in the ``data`` directory. The *vocabulary* lists synonyms for the names of kinds, fields and choices. A
+*catalog* describes the tables and columns of a known source, which is either NetBox or Nautobot.
+"""
 
 from __future__ import annotations
 
@@ -56,11 +60,11 @@ class Vocabulary(_Data):
 
 
 class Templates(_Data):
-    """The expressions for a synthetic value, in which ``$name`` is the column's own. ``spellings`` chooses among them.
+    """The expressions for a synthetic value. ``$name`` is the column's value, and ``spellings`` chooses among them.
 
     Attributes:
-        current: Those for new objects, best first. The first gives the same value from every source.
-        former: Those that earlier releases wrote, to the letter.
+        current: The expressions for new objects, best first. The first gives the same value from every source.
+        former: The exact expressions that earlier releases wrote.
     """
 
     current: tuple[str, ...] = ()
@@ -90,10 +94,11 @@ class Column(_Data):
         type: What it holds, unless it is a link. A column of text whose ``choices`` are all known is a dropdown.
         new_field_names: The names that a new field for it can have, best first.
         derived: Whether it only repeats other data. It can fill a field that the schema has, but gets no new one.
-        repeats: The columns that a derived one is made of. They need no field if its own holds all their values.
+        repeats: The columns from which a derived column is computed. They need no fields if the derived column's field
+            holds all their values.
         mandatory: Whether every row has a value, also in future as far as is known.
         fields: Further names of the fields that it can fill. Of several links, the first with a peer wins.
-        choices: The values that it can take besides those in the rows. None if it is no choice.
+        choices: The values that it can take besides those in the rows. None if the column is not a choice field.
         is_open_ended: Whether it can also take values that are not among its ``choices``.
         peers: The endpoints that a link refers to.
         many: Whether it is a list.
@@ -102,7 +107,7 @@ class Column(_Data):
         placeholder_site: The site that this placeholder stands for, if any.
         as_text: Its value in an attribute of free text, if other sources spell it differently.
         needs_exact_field: Whether a link gets a field of its own from the start, unless one holds every possible peer.
-        required: Whether rows without this link are rather left out than given a placeholder or keyed by their id.
+        required: Whether rows without this link are left out, rather than given a placeholder or keyed by their id.
         quantity: What it measures, as a key of ``Vocabulary.units``.
         unit, unit_column: Its unit, or the path of the unit in the row.
         is_usual_unit: Whether a schema that states no unit most likely means ``unit``.
@@ -160,12 +165,12 @@ class Column(_Data):
 
     @property
     def fits_attribute(self) -> bool:
-        """Whether it is no link, or one whose peers can serve as values without a kind, like statuses."""
+        """Whether the column is not a link, or is a link whose peers can be stored as plain values, like statuses."""
         return not self.peers or self.choices is not None or bool(self.custom_type)
 
     @property
     def is_name(self) -> bool:
-        """Whether it is what people call an object by."""
+        """Whether the column holds the object's name or slug."""
         return not self.list_names().isdisjoint({stem("name"), stem("slug")})
 
 
@@ -186,14 +191,14 @@ class Table(_Data):
 
     Attributes:
         name: What one object is called. ``Vocabulary.kinds`` has its synonyms.
-        for_each: The column whose lists have its rows, unless those are the endpoint's own.
+        for_each: The column whose nested lists hold the table's rows. It is empty for the endpoint's own rows.
         per_location_type: Whether it stands for one table for each of Nautobot's location types, with that name.
-        is_location: Whether Nautobot has such objects among its locations, so that they can share the kind of those.
+        is_location: Whether Nautobot models such objects as locations, so that they can share the locations' kind.
         guesses: The names of kinds that can serve if no synonym does.
         shares_kind: Whether its kind may also be that of another table.
         unnamed: The name of a row, if some rows have none of their own.
-        qualified: The name of a row that shares its own with another one.
-        namespace, generic: The namespace of a new kind, if not that of the endpoint, and a generic that it inherits.
+        qualified: The name for a row whose own name is not unique.
+        namespace, generic: The namespace of a new kind, if not the endpoint's, and a generic that it inherits.
         key: The columns, or fields of ``generic``, that identify an object of a new kind. The default is inferred.
         translations: The ``values`` in the file that is being updated, as the field, the key and the result.
         placeholder_group: Whether the VLANs of a file may get a placeholder group, or keep one. See ``vlan_groups``.
@@ -291,7 +296,7 @@ def _matches_any(name: str, patterns: Iterable[str]) -> bool:
 
 @cache
 def load_catalog(source: str) -> Catalog:
-    """Return the catalog of a source. That of an unknown source has no tables."""
+    """Return the catalog of a source. The catalog of an unknown source has no tables."""
     if source not in KNOWN_SOURCES:
         return Catalog()
     document = _read_data(source)

@@ -1,14 +1,17 @@
-"""Counting the values and links of a source, and those that a plan delivers.
+"""Count how many of a source's values and links a plan delivers to Infrahub.
 
-A *value* is a column of a row that holds data. Ids, counts, markers and flags that are not set do not count.
-A value that refers to other rows has a *link* for each of them. A mapping may read a value and still lose it:
+A *value* is a cell that holds data. Ids, counters, false flags and text that means "unknown" are not counted. If a
+value refers to other rows, each reference also counts as one *link*.
 
-    {{ rack or site }}                  The site of a device in a rack is read, and not used.
+A mapping can read a value and still lose it, as these expressions do:
+
+    {{ rack or site }}                  If the device is in a rack, its site is not used.
     {{ {'lc': 'LC'}.get(type) }}        Any other type becomes null, or the attribute's default.
-    {{ site.slug ~ '/' ~ name }}        The site qualifies the name, but no link to it arrives.
+    {{ site.slug ~ '/' ~ name }}        The site becomes part of the name, but the object is not linked to the site.
 
-So a link is delivered if a planned field refers to its peer or holds its name. Any other value is delivered if a
-planned field has data that would be different without it. Neither is true of a placeholder or a default.
+A link therefore counts as delivered only if a field in the plan refers to the linked object or holds that object's
+name. Any other value counts as delivered if it affects the data that the plan gives to a field. Placeholders and
+defaults do not count as delivered.
 """
 
 from __future__ import annotations
@@ -84,7 +87,7 @@ class _Reader:
 
 
 class CompletenessCounter:
-    """Compares rows with what a plan makes of their records, and adds the result to ``completeness``."""
+    """Compares source rows with the planned values and links, and adds the result to ``completeness``."""
 
     def __init__(
         self, config: SyncConfiguration, mapping: CompiledMapping, computed: ComputedPlan, inventory: Inventory
@@ -174,7 +177,7 @@ class CompletenessCounter:
         return has_data(record.values.get(mapped.name)) and mapped.name not in record.defaulted
 
     def _is_overruled(self, record: SourceRecord, mapped: FieldMapping) -> bool:
-        """Return whether a field of a duplicate gives way to that of the row with which it is merged."""
+        """Return whether a duplicate row's value is overridden by the row with which the duplicate is merged."""
         main = self._main_records.get(self._identify(record), record)
         if mapped.relationship is None:
             return bool(main.values.get(mapped.name) != record.values.get(mapped.name))
@@ -190,7 +193,7 @@ class CompletenessCounter:
         references = record.references.get(name, ())
         if name not in self._problems.get_incomplete_fields(record):
             return references
-        # The plan only tells how many peers are left. Those whose rows do not arrive are the first to be missing.
+        # The plan only gives the number of remaining peers. Assume that peers whose rows do not arrive are missing.
         planned = self._planned.get(record)
         remaining = len(planned.peers.get(name, ())) if planned else 0
         return sorted(references, key=self._is_missing)[:remaining]
@@ -240,7 +243,7 @@ def _list_readers(entry: EntryMapping, table: EntryTable) -> list[_Reader]:
     for mapped in entry.fields:
         transforms = tuple(select_transforms(entry, [mapped]))
         paths = {resolve_path(table, path) for path in mapped.input_paths}
-        paths.discard(())  # That is ``_parent``, which is a link and no column.
+        paths.discard(())  # That is ``_parent``, which is a link rather than a column.
         if any(transform.field in sees_whole_row for transform in transforms):
             paths.add(resolve_path(table, _ANY_COLUMN))
             transforms = entry.transforms[: entry.transforms.index(transforms[-1]) + 1]

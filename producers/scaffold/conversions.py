@@ -1,8 +1,10 @@
-"""Fitting the values of a column to an attribute: their choices, their unit or their type.
+"""Convert the values of a source column to the choices, unit or type of an Infrahub attribute.
 
-:func:`build_field` returns a field whose ``values`` or Jinja expression do the conversion. If NetBox has a rack's depth
-in millimetres and the attribute is ``depth_cm``, for example, the expression divides by 10 and rounds, and a comment
-says so. Nothing here changes the entry.
+:func:`build_field` returns a mapping field that does the conversion, with either a ``values`` table or a Jinja
+expression. Suppose that NetBox has a rack's depth in millimetres, and that the attribute is ``depth_cm``. The
+expression then divides by 10 and rounds, and a comment in the generated file explains the conversion.
+
+This module does not modify the mapping. The caller adds the returned field.
 """
 
 from __future__ import annotations
@@ -51,7 +53,7 @@ _DECIMAL_AS_TEXT = Templates(
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """A column of an entry that may fill an attribute, and whether the extension may add choices to that."""
+    """A column that may fill an attribute, and whether the extension may add choices to the attribute."""
 
     inventory: Inventory
     schema: Schema
@@ -62,7 +64,7 @@ class Candidate:
 
     @property
     def can_stay_empty(self) -> bool:
-        """Whether null leaves the attribute empty. If it has a default, null becomes that, which is a wrong value."""
+        """Whether null leaves the attribute empty. Null would otherwise be refused, or replaced by the default."""
         return self.attribute.optional and self.attribute.default is None
 
     @property
@@ -143,7 +145,7 @@ def _translate_choices(candidate: Candidate, value: Expression) -> Field:
     by_word = _match_own_words(list(words.values()), free_choices)
     exact |= {item: by_word[word] for item, word in words.items() if word in by_word}
 
-    # If they share no value, and the column is none of the source's own choices, they probably only share their name.
+    # If the column is not a choice field and shares no value with the attribute, probably only their names match.
     is_source_choice = candidate.column.choices is not None and not candidate.column.repeats
     adds_choices = candidate.can_add_choices and (is_source_choice or bool(exact) or candidate.replaces_default)
     for field_name, key, result in candidate.entry.table.translations:
@@ -237,10 +239,10 @@ def _fold(choice: Any) -> str:
 
 
 def _match_own_words(values: Sequence[Any], choices: Mapping[Any, Any]) -> dict[Any, Any]:
-    """Return the choice that means the same as a value, for the values that have one to themselves.
+    """Return the equivalent choice for each value, unless several values compete for that choice.
 
-    If both ``core-switch`` and ``core-router`` could be ``core``, neither is. If one of them is spelt exactly like the
-    choice, or else nearly, it keeps the choice. Values that differ only in case are one value.
+    If both ``core-switch`` and ``core-router`` could mean ``core``, neither is translated. However, a value wins if it
+    is spelt exactly like the choice or, failing that, almost like it. Values that differ only in case count as one.
     """
     values_by_choice: dict[Any, list[Any]] = defaultdict(list)
     for value, choice in _match_choices(values, choices, load_vocabulary().choices).items():
@@ -342,7 +344,10 @@ def _convert_quantity(candidate: Candidate, value: Expression) -> Field:
 
 
 def _stores_unit(candidate: Candidate) -> bool:
-    """Return whether the kind has the unit beside the attribute. If the extension added it, it is for the new one."""
+    """Return whether the kind stores the attribute's unit in a second attribute.
+
+    A unit attribute that the extension added belongs to the value attribute that was added with it.
+    """
     column, attributes = candidate.column, candidate.entry.kind.attributes
     added = attributes.keys() & {column.new_field_names[-1], *name_prefixed_fields(column.name)}
     is_for_another = bool(added) and candidate.attribute.name not in added

@@ -1,8 +1,9 @@
-"""Entries for objects that the source has no table for, and of which only a name is known.
+"""Generate mapping entries for objects that have no rows in the source, and for which only a name is known.
 
-Most are placeholders. If the schema puts every site in a region and every region in a country, for example, and NetBox
-has a site without a region, that site gets "unassigned-region", which in turn gets "unassigned-country". Each of the
-two has an entry that reads the rows of the sites.
+Most of these objects are placeholders, which exist only to fill a mandatory relationship. Suppose that the schema
+requires a region for every site, and a country for every region. If a site in NetBox has no region, the site is put in
+"unassigned-region", and that region is put in "unassigned-country". Each placeholder gets its own mapping entry, which
+uses the sites as its source rows.
 """
 
 from __future__ import annotations
@@ -25,8 +26,9 @@ _SITE_COLUMNS = ("site", "location")  # In NetBox, and in Nautobot.
 class Deriver:
     """Derives objects from the rows of another entry, the *origin*, which it does not change.
 
-    Its methods return the entries of the placeholders that the objects need, and then their own. They return none if
-    the kind needs more than a name. ``kinds_by_url`` has the kinds to which each row of the source is mapped.
+    The methods return the entries of any placeholders that the objects depend on, followed by the objects' own entry.
+    The list is empty if the kind needs more than a name. ``kinds_by_url`` has the kinds to which each row of the source
+    is mapped.
     """
 
     schema: Schema
@@ -84,7 +86,7 @@ class Deriver:
         return Constant(f"{PLACEHOLDER_PREFIX}{noun}")
 
     def _list_mandatory_ancestors(self, kind: Kind) -> list[str]:
-        """Return the kinds of the parent that a kind must have, of the parent of that, and so on."""
+        """Return the kinds of a kind's mandatory parent, mandatory grandparent, and so on."""
         ancestors: list[str] = []
         parent = kind.relationships.get("parent")
         while parent is not None and not parent.optional and len(ancestors) < _MAX_DEPTH:

@@ -1,4 +1,8 @@
-"""The mapping while it is being drafted: entries, their fields, and the expressions that give the fields' values."""
+"""Represent a mapping while ``init`` is generating it.
+
+A ``DraftEntry`` maps a set of source rows to one Infrahub kind. Each ``Field`` of the entry fills an attribute or a
+relationship, and gets its value from an ``Expression`` or a ``Constant``.
+"""
 
 from __future__ import annotations
 
@@ -34,8 +38,9 @@ class UnmappableError(Exception):
 class Expression:
     """A dotted path in a row, or a Jinja expression without its braces.
 
-    A path ``needs_lookup`` if its column is no variable in Jinja: it has a name like ``Serial No.``, or rows lack it.
-    A reference with ``parts`` is written as ``mapping: [Device, Interface]``. Its text is the same as one Jinja value.
+    ``needs_lookup`` is true if the column cannot be a Jinja variable, because it has a name like ``Serial No.`` or
+    because some rows lack it. A reference with ``parts`` is written as ``mapping: [Device, Interface]``, and ``text``
+    is then the equivalent Jinja expression.
     """
 
     text: str
@@ -71,7 +76,7 @@ class Expression:
         return cls(f"[{', '.join(map(str, parts))}] | select | join('__')", parts=parts)
 
     def get_key(self, key: str) -> Expression:
-        """Return the value at a key of this one, which is an object or null."""
+        """Return the value at a key of this expression's result, which is an object or null."""
         if self.is_path:
             return replace(self, text=f"{self.text}.{key}")
         return Expression(f"{self} and {self}.{key}")
@@ -126,7 +131,7 @@ def list_parts(value: Expression | Constant) -> Sequence[Expression | Constant]:
 
 @dataclass(frozen=True, slots=True)
 class Spelling:
-    """One way to make up a value.
+    """One way to spell a synthetic value.
 
     Attributes:
         is_former: Whether only earlier releases chose it for new objects.
@@ -159,7 +164,7 @@ class Field:
         column: The column that ``value`` is based on. Of several links, it is the first.
         fallbacks: The other links, which serve in the rows that lack the first.
         is_lossy: Whether an attribute loses or changes some of the values that the rows have today.
-        rounding_test: For a value that is converted to another unit, what is true if rounding changes it too much.
+        rounding_test: For a value whose unit is converted, a test that is true if rounding changes it too much.
         peers: The endpoints of its links whose peers are all of a kind that it allows.
         is_relaxed: Whether the extension must make a mandatory relationship optional.
         reference: The kind of a relationship's peers.
@@ -167,7 +172,7 @@ class Field:
         comments: What the reader of the file should know, such as a guess.
         new_choices: The choices that the extension must add to the attribute.
         qualify: Whether duplicates get qualified names, or the expression for such a name.
-        match: How an identifier is compared with that of existing objects, unless it must be equal.
+        match: The rule for comparing an identifier with existing objects. None means an exact comparison.
         is_synthetic: Whether its expression only stands in for a value that the source lacks, as a constant does.
         spellings: The ways to spell ``value``, or a part of it. It is drafted with the first.
         values: The translations of what ``value`` gives.
@@ -197,7 +202,7 @@ class Field:
         return list(map(Translation(self.values).apply, results)) if self.values else results
 
     def spell(self, templates: Templates, rows: Sequence[Row]) -> None:
-        """Make up the value from the present one, if any of some templates fits the rows."""
+        """Derive a synthetic value from the current value, if any of the templates fits the rows."""
         if isinstance(self.value, Constant):
             return
         if spellings := list_spellings(templates, self.value, rows):
@@ -226,13 +231,13 @@ class Field:
 
 @dataclass(slots=True, eq=False)
 class DraftEntry:
-    """A mapping entry, with the rows that its filters select. One that ``is_derived`` has those of another.
+    """A mapping entry, with the rows that its filters select. A derived entry reads another entry's rows.
 
     Attributes:
         rows_by_node: The row of each existing object that exactly one row of a file describes, by node id.
         present: The values that those objects have, by attribute and node id.
         id_comment: Why the entry has ``id_columns``.
-        unmapped: The columns of a file that are only a comment. It never quotes a cell, which could be a secret.
+        unmapped: The columns of a file that are only listed in a comment. Cells could be secrets, so none is quoted.
         doubts: Why such a column is not mapped although it is named after a field, as a clause.
         warnings: Sentences that ``init`` prints about the entry.
     """
@@ -312,7 +317,7 @@ class DraftEntry:
 
 
 def list_peer_urls(value: Any) -> list[str]:
-    """Return the URL of each peer in the value of a link, or its id if it has none. A placeholder is no peer."""
+    """Return the URL of each peer in the value of a link, or its id if it has none. Placeholders are omitted."""
     urls = []
     for item in value if isinstance(value, list) else [value]:
         if isinstance(item, Mapping):

@@ -1,10 +1,12 @@
-"""Preparing the entries for duplicates: rows that have the same value for one of the schema's keys.
+"""Prepare a generated mapping for duplicates, which are rows that have the same value for a unique key.
 
-NetBox allows a device "con" in each site, for example. If the schema needs unique names, the field gets ``qualify``,
-with an expression that gives "con (ams)" and "con (fra)". The planner decides in each sync which rows need it, so it
-does not matter whether there are duplicates yet.
+For example, NetBox allows a device named "con" in each site, but Infrahub's schema may require unique device names. The
+name field then gets the ``qualify`` setting, with an expression that produces "con (ams)" and "con (fra)". In each
+sync, the planner decides which rows need these longer names. The setting can therefore be added even if the source has
+no duplicates yet.
 
-An address has no name to qualify, and is the same address wherever it is used. Its entry gets ``merge_duplicates``.
+An IP or MAC address cannot be renamed in this way, and rows with the same address describe the same object. The mapping
+for addresses therefore gets ``merge_duplicates`` instead.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from producers.scaffold.draft import DraftEntry, Expression, Field, list_spellin
 from producers.scaffold.spellings import SpellingChooser
 
 _ADDRESS_KINDS = ("IPHost", "MacAddress")
-"""A prefix is not among them: the same one at two sites is two networks."""
+"""Prefixes are not listed, because the same prefix at two sites means two networks."""
 
 
 def prepare_for_duplicates(entries: Sequence[DraftEntry], mapping: CompiledMapping, chooser: SpellingChooser) -> None:

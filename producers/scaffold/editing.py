@@ -1,7 +1,7 @@
-"""Editing a YAML file that a person has written, without losing or moving its comments.
+"""Edit a hand-written YAML file without losing or misplacing its comments.
 
-ruamel.yaml keeps a comment with whatever precedes it. Here, it would keep "Racks" with the field ``name``, and a field
-that is appended to the sites would appear below that comment::
+ruamel.yaml attaches each comment to the item before it. In the following example, the comment "Racks" is attached to
+the site's field ``name``. A new field of ``LocationSite`` would therefore appear below that comment::
 
     - name: LocationSite
       fields:
@@ -10,8 +10,8 @@ that is appended to the sites would appear below that comment::
     # Racks
     - name: LocationRack
 
-:meth:`YamlFile.append` moves such lines behind the new item, and gives the item the comments that are above it in its
-own file.
+:meth:`YamlFile.append` moves such comments below the new item. The new item comes from a second YAML file, and any
+comments above the item in that file are copied with it.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class YamlFile:
         return text
 
     def append(self, target: CommentedSeq, item: Any) -> None:
-        """Append an item of this file to a list of another one."""
+        """Append an item of this file to a list in another file."""
         if target.fa.flow_style() and target:  # One line has no room for comments.
             target.append(_unfold(item))
             return
@@ -93,7 +93,7 @@ def _is_inside(line: str, item: Any) -> bool:
 
 
 def set_value(target: CommentedMap, key: str, value: Any, *, before: str | None = None) -> None:
-    """Set a key. A new one comes last, unless the map has the key ``before``."""
+    """Set a key. A new key comes last, unless the map has the key ``before``."""
     _remove_trailing_lines(value)
     if target.fa.flow_style():
         value = _unfold(value)

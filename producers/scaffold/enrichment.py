@@ -1,4 +1,4 @@
-"""Recognising the files whose rows describe objects that Infrahub already has.
+"""Recognise the source files that *enrich* Infrahub, which means that they add values to existing objects.
 
 Suppose that Infrahub has the devices ``sw1`` and ``sw2`` in the site ``ams``, and that ``hosts.json`` has these rows::
 
@@ -6,12 +6,14 @@ Suppose that Infrahub has the devices ``sw1`` and ``sw2`` in the site ``ams``, a
     {"site": "fra", "sysName": "sw2", "serial": "A2", "ports": []}
     {"site": "lon", "sysName": "printer", "serial": "P1", "ports": []}
 
-1. What are the rows? Their own name is in ``sysName``, so ``site`` only names a peer. Two of the three names are those
-   of devices. That is most of them, so the file enriches devices.
-2. Which column identifies them? Of those that name the same devices, it is the one that matches most.
-3. Interfaces are identified within a device, so the items of ``ports`` are compared with the interfaces of theirs. A
-   flat file with the columns ``host`` and ``port`` is treated alike.
-4. With ``--create``, the same entries also create what is missing: the printer, and the ports that Infrahub lacks.
+1. The first step finds the kind that the rows describe. The heading ``sysName`` marks the name of each row's object, so
+   ``site`` is only a link. Two of the three names match existing devices. That is a majority, so the file enriches
+   devices.
+2. The next step chooses the column that identifies the devices. If several columns name the same devices, the column
+   with the most matches is used.
+3. An interface is identified by its device and its name. The items of ``ports`` are therefore compared with the
+   interfaces of that row's device. A flat file with the columns ``host`` and ``port`` is handled in the same way.
+4. With ``--create``, the mapping also creates the missing objects: the printer, and any ports that Infrahub lacks.
 
 ``file_columns`` then decides which of the other columns are mapped.
 """
@@ -45,7 +47,7 @@ class _Layout:
 
     Attributes:
         keys: The values of each column of text or whole numbers, from left to right.
-        distinct: Those of the columns in which most values differ.
+        distinct: The columns in which most values differ.
         names: The distinct columns that name the row itself, as far as their headers tell.
         first: The first distinct column, apart from those that only number the rows or label the hardware.
     """
@@ -77,7 +79,7 @@ class _Layout:
                 break
 
     def allows(self, column: Column, field: str) -> bool:
-        """Return whether the user has given neither a column to another field, nor the field to another column."""
+        """Return whether the user's own assignments of columns to fields leave this column free to fill this field."""
         if column.only_field:
             return column.only_field == field
         return all(other.only_field != field for other in self.table.columns)
@@ -124,7 +126,7 @@ class EnrichmentFinder:
     async def find(self, table: Table, paired: Kind | None = None) -> list[DraftEntry]:
         """Return an entry, with only its identifiers, for each kind that a table or its nested tables describe.
 
-        Most rows or objects must match. If the user has ``paired`` the table with a kind, one is enough, and rows
+        Most rows or objects must match. If the user has ``paired`` the table with a kind, one match is enough, and rows
         may repeat.
 
         Raises:
@@ -136,7 +138,7 @@ class EnrichmentFinder:
 
         if children := await self._find_children(layout, targets, needs_most=needs_most):
             return children
-        # The rows may be mere hosts, as in a file with the ports of each. A pair then names the kind of those.
+        # The rows may only be hosts that each contain a list of ports. A pair then names the kind of the ports.
         hosts = await self._identify(layout, targets, needs_most=needs_most)
         if hosts is not None:
             creates = self._creates and [column.name for column in table.columns] != [KEY_COLUMN]
@@ -181,7 +183,7 @@ class EnrichmentFinder:
         targets = self._existing.targets
         suggested = [target for target in targets if self._is_suggested(target, layout.table, named_kinds)]
         if named_kinds and not _lists_hosts(layout, named_kinds, self._schema):
-            return suggested  # The rows of ``cables.csv`` are no ports, although they name some.
+            return suggested  # The rows of ``cables.csv`` are not ports, although they refer to ports.
         return [*suggested, *(target for target in targets if target not in suggested)]
 
     def _is_suggested(self, target: Target, table: Table, named_kinds: Sequence[Kind]) -> bool:
@@ -206,7 +208,7 @@ class EnrichmentFinder:
 
         alternatives = [(column, target) for column, target in others if target is best.target]
         for alternative in await self._match_all(layout, alternatives, needs_most=needs_most):
-            # A column such as "Uplink" has devices too, but not those of its own rows.
+            # A column such as "Uplink" also names devices, but not the devices that the rows describe.
             same = [index for index, node in best.nodes.items() if alternative.nodes.get(index) is node]
             if alternative.count_objects() > best.count_objects() and is_most(len(same), len(best.nodes)):
                 best = alternative
@@ -228,7 +230,7 @@ class EnrichmentFinder:
                     continue
                 if self._names_own_object(layout, column, target):
                     own.append((column, target))
-                elif column in layout.distinct or not layout.names:  # Beside a name, what repeats is a peer.
+                elif column in layout.distinct or not layout.names:  # Beside a name, repeats are peers.
                     others.append((column, target))
         return own, others
 
@@ -242,7 +244,7 @@ class EnrichmentFinder:
             return True
 
         is_first = column == layout.first
-        if column in layout.names:  # So is a host name, if it is compared with names.
+        if column in layout.names:  # A host name is also the row's own, if it is compared with names.
             return is_first or stem(attribute) in find_synonyms("name")
 
         # Any other key has two signs: its position and its header. If the row also has a name, it needs both.
@@ -252,7 +254,7 @@ class EnrichmentFinder:
         return is_first or header_fits
 
     def _rank(self, layout: _Layout, match: Match) -> tuple[bool, int, bool, bool]:
-        """Prefer a host to its address, and then the most objects. A site may be called like its tenant."""
+        """Prefer a host to its address, and then the most objects. A site may have the same name as its tenant."""
         is_named_after_kind = stem(match.column.name) in self._schema.list_kind_names(match.target.kinds[0])
         return not match.target.is_address, match.count_objects(), match.column in layout.names, is_named_after_kind
 
@@ -337,7 +339,7 @@ class EnrichmentFinder:
         return None
 
     def _start_entries(self, layout: _Layout, match: Match, *parent: Field, creates: bool) -> list[DraftEntry]:
-        """Return an entry for each kind that the rows match. If they may create, the most frequent kind does."""
+        """Return an entry for each kind that the rows match. With ``creates``, return only the most frequent kind's."""
         rows_per_node = Counter(node.id for node in match.nodes.values())
         entries = []
         for kind in match.kinds:

@@ -1,9 +1,10 @@
-"""Drafting a mapping entry, with its filters, fields and identifiers, for each table that has a kind.
+"""Draft a mapping entry, with filters, fields and identifiers, for each source table that has an Infrahub kind.
 
-The pair of "lag interface" and ``InterfaceLag``, for example, gives an entry that selects the interfaces of type
-``lag``, maps the columns that the kind has fields for, and is identified by ``device`` and ``name``.
+Suppose that the table "lag interface" is paired with the kind ``InterfaceLag``. The entry then selects the interfaces
+of type ``lag``, maps each column that matches a field of the kind, and identifies objects by ``device`` and ``name``.
 
-Such a draft is also the test of a pair: ``pair_tables`` takes the first of a table's candidates for which it succeeds.
+Drafting also tests whether a kind suits a table. ``pair_tables`` tries the candidate kinds in order, and chooses the
+first kind for which an entry can be drafted.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ class MappingDraft:
 def pair_tables(
     tables: Sequence[Table], schema: Schema, overrides: Overrides, validator: PairValidator
 ) -> tuple[list[Pair], list[Pair]]:
-    """Give each described table the best of the schema's kinds that passes the trial.
+    """Give each described table the best of the schema's kinds that passes validation.
 
     Returns:
         The pairs, in the order of the tables, and the best candidate of each other table, with its ``doubt``.
@@ -76,7 +77,10 @@ def pair_tables(
 
 
 def _select_root_causes(faults: Sequence[Pair]) -> Sequence[Pair]:
-    """Return the faults of the tables that refer to no other faulty one. Ports may fit once devices have moved."""
+    """Return the faults of the tables that refer to no other faulty table.
+
+    Ports may fit their kind once the devices have a different kind.
+    """
     endpoints = {pair.table.endpoint for pair in faults}
     roots = []
     for pair in faults:
@@ -93,7 +97,7 @@ class PairValidator:
     """Drafts entries to see whether their kinds fit. A pair is only tried again if the kinds of its peers change.
 
     A kind fits if its mandatory fields and its key can be filled. With ``can_extend``, it must also neither lose many
-    rows nor need a placeholder for most, because a new kind does neither. A file gets none in any case.
+    rows nor need a placeholder for most, because a new kind does neither. These two limits do not apply to files.
 
     ``complete`` returns the schema and the pairs as they would be with the new kinds and keys that go with some pairs.
     """
@@ -173,10 +177,11 @@ def _count_complete_rows(entry: DraftEntry) -> int:
 
 
 def _list_placeholder_fields(entry: DraftEntry, derived: Sequence[DraftEntry]) -> list[str]:
-    """Return the relationships whose placeholders speak against the kind.
+    """Return the relationships whose placeholders suggest that the kind is unsuitable.
 
-    Two sorts do not. Those that the catalog names stand for something real, such as the VLANs of a site. And a missing
-    level of a hierarchy is no reason to give up its sites, and with them the devices that must be in one.
+    There are two exceptions. A placeholder from the catalog stands for something real, such as the VLANs of a site. A
+    placeholder for a missing level of a hierarchy is also accepted, because rejecting the kind of the sites would also
+    reject the kind of the devices that must be in those sites.
     """
     if not derived or any(column.placeholder for column in entry.table.columns):
         return []

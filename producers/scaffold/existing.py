@@ -1,7 +1,11 @@
-"""Looking up the objects that Infrahub already has, by the values of a column.
+"""Look up existing Infrahub objects by the values in a source column.
 
-Infrahub has the devices ``sw1`` and ``sw2``, and a column has ``SW1.corp.example``, ``sw2`` and ``printer``. The name
-of a device is one *target*. Compared with it as host names, the rows 0 and 1 each fit one object. That is a *match*.
+A *target* is an attribute that can identify objects, such as a device's name. A *match* is the result of comparing a
+column with a target, and records the object that was found for each row.
+
+Suppose that Infrahub has the devices ``sw1`` and ``sw2``, and that a column has the values ``SW1.corp.example``,
+``sw2`` and ``printer``. If the values are compared as host names, the match has a device for each of the first two
+rows.
 """
 
 from __future__ import annotations
@@ -75,7 +79,7 @@ def _list_targets(schema: Schema, counts: Mapping[str, int]) -> list[Target]:
 
 
 def _list_keys(kind: Kind) -> Iterator[tuple[str, str | None]]:
-    """Yield each attribute that can identify an object, and the relationship within whose peer it does, if any."""
+    """Yield each attribute that can identify an object, with the parent relationship that it also needs, if any."""
     usable = list_writable_attributes(kind)
     for key in (*get_candidate_keys(kind), *kind.uniqueness_constraints):
         fields = list(dict.fromkeys(path.field for path in key))

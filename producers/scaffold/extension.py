@@ -1,17 +1,20 @@
-"""The schema extension: the kinds, fields, keys and choices that the source needs and the schema lacks.
+"""Generate the schema extension, which adds the kinds, fields, keys and choices that a source needs in Infrahub.
 
-A NetBox has rear ports, for example, and a schema has devices and cables but no ports:
+Suppose that NetBox has rear ports, and that Infrahub's schema has devices and cables but no ports:
 
-1. :func:`propose_kinds` adds ``DcimRearPort``, with only its key: a ``name`` and the parent ``device``. The kind
-   inherits ``DcimEndpoint``, because the schema's cables end on that generic and the source's end on rear ports.
-2. The pipeline drafts the entries. No field holds the ports' ``positions``, or the devices' ``airflow``.
-3. If the schema has a link only at the end where the source does not, :func:`propose_ends` declares the other one.
-4. :func:`propose_fields` adds a field for each column that still loses data, to new and existing kinds alike. An
-   ordinary column that is empty today, such as ``asset_tag``, gets one too, so that its first value needs no person.
-   Neither does a new item in a list that users extend: a role gets a link, and a custom selection becomes text.
-5. The pipeline drafts again, and :func:`complete_extension` adds the choices that the entries turn out to need.
+1. :func:`propose_kinds` adds the kind ``DcimRearPort``, with only the key fields ``name`` and ``device``. In NetBox,
+   cables connect to rear ports. In the schema, cables connect to the generic ``DcimEndpoint``. The new kind therefore
+   inherits from that generic.
+2. The pipeline drafts a mapping. The draft has no field for the ports' ``positions`` or the devices' ``airflow``.
+3. The schema may define a relationship on only one side, while the source provides it from the other side.
+   :func:`propose_ends` then adds the missing side.
+4. :func:`propose_fields` adds a field, to a new or an existing kind, for each column whose data would still be lost.
+   Commonly used columns such as ``asset_tag`` get a field even while they are empty, so that later values are synced
+   without a schema change. For the same reason, lists that users can extend do not become dropdowns: a role becomes a
+   relationship, and a custom selection field becomes text.
+5. The pipeline drafts the mapping again, and :func:`complete_extension` adds the dropdown choices that it needs.
 
-Once the extension is loaded, every table has a kind and the first draft holds every column, so nothing is proposed.
+After the extension is loaded into Infrahub, the schema can hold all of this data, so a second run proposes nothing.
 """
 
 from __future__ import annotations
@@ -56,7 +59,10 @@ _ATTRIBUTE_KINDS: dict[ColumnType | None, str] = {
     "host": "IPHost",
     "network": "IPNetwork",
 }
-"""By type of column. Others become a list, a dropdown or text. So does a decimal, as Infrahub's numbers are whole."""
+"""The attribute kind for each column type.
+
+Other types become a list, a dropdown or text. This includes decimals, because Infrahub's numbers are integers.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +112,7 @@ class Extension:
 
 
 def is_new(definition: Definition) -> bool:
-    """Return whether an extension defines a kind or a generic. One that only gets a key keeps its own label."""
+    """Return whether a definition adds a kind or generic. A definition that only adds a key has no label."""
     return "label" in definition
 
 
@@ -212,7 +218,7 @@ def _find_column(table: Table, name: str) -> Column | None:
 
 
 def _find_name(table: Table) -> Column | None:
-    """Return the column of text that people call an object by. A module type has only a ``model``."""
+    """Return the column that holds an object's name. A module type has only a ``model``."""
     columns = [column for column in table.columns if column.type == "text" and not column.custom_type]
     named = [column for column in columns if column.is_name and not column.derived]
     return next(iter(named or [column for column in columns if column.name == "model"]), None)
@@ -301,7 +307,7 @@ def _can_inherit(new: _NewKind, name: str, link: Column, others: Sequence[str], 
 
 
 def _needs_own_hierarchy(inventory: Inventory, new: _NewKind, schema: Schema) -> bool:
-    """Return whether a table is a tree that inherits no hierarchy. The parent of a device's interface is no level."""
+    """Return whether a table is a tree that inherits no hierarchy. Interfaces have parents, but are not such a tree."""
     parent = _find_column(new.table, "parent")
     if parent is None or parent.derived or parent.peers != (new.table.endpoint,):
         return False
@@ -374,7 +380,7 @@ def _define_kind(
 
 
 def _define_parent(new: _NewKind, link: Column, parent: str, schema: Schema) -> Iterator[Addition]:
-    """Yield the relationship from a new kind to its parent and, if its name is free, the one back."""
+    """Yield the relationship from a new kind to its parent and, if its name is free, the reverse relationship."""
     definition = _define_relationship(new.kind, link.new_field_names[0], link, parent, schema)
     yield Addition(new.kind, definition | {"kind": "Parent", "optional": False})
 
@@ -409,8 +415,9 @@ def propose_keys(
 ) -> Extension:
     """Return a proposal with a uniqueness constraint for each paired kind that is ``keyless``.
 
-    That is the usual key of its table, if the kind has the fields for it. Otherwise the kind gets an attribute for the
-    name that the catalog makes up, or else for the row's id, unless it takes several endpoints.
+    The constraint uses the table's usual key, if the kind has those fields. Otherwise, the kind gets an attribute for
+    the catalog's synthetic name, or else for the row's id. No such attribute is added if several endpoints share the
+    kind.
     """
     keys: dict[str, Definition] = {}
     additions = list(proposed.additions)
@@ -443,7 +450,7 @@ def _find_key_path(kind: Kind, field: str) -> str | None:
 
 
 def propose_ends(entries: Sequence[DraftEntry], schema: Schema) -> list[Addition]:
-    """Return the missing end of each relationship that the source only has from that side.
+    """Return the missing end of each relationship that the source provides only from that end.
 
     A schema may give an interface ``ip_addresses`` and an address nothing, whereas in NetBox the address names its
     interface. A relationship of the address with the same identifier is the same link, so filling it fills both.
@@ -474,7 +481,7 @@ def propose_ends(entries: Sequence[DraftEntry], schema: Schema) -> list[Addition
 def _find_one_sided_relationships(
     entry: DraftEntry, link: Column, entries: Sequence[DraftEntry], schema: Schema
 ) -> dict[str, dict[str, Relationship]]:
-    """Return the relationships that mean a link with data and that only its peers have, by identifier and kind."""
+    """Return the relationships that match a non-empty link but exist only on its peers, by identifier and kind."""
     if not link.peers or is_built_in(entry.kind) or entry.is_empty(link):
         return {}
     ends: dict[str, dict[str, Relationship]] = defaultdict(dict)
@@ -548,7 +555,7 @@ def propose_fields(
 
 
 def _drop_units_without_values(table: Table, columns: Sequence[Column]) -> list[Column]:
-    """Keep a unit only beside its value. If that was converted, the source's unit would mislead."""
+    """Keep a unit column only if its value column is kept. The source's unit would be wrong for a converted value."""
     units = {column.unit_column.partition(".")[0] for column in table.columns}
     needed_units = {column.unit_column.partition(".")[0] for column in columns}
     return [column for column in columns if column.name not in units - needed_units]
@@ -561,7 +568,7 @@ def _has_row_without_peer(entry: DraftEntry, field: Field) -> bool:
 
 
 def _list_lost_peers(entry: DraftEntry, link: Column, holders: Iterable[Field]) -> set[str]:
-    """Return the URLs of the peers that a link has in some row, and that none of some fields has in that row."""
+    """Return the URLs of the peers that a row's link has, but that none of the ``holders`` has for that row."""
     peers_by_row = [set(list_peer_urls(value)) for value in Expression.from_column(link).evaluate(entry.rows)]
     lost_by_row = [set(peers) for peers in peers_by_row]
     for field in holders:
@@ -595,7 +602,7 @@ class _FieldProposal:
             self._entries_by_url.update((str(row.get("url")), entry) for row in entry.rows)
 
     def list_unmapped_columns(self, entry: DraftEntry) -> list[Column]:
-        """Return the columns of which the entry's fields lose some of today's data."""
+        """Return the columns whose current data the entry's fields do not hold in full."""
         columns = []
         for column in entry.table.columns:
             if column.derived or entry.is_empty(column):
@@ -608,7 +615,7 @@ class _FieldProposal:
         return columns
 
     def list_expected_columns(self, entry: DraftEntry, catalog: Catalog) -> list[Column]:
-        """Return the ordinary columns of which the entry's fields would lose the values that come later."""
+        """Return the ordinary columns whose future values the entry's fields would lose."""
         columns = []
         for column in entry.table.columns:
             if column.derived or not self._has_known_type(entry, column):
@@ -626,7 +633,7 @@ class _FieldProposal:
         return columns
 
     def list_unlinked_columns(self, entry: DraftEntry, written_fields: Container[tuple[str, str]]) -> list[Column]:
-        """Return the links that only dropdowns hold, although their peers are synced. A dropdown lacks the next role.
+        """Return the links that only dropdowns hold, although their peers are synced. A dropdown lacks future roles.
 
         A dropdown among the ``written_fields``, by kind and name, gets no link afterwards.
         """
@@ -661,7 +668,10 @@ class _FieldProposal:
         return self._has_synced_peers(entry, column)
 
     def _list_holders(self, entry: DraftEntry, column: Column) -> list[Field]:
-        """Return the fields that hold a column's values unharmed. The namespace of a VRF is not that VRF."""
+        """Return the fields that hold a column's values without loss.
+
+        A link to a VRF's namespace does not count as a link to the VRF.
+        """
         holders = [field for field in entry.fields.values() if field.reads(column) and not field.is_lossy]
         kinds = self.peers.get_kinds(column.peers)
         if kinds and NAMESPACE_KIND not in kinds:
@@ -715,7 +725,7 @@ class _FieldProposal:
         mapped = tuple(endpoint for endpoint in link.peers if self.peers.get_kinds([endpoint]))
         others = set(mapped).difference(lost)
         holds_others = any(field.column == link and field.peers & others for field in entry.fields.values())
-        is_partly_held = bool(lost) and holds_others  # A link that loses nothing yet needs room for any peer.
+        is_partly_held = bool(lost) and holds_others  # A link that loses nothing yet must accept any peer.
         if not is_partly_held and (peer := self._find_common_peer(entry, link.model_copy(update={"peers": mapped}))):
             return [(link.new_field_names, peer)]
         peers = []

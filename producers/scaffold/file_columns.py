@@ -1,22 +1,30 @@
-"""Choosing the columns of a file, whether it creates or only updates: those that clearly fit the schema (ADR 0039).
+"""Choose which columns of a source file to map (ADR 0039).
 
-A monitoring tool lists devices that NetBox has put in Infrahub:
+A column is mapped only if it clearly matches a field in the schema. The other columns are listed in a comment in the
+generated configuration. The same rules apply whether the file creates objects or only updates them.
+
+Suppose that a monitoring tool exports devices that NetBox has already synced to Infrahub:
 
 ============  =========  ===========================================================
 Column        Example    Result
 ============  =========  ===========================================================
 ``serial``    FOC1001    Mapped to ``serial_number``. The name and the values fit.
-``version``   17.10      A comment, because no field has that name.
-``status``    1          A comment, because the values do not suit the dropdown.
-``type``      network    A comment, because most devices have another type.
-``location``  Akron      A comment, because NetBox owns that link.
-``uptime``    86400      A comment even if there is such a field. Each poll changes it.
+``version``   17.10      Not mapped, because no field has that name.
+``status``    1          Not mapped, because the values do not suit the dropdown.
+``type``      network    Not mapped, because most devices have a different type in Infrahub.
+``location``  Akron      Not mapped, because NetBox owns that link.
+``uptime``    86400      Not mapped even if the field exists, because each poll changes the value.
 ============  =========  ===========================================================
 
-A clear name is enough in two cases: the column and its field are both empty, or new objects would otherwise get a
-default choice. A sync then reports each word that is not a choice.
+In two cases, a matching name is enough, without evidence from the values:
 
-A column that the user names with ``--add`` is mapped despite any doubt, and gets a new field if it needs one.
+* The column is empty, and the field has no values in Infrahub either.
+* The field is a dropdown, and new objects would otherwise get its default choice.
+
+A sync then reports any value that is not a valid choice.
+
+The user can also request a column with ``--add``. That column is mapped even without a clear match, and a new field is
+added to the schema if necessary.
 """
 
 from __future__ import annotations
@@ -53,7 +61,7 @@ ReadOwners = Callable[[Collection[str]], Awaitable[Mapping[str, Mapping[str, str
 """Returns the fields of some nodes that other sources own, as ``{node id: {field: source}}``."""
 
 _MAX_CORRECTIONS = 2
-"""So few differences are taken for corrections, if most of the column's values fill empty fields."""
+"""Up to this many differences count as corrections, if most of the column's values fill empty fields."""
 
 _MAX_TEXT_LENGTH = 100
 """A longer text is more likely a banner or a dump than something that people keep in an inventory."""
@@ -110,7 +118,7 @@ async def _read_current_values(
 
 
 def refer_to_equipment(entries: Sequence[DraftEntry], schema: Schema, counts: Mapping[str, int]) -> list[DraftEntry]:
-    """Link new objects to their ports, and return the entries without those that would make up a device or a port.
+    """Link new objects to their ports, and return the entries without those that would invent a device or a port.
 
     Once Infrahub has devices, an unknown ``Switch`` in a sheet of ports is more likely a mistake than a new device.
     """
@@ -189,7 +197,7 @@ def map_matching_columns(entry: DraftEntry, mapper: AttributeMapper) -> None:
 async def map_empty_columns(
     entries: Sequence[DraftEntry], inventory: Inventory, schema: Schema, existing: ExistingObjects
 ) -> None:
-    """Give each free field the column of its name that has no value yet, unless a sync would then clear something.
+    """Map each empty column to the unmapped field of the same name, unless a sync would then clear existing values.
 
     Raises:
         DestinationReadError: The destination cannot be read.
@@ -225,7 +233,7 @@ def _list_empty_candidates(schema: Schema, entry: DraftEntry) -> list[tuple[Colu
 
     candidates = []
     for column, name in _list_candidates(schema, entry, fields):
-        # Only its values could show that a "Community" is no secret.
+        # Only its values could show that a "Community" is not a secret.
         if name in entry.fields or may_be_secret(column.name):
             continue
         kept = find_real_values(schema, entry, column, name)
@@ -323,7 +331,7 @@ def _is_choice(attribute: Attribute) -> bool:
 
 
 def _is_about_choice(candidate: Candidate) -> bool:
-    """Return whether a column has the attribute's own name or a familiar word. A ``State`` of Ohio is no status."""
+    """Return whether a column has the attribute's own name or a familiar word. The state Ohio is not a status."""
     if candidate.replaces_default:
         return True
     try:
@@ -426,7 +434,7 @@ def _find_prefixes(entry: DraftEntry) -> list[str]:
 
 
 def remove_prefixes(entry: DraftEntry, source_prefix: str) -> None:
-    """Let each unmapped column of an entry also answer to its name without the tool's prefix."""
+    """Let each unmapped column of an entry also match fields by its name without the tool's prefix."""
     prefixes = _find_prefixes(entry)
     used_names = {column.new_field_names[0] for column in entry.table.columns}
     for column in entry.table.columns:
@@ -446,8 +454,8 @@ def remove_prefixes(entry: DraftEntry, source_prefix: str) -> None:
 def drop_unused_entries(entries: Sequence[DraftEntry]) -> list[DraftEntry]:
     """Return the entries that create objects or write a value, and those that their nested tables refer to.
 
-    A second nested table with the same ports may describe something else, such as their neighbours. Each kind only gets
-    its richest one, unless the user has asked for a column of another.
+    A second nested table with the same ports may describe something else, such as their neighbours. Each kind keeps
+    only the nested table with the most fields, unless the user has asked for a column of another table.
     """
     chosen: list[DraftEntry] = []
     for entry in sorted(entries, key=lambda entry: (not entry.table.for_each, entry.is_derived, -len(entry.fields))):
@@ -496,13 +504,16 @@ def list_added_fields(added: Collection[str], entries: Sequence[DraftEntry]) -> 
         if not places:
             raise UsageError(
                 f"No file has the column {with_close_match(name, columns)}.",
-                next_action="give --add a column that init lists in the file's comments; secrets are not among them",
+                next_action="give --add a column that is listed in the generated comments; secrets are never listed",
             )
         if not any(entry.reads(column) for entry, column in places):
             reason = places[0][0].doubts.get(name, "it is empty, or its field is taken or may not be added")
             raise ConfigurationError(
                 f"The column {name!r} cannot be mapped, because {reason}.",
-                next_action="name another field with --add COLUMN=FIELD; a new one needs a sync without --no-extension",
+                next_action=(
+                    "name another field with --add COLUMN=FIELD; "
+                    "a new field can only be added if the sync was set up without --no-extension"
+                ),
             )
         for entry, column in places:
             fields.update((entry.kind.kind, mapped.name) for mapped in entry.fields.values() if mapped.reads(column))

@@ -1,12 +1,12 @@
-"""What the name of a file and its headings say about a kind. The values play no part.
+"""Infer a file's kind from its name, and the meaning of its columns from their headings. Cell values are not used.
 
-``london_ports.csv`` has the headings ``Switch, Port, Port Description``:
+Suppose that ``london_ports.csv`` has the headings ``Switch, Port, Port Description``:
 
-1. The name ends with a word for physical interfaces, so that is its kind.
-2. A heading that is a word for the kind gives the key, so ``Port`` is the name. ``IP Address`` is the address of an
-   address, and ``Model`` the name of a device type.
-3. A port is identified within its device, and ``Switch`` is a word for that.
-4. Any other heading may start with a word for the kind, so ``Port Description`` is the description.
+1. The file name ends with "ports", which is a synonym for physical interfaces. The rows are therefore interfaces.
+2. If a heading is a synonym for the kind, that column identifies the objects. ``Port`` is therefore the interface's
+   name. Likewise, ``IP Address`` identifies the rows in a file of addresses, and ``Model`` in a file of device types.
+3. An interface is also identified by its device. ``Switch`` is a synonym for device, so that column names the device.
+4. A synonym for the kind is ignored at the start of other headings, so ``Port Description`` is the description.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def list_named_kinds(name: str, schema: Schema) -> list[Kind]:
 
 
 def find_kind_of_file(table: Table, schema: Schema) -> Kind | None:
-    """Return the kind that ends a file's name, or that it has in the plural. ``site contacts`` are no sites."""
+    """Return the kind that a file's name ends with, or contains as a plural. ``site contacts`` are not sites."""
     words = split_words(table.name)
     for end in range(len(words), 0, -1):
         if end < len(words) and make_singular(words[end - 1]) == words[end - 1]:
@@ -44,13 +44,13 @@ def find_kind_of_file(table: Table, schema: Schema) -> Kind | None:
             noun = " ".join(words[start:end])
             if kinds := list_named_kinds(noun, schema):
                 return kinds[0]
-            if len(find_synonyms(noun)) > 1:  # It is a field: ``mac addresses`` are no IP addresses.
+            if len(find_synonyms(noun)) > 1:  # It is a field: ``mac addresses`` are not IP addresses.
                 return None
     return None
 
 
 def list_kind_words(kind: Kind, schema: Schema) -> list[str]:
-    """Return the stems of what a heading may call an object of a kind, best first."""
+    """Return the stems of the words that a heading may use for an object of a kind, best first."""
     vocabulary = load_vocabulary()
     words = sorted(schema.list_kind_names(kind))
     for noun, synonyms in (*vocabulary.kinds.items(), *vocabulary.sheet_kinds.items()):
@@ -62,7 +62,7 @@ def list_kind_words(kind: Kind, schema: Schema) -> list[str]:
 
 
 def is_host(kind: Kind, schema: Schema) -> bool:
-    """Return whether a kind is that of devices or of virtual machines."""
+    """Return whether a kind represents devices or virtual machines."""
     return not schema.list_kind_names(kind).isdisjoint([stem("device"), stem("virtual machine")])
 
 
@@ -95,7 +95,7 @@ def find_column(columns: Sequence[Column], words: Iterable[str]) -> Column | Non
 
 
 def read_headings(entry: DraftEntry, schema: Schema) -> None:
-    """Let the columns of a file's entry answer to the fields that their headings mean for its kind."""
+    """Record which field of the entry's kind each column's heading stands for."""
     kind = entry.kind
     words = list_kind_words(kind, schema)
     port_words = [stem(name) for name in load_vocabulary().child_names if name != "name"]

@@ -1,4 +1,4 @@
-"""The endpoints of a source and their rows, which scaffolding looks at many times but reads only once."""
+"""Cache the endpoints and rows of a source, so that ``init`` can inspect them repeatedly but reads them only once."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from producers.sources.object_types import normalize_endpoint, parse_url_type
 
 
 class Inventory:
-    """A source whose endpoints are counted at once, and read when they are first needed. Both block.
+    """A source whose endpoints are counted at once, and read when they are first needed. The I/O is blocking.
 
     ``on_row`` is called for each row that is read. An endpoint that the catalog maps only on request is neither counted
     nor read, unless it is among the ``requested`` ones, in any spelling. With ``markers``, which are the cells of a
@@ -85,7 +85,7 @@ class Inventory:
             raise self._source.build_empty_error()
 
     def require_files(self, endpoints: Iterable[str]) -> None:
-        """Raise the error that a sync would, if a file source cannot read one of some endpoints."""
+        """Raise the same error as a sync if a file source cannot read one of the endpoints."""
         if not isinstance(self._source, FileSource):
             return
         for endpoint in endpoints:
@@ -93,7 +93,7 @@ class Inventory:
                 self._source.count(endpoint)
 
     def read(self, endpoint: str) -> Sequence[Row]:
-        """Return the rows of an endpoint, without those that have no cell to learn from."""
+        """Return the rows of an endpoint, without the unreadable rows that have no key."""
         if endpoint not in self._rows:
             rows = []
             for row in self._source.rows(endpoint):
@@ -119,7 +119,7 @@ class Inventory:
             return []
 
     def has_repeated_ids(self, endpoint: str) -> bool:
-        """Return whether the column ``id`` is no row id. In a file of VLANs, it may be their number."""
+        """Return whether the column ``id`` has repeated values, as it may if it holds VLAN numbers."""
         ids = [row_id for row in self.read(endpoint) if (row_id := format_row_id(row.get("id")))]
         return len(set(ids)) < len(ids)
 
@@ -151,7 +151,7 @@ class Inventory:
     def count_offered(self) -> dict[str, int]:
         """Count the rows of each endpoint that awaits a request, if it has any.
 
-        A plug-in may serve one table at two addresses. That is offered once, at the address that links to its rows use.
+        A plug-in may serve one table at two URLs. The table is offered once, under the URL that its rows' links use.
         """
         read_first_row = cache(self._read_first_row)
         tables = {endpoint: count for endpoint, count in self.counts.items() if self.catalog.is_on_request(endpoint)}
@@ -178,7 +178,9 @@ class Inventory:
         if secrets := list(filter(self.catalog.is_secret_endpoint, unread)):
             warnings.append(f"Not counted, because their names suggest secrets: {', '.join(secrets)}.")
         if self._lacks_description:
-            warnings.append(f"{self.catalog.title} sent no OpenAPI document, so new fields only fit today's rows.")
+            warnings.append(
+                f"{self.catalog.title} sent no OpenAPI document, so new fields are based only on the current rows."
+            )
         return warnings
 
     def find_endpoint_of(self, peer: Row) -> str | None:

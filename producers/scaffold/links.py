@@ -1,14 +1,18 @@
-"""Filling the relationships of an entry from the links of its table, which are the columns that hold peers.
+"""Choose the source columns for each relationship in a generated mapping.
 
-A relationship takes the links that have its name and whose peers are mapped to a kind that it allows. A device's
-``location``, for example, becomes ``rack or location or site``: the catalog lists links from the narrowest to the
-widest, and the first with a peer wins. In a file, a column has the peer's name or id instead (see ``sheets``).
+A *link* is a column that refers to other objects, which are called *peers*. A link fills a relationship if their names
+match and the relationship allows the kind of the peers. For example, a device's ``location`` is mapped to ``rack or
+location or site``. These links are ordered from the most specific to the least specific, and the first link with a
+value is used. In a file, such a column holds only the peer's name or id (see ``sheets``).
 
-The name can also be at the far end. If an interface has ``ip_addresses``, the other end of that relationship takes the
-link from an address to its interface, whatever it is called. ``extension`` declares that end if the schema does not.
+A link can also be matched through the reverse relationship. Suppose that the schema gives interfaces the relationship
+``ip_addresses``, and that the source links each address to an interface. That link fills the reverse of
+``ip_addresses``, regardless of the reverse relationship's name. If the schema has no reverse relationship,
+``extension`` adds one.
 
-If the relationship is mandatory and some rows can have no peer, the extension makes it optional. Where that is not
-possible, those rows get a placeholder, or are left out. A file only gets a placeholder if no row has a peer.
+If a relationship is mandatory but some rows may have no peer, the generated schema extension makes the relationship
+optional. Where that is not possible, those rows are linked to a placeholder object, or are filtered out. For a file, a
+placeholder is used only if no row has a peer.
 """
 
 from __future__ import annotations
@@ -53,7 +57,7 @@ class _Link:
         kinds: The kinds of its peers that the relationship allows.
         endpoints: The endpoints of which it allows every peer.
         types: The values of the column's ``peer_type`` that fit, or None if the link needs no such test.
-        exceptions: The ids of the rows whose peer it cannot take, although that is of a type that fits.
+        exceptions: The ids of the rows whose peer the relationship cannot accept, although the peer's type fits.
         guess: Why it was chosen, unless it has the relationship's name.
     """
 
@@ -81,8 +85,9 @@ class _Matches:
 class LinkMapper:
     """Maps the relationships between some entries.
 
-    With ``by_name``, a column of text can name a peer. With ``can_extend``, an optional relationship leaves the rows
-    whose peers it cannot take to a new one: by their ids if they are few, or else together with all others.
+    With ``by_name``, a text column can name a peer. With ``can_extend``, peers that an optional relationship cannot
+    accept are left for a new relationship. If few rows have such peers, those rows are excluded by id. Otherwise, all
+    peers from the affected endpoints are excluded.
     """
 
     def __init__(self, schema: Schema, entries: Sequence[DraftEntry], *, by_name: bool, can_extend: bool) -> None:
@@ -143,7 +148,7 @@ class LinkMapper:
             return []
         columns = [column for column in entry.table.columns if column.peers]
         named = self._keep_fitting(entry, relationship, self._list_named(entry.kind, relationship, columns))
-        if named:  # A custom field serves if it has the very name, or if no column of the source's own does.
+        if named:  # A custom field is used if it has the exact name, or if no built-in column matches.
             own = [link for link in named if not link.column.custom_type]
             custom = [
                 link for link in named if link.column.custom_type and relationship.name in link.column.new_field_names
@@ -228,9 +233,9 @@ class LinkMapper:
     def _list_exceptions(
         self, entry: DraftEntry, relationship: Relationship, link: Column, endpoints: Container[str | None]
     ) -> list[Any]:
-        """Return the ids of the rows with a peer in some endpoints that is of another kind, or has no room for them.
+        """Return the ids of the rows whose peer in one of the endpoints has the wrong kind, or is already taken.
 
-        An interface with a single ``ip_address``, for example, only has room for the first address that refers to it.
+        For example, an interface with a single ``ip_address`` accepts only the first address that refers to it.
         """
         allowed = set(self._schema.parsed.concrete_kinds(relationship.peer))
         far_ends = self._list_far_ends(relationship, link)
@@ -259,7 +264,7 @@ class LinkMapper:
     # Peers that a file names
 
     def _map_by_name(self, entry: DraftEntry, relationship: Relationship) -> list[DraftEntry]:
-        """Map the columns that name a relationship's peers, and return the entries that make those without a file."""
+        """Map the columns that name a relationship's peers, and return entries for the peers that have no file."""
         if entry.table.placeholder_group == "kept" and list_group_kinds(self._schema, entry.kind, relationship):
             return []
         self._map_own_column(entry, relationship)
@@ -348,12 +353,12 @@ class LinkMapper:
             return []
 
         if self._by_name and relationship.name in entry.fields:
-            if entry.has_values(relationship.name):  # A blank cell says nothing.
+            if entry.has_values(relationship.name):  # A blank cell means that the peer is unstated.
                 return []
             del entry.fields[relationship.name]
 
         if _allows_placeholder(entry, relationship, links):
-            # Of a generic's kinds, only one that the source links to will do: that of the widest link, such as a site.
+            # For a generic, use a kind that the source links to. Take it from the widest link, such as the site.
             kinds = links[-1].kinds if links else {relationship.peer}
             if placeholders := self._deriver.derive_placeholder(entry, relationship, kinds):
                 link_to_placeholder(entry, relationship, placeholders[-1])
@@ -413,7 +418,7 @@ class LinkMapper:
 
 
 def is_far_end(schema: Schema, entry: DraftEntry, link: Column, peers: DraftEntry, end: Relationship) -> bool:
-    """Return whether a relationship of a link's peers means that link, as seen from their side.
+    """Return whether a relationship on a link's peers is the reverse of that link.
 
     It does if it is named after the link's table, like the ``ip_addresses`` of an interface, and nothing else could
     fill it: neither another link to the same peers, nor a link that the peers have themselves.
@@ -441,7 +446,7 @@ def _list_peers(entry: DraftEntry, column: Column) -> Iterator[tuple[str, Any]]:
     for row, value in zip(entry.rows, Expression.from_column(column).evaluate(entry.rows), strict=True):
         for peer in value if isinstance(value, list) else [value]:
             if isinstance(peer, Mapping):
-                # Each peer in a list has its own type. That of a single peer is beside it in the row.
+                # Each peer in a list has its own type. The type of a single peer is beside it in the row.
                 peer_type = get_path_value(peer if column.many else row, type_path)
                 url = (peer.get("object") or peer).get("url")  # A cable's termination wraps its peer.
                 if url:
@@ -455,7 +460,7 @@ def _list_row_types(column: Column, entries: Sequence[DraftEntry]) -> list[str]:
 
 
 def _map_links(entry: DraftEntry, relationship: Relationship, links: Sequence[_Link], parent: str | None) -> None:
-    """Add the field that takes the first peer of some links. Peers that do not fit are left out, or else their rows."""
+    """Add the field that takes the first peer of the links. Unsuitable peers, or else their rows, are left out."""
     kinds = {kind for link in links for kind in link.kinds}
     reference = kinds.pop() if len(kinds) == 1 else relationship.peer
     comments = [f"Guess: {guess}." for link in links if (guess := link.guess or link.column.guess)]
@@ -518,9 +523,9 @@ def _link_by_id(entry: DraftEntry, relationship: Relationship, column: Column, m
 
 
 def _allows_placeholder(entry: DraftEntry, relationship: Relationship, links: Sequence[_Link]) -> bool:
-    """Return whether a synthetic peer leaves a row what it is.
+    """Return whether a row keeps its identity if it is linked to a placeholder.
 
-    An interface of a synthetic device would be another interface.
+    An interface does not, because the device is part of the interface's identity.
     """
     if links and links[0].column.required:
         return False

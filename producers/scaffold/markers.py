@@ -1,10 +1,11 @@
-"""Telling the cells of a file that mean "unknown" from real values.
+"""Distinguish real values in a file from *markers*, which are cells such as ``N/A`` that mean "unknown".
 
-The ``na_values`` of a mapping apply to all columns. Where one of them is real, as the floor -1 and the status "unknown"
-are, the field lists it in its ``values``.
+The ``na_values`` setting lists the markers for all columns. In some columns, the same text is a real value, such as the
+floor -1 or the status "unknown". The generated field then lists that text under ``values``, so that it is kept.
 
-An update never adds ``na_values``, because that would change what the other fields write. In a mapping without them, a
-new field gets a transform such as ``{{ Notes | trim_text | omit_unknown }}`` instead.
+``init --update`` never adds ``na_values``, because the setting would also affect the fields that are already mapped. If
+the configuration has no ``na_values``, each new field gets a transform instead, such as ``{{ Notes | trim_text |
+omit_unknown }}``.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ def list_filled_rows(column: Column, rows: Sequence[Row], field: str = "", kept:
 
 
 def has_only_markers(entry: DraftEntry, column: Column) -> bool:
-    """Return whether a column has markers and no value, as if the tool did not know such a thing."""
+    """Return whether a column has at least one marker and no real value."""
     return not entry.is_empty(column) and not list_filled_rows(column, entry.rows)
 
 
@@ -70,7 +71,7 @@ def handle_markers(header: Mapping[str, Any], entries: Sequence[DraftEntry], sch
     """Let the fields keep their real values, and omit the markers that ``na_values`` do not cover.
 
     Returns:
-        The header, without the markers that really name a peer by way of a transform, which would not see them.
+        The header. A marker is removed from ``na_values`` if a transform must read it as the real name of a peer.
     """
     settings = dict(header["source"].get("settings", {}))
     has_setting = MARKERS_SETTING in settings

@@ -1,7 +1,8 @@
-"""The names of new kinds and fields. They depend only on the table and the column, so every run chooses the same.
+"""Choose the names of the kinds and fields that ``init`` adds to the schema.
 
-The endpoint ``dcim.power-feeds`` gives the kind ``DcimPowerFeed`` with the label "Power feed". Its column ``voltage``
-gives the field ``voltage`` or, if the kind has another field of that name, ``netbox_voltage``.
+The names are derived from the source's table and column names, so every run chooses the same names. For example, the
+endpoint ``dcim.power-feeds`` becomes the kind ``DcimPowerFeed``, with the label "Power feed". The column ``voltage``
+becomes the field ``voltage``, or ``netbox_voltage`` if the kind already has a different field named ``voltage``.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from collections.abc import Iterable
 from producers.scaffold.catalog import KNOWN_SOURCES, MAX_NAME_LENGTH, Table
 
 _MAX_KIND_LENGTH = 32
-"""With the namespace, because a kind becomes the name of its profile and of its object template."""
+"""The limit includes the namespace, because the full kind becomes the name of its profile and object template."""
 
 _MAX_KIND_LABEL_LENGTH = MAX_NAME_LENGTH - len("Generic object template ")
 _MAX_FIELD_LENGTH = MAX_NAME_LENGTH - len("_from_resource_pool")
@@ -83,7 +84,7 @@ def make_label(name: str) -> str:
 
 
 def make_kind_label(name: str) -> str:
-    """Return the label of a new kind or generic. It leaves room for what Infrahub adds in that of a template."""
+    """Return the label of a new kind or generic, short enough for the prefix that Infrahub adds for templates."""
     return make_label(name)[:_MAX_KIND_LABEL_LENGTH].rstrip()
 
 
@@ -117,7 +118,7 @@ def split_kind(table: Table) -> tuple[str, str]:
 
 
 def split_fallback_kind(table: Table, prefix: str) -> tuple[str, str]:
-    """Return the namespace and the name for a schema in which ``name_kind`` is something else."""
+    """Return the namespace and the name to use if the result of ``name_kind`` is already taken."""
     namespace = prefix.capitalize()
     return namespace, _shorten(name_kind(table), _MAX_KIND_LENGTH - len(namespace))
 
@@ -168,12 +169,12 @@ def name_fields(name: str, prefix: str, *alternatives: str) -> tuple[str, ...]:
 
 
 def name_prefixed_fields(name: str) -> list[str]:
-    """Return the field that each known source adds for a column whose name is taken. They share it."""
+    """Return the field that each known source adds for a column whose name is taken. Sources share these fields."""
     return [name_fields(name, source)[-1] for source in KNOWN_SOURCES]
 
 
 def name_field_apart(field: str, column: str) -> str:
-    """Return the name for a column whose field is that of another one, as for ``Cost $`` and ``Cost €``."""
+    """Return a distinct field name for a column whose name collides with another, as ``Cost $`` and ``Cost €`` do."""
     return _join_field([field, _compute_checksum(column)])
 
 

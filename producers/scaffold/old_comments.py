@@ -1,10 +1,12 @@
-"""Removing the values of unmapped columns, which releases up to 0.9.0 quoted in two sorts of comments.
+"""Remove sample values from the comments of a generated configuration, because the values may be secrets.
+
+Releases up to 0.9.0 quoted values of unmapped columns in two types of comment:
 
     #   Login: "admin / sesame"
     # pin is not mapped to pin: the schema refuses 3 values, such as 'sesame'.
 
-Only the value is removed. The user may have moved such a comment, indented it or added a note to it.
-A description such as ``(empty)`` or ``(hidden)`` reveals no value, so it stays.
+Only the value is removed, because the user may have moved the comment, indented it or added a note. A description such
+as ``(empty)`` or ``(hidden)`` reveals no value, so it is kept.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""What the OpenAPI document of NetBox or Nautobot says about the columns of its endpoints.
+"""Read the description of each endpoint's columns from the OpenAPI document of NetBox or Nautobot.
 
-The rows cannot show the type of a column that is empty today, the choices that nobody uses yet, or which columns the
-server computes. The document is optional, so whatever has an unexpected shape counts as not described.
+The document provides facts that the rows cannot show: the types of empty columns, the unused choices, and which columns
+are read-only. ``init`` also works without the document, so any part with an unexpected structure is ignored.
 """
 
 from __future__ import annotations

@@ -1,13 +1,23 @@
-"""Finding the kinds that each table may describe, best first. ``entries.pair_tables`` then tries them in that order.
+"""Rank the Infrahub kinds that each source table could be mapped to.
 
-Suppose that a schema has ``PhysicalDevice``, ``Interface`` with a relationship ``device`` to it, a design element with
-the label "Network Elements", and a ``Registry`` of container images.
+``entries.pair_tables`` then tries these candidates in order.
 
-1. Names give the first candidates. "physical interface" finds ``Interface``, which is a synonym. "device" finds the
-   design element and "rir" the registry, but only by loose synonyms, which are also the names of other things.
-2. Relationships confirm candidates, and add more. The source links interfaces to devices, so the peer of
-   ``Interface.device`` is a candidate for "device", whatever it is called. It comes before any that only has a name.
-3. Nothing confirms the design element or the registry, so they are doubtful.
+Suppose that the source has the tables "physical interface", "device" and "rir", and that the schema has four kinds:
+
+* ``PhysicalDevice`` holds devices.
+* ``Interface`` has the relationship ``device``, which refers to a ``PhysicalDevice``.
+* A kind with the label "Network Elements" holds parts of a network design.
+* ``Registry`` holds container registries.
+
+The ranking has three steps:
+
+1. Names provide the first candidates. "physical interface" matches its synonym ``Interface``. "device" matches "Network
+   Elements", and "rir" matches ``Registry``. The last two matches are weak, because those names also have other
+   meanings.
+2. Relationships confirm candidates and add new ones. The source links interfaces to devices, and the schema links
+   ``Interface`` to ``PhysicalDevice``. ``PhysicalDevice`` therefore becomes a candidate for "device", regardless of its
+   name. It ranks above candidates that match only by name.
+3. Nothing confirms "Network Elements" or ``Registry``, so these candidates are marked as doubtful.
 """
 
 from __future__ import annotations
@@ -88,7 +98,7 @@ class Overrides:
             if kind_name not in kind_names:
                 raise UsageError(
                     f"The schema has no kind {with_close_match(kind_name, kind_names)}.",
-                    next_action=f"give --pair a kind that is no generic, or {NEW_KIND} or {NO_KIND}",
+                    next_action=f"give --pair a kind that is not a generic, or {NEW_KIND} or {NO_KIND}",
                 )
             if kind_name == NEW_KIND and not can_extend:
                 raise UsageError(
@@ -104,7 +114,7 @@ class Overrides:
         return self._pairs.get(table.name) or self._pairs.get(table.endpoint)
 
     def exclude(self, tables: Sequence[Table]) -> Iterator[Table]:
-        """Yield the tables that are not excluded. One that takes the rest of an endpoint leaves the excluded rows."""
+        """Yield the tables that are not excluded. A table for an endpoint's remaining rows omits the excluded rows."""
         without: dict[str, tuple[str, ...]] = defaultdict(tuple)
         for table in self.excluded:
             without[table.endpoint] += table.where.values if table.where else ()
@@ -146,7 +156,7 @@ class _Candidate:
         position: The position of the kind's name among the table's synonyms.
         referrers: The relationships to the kind that match a link to the table, each as "the device of AcmePort".
         is_connected: Whether a link from or to the table has a matching relationship.
-        has_telling_fields: Whether it has fields for several columns that not just any table has.
+        has_telling_fields: Whether the kind has fields for several of the table's distinctive columns.
     """
 
     table: Table
@@ -226,7 +236,7 @@ def _match_names(table: Table, schema: Schema) -> Iterator[_Candidate]:
 
 
 def _list_added_kinds(table: Table) -> list[str]:
-    """Return the kinds that an earlier extension may have added for a table, also that of another source."""
+    """Return the kinds that an earlier extension may have added for a table, including another source's extension."""
     return [name_kind(table), *("".join(split_fallback_kind(table, source)) for source in KNOWN_SOURCES)]
 
 
@@ -258,7 +268,7 @@ class _Evidence:
             self._tables_by_endpoint[table.endpoint].append(table)
 
     def collect(self) -> None:
-        """Follow the links of all candidates, until that makes no further one credible."""
+        """Follow the links of all candidates, until no more candidates become credible."""
         while True:
             credible = self._count_credible()
             for candidate in list(self.candidates):
@@ -357,7 +367,7 @@ def _explain_doubt(candidate: _Candidate, schema: Schema, subjects: Counter[str]
 
 
 def _is_foreign(candidate: _Candidate, schema: Schema, subjects: Counter[str]) -> bool:
-    """Return whether a kind is apart from the others, in a namespace like that of a firewall's ``SecurityIPRange``."""
+    """Return whether a kind is in an unrelated namespace, as a firewall's ``SecurityIPRange`` is."""
     namespace = schema.get_namespace(candidate.kind)
     is_usual = stem(namespace) in map(stem, load_vocabulary().namespaces) or is_built_in(candidate.kind)
     if is_usual or _is_in_namespace_of_endpoint(candidate, schema) or candidate.is_named_as_new:

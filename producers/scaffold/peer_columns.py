@@ -1,13 +1,15 @@
-"""Linking two files when the cells of one do not hold the key of the other.
+"""Link two source files when one file refers to the other by a column that is not the schema's key.
 
     vlans.csv:     VLAN ID,Name         prefixes.csv:  Prefix,VLAN
                    10,Users                            10.1.10.0/24,10
 
-The schema identifies a VLAN by its name, so a sync would look for a VLAN called "10". However, the cells match the
-column ``VLAN ID``, which is complete and unique. That column becomes the ``id_column`` of the VLANs, and the link gets
-``reference_by: id``. The identifiers stay as they are.
+Suppose that the schema identifies a VLAN by its name. A sync would then look for a VLAN named "10". However, the values
+in the column ``VLAN`` match the column ``VLAN ID``, which has a unique value in every row. ``VLAN ID`` therefore
+becomes the ``id_column`` of the VLANs, and the link from prefixes to VLANs gets ``reference_by: id``. The VLANs are
+still identified by name in Infrahub.
 
-If two VLANs had the number 10, the link could never resolve. It is then omitted, with the reason.
+If two VLANs had the number 10, the link would be ambiguous. It would be left out of the mapping, and a comment would
+give the reason.
 """
 
 from __future__ import annotations
@@ -148,7 +150,10 @@ class FileLinker:
         return found.intersection(cells)
 
     def _choose_column(self, files: Sequence[DraftEntry], cells: Set[str], resolved: Set[str]) -> _PeerColumn:
-        """Return the column that has at least half of the cells, including all that the key resolves, and more."""
+        """Return the column that matches at least half of the cells.
+
+        The column must match every cell that the key resolves, and at least one more.
+        """
         candidates = []
         for kind in dict.fromkeys(entry.kind.kind for entry in files):
             entries = [entry for entry in files if entry.kind.kind == kind]
@@ -213,7 +218,7 @@ class FileLinker:
 
 
 def _is_plain_link(field: Field) -> bool:
-    """Return whether a field takes the cells of one column for the keys of its peers."""
+    """Return whether a field treats the cells of one column as the keys of its peers."""
     if field.reference is None or field.reference_by == "id" or field.is_synthetic or field.match:
         return False
     has_parts = isinstance(field.value, Expression) and bool(field.value.parts)

@@ -1,14 +1,14 @@
-"""The stages of scaffolding, in order.
+"""Run the stages that generate a sync's configuration and schema extension for ``init``.
 
-1. ``tables``: Which tables does the source have, and which columns?
-2. ``enrichment``: Which files describe objects that Infrahub already has?
-3. ``pairing``: Which kinds may each other table describe? ``entries`` tries them in turn.
-4. ``extension``: Which kinds, keys and fields does the schema lack?
-5. ``entries``: Which column fills each field? It asks ``attributes``, ``links`` and, for a file, ``headings``,
+1. ``tables`` lists the source's tables and their columns.
+2. ``enrichment`` finds the files that describe objects which already exist in Infrahub.
+3. ``pairing`` ranks the possible kinds for each remaining table, and ``entries`` tries those kinds in order.
+4. ``extension`` proposes the kinds, keys and fields that the schema lacks.
+5. ``entries`` chooses a column for each field, using ``attributes`` and ``links``. Files also need ``headings``,
    ``file_columns`` and ``addresses``. ``peer_columns`` then checks the links between files.
-6. ``spellings`` and ``duplicate_keys``: How are synthetic names spelt? What happens to rows that have the same key?
-   ``site_placeholders`` then lets the placeholder of a site follow that site.
-7. ``render`` writes the files, and ``report`` tries them.
+6. ``spellings`` chooses the spelling of generated names, and ``duplicate_keys`` handles rows that have the same key.
+   ``site_placeholders`` ensures that an object generated for a site is renamed together with that site.
+7. ``render`` produces the text of both files, and ``report`` tests the result by computing a trial plan.
 """
 
 from __future__ import annotations
@@ -84,9 +84,10 @@ class Choices:
         can_extend: Whether the configuration may depend on a schema extension.
         pairs: The kinds of some tables. See ``pairing.Overrides``.
         creates: Whether a file gets an ordinary entry even if most of its rows match existing objects.
-        mapped: The update-only entries of each endpoint that is mapped already. Without any, it stays ordinary.
+        mapped: The update-only entries of each endpoint that is already mapped. An endpoint with an empty list
+            continues to create objects.
         written: The entries of the file that is being updated, whose synthetic names must stay as they are.
-        edited: The same with the user's edits. A value that these translate to a choice needs no new one.
+        edited: The same entries with the user's edits. A value that they translate needs no new choice.
         dropdowns: The kind and name of each dropdown in the extension that is being updated. These stay dropdowns.
         added: The columns of files to map besides those that clearly fit, each with its field or an empty text.
             For a server, these are the endpoints that are only mapped on request.
@@ -107,7 +108,7 @@ class Choices:
 
 
 class NoFitError(ConfigurationError):
-    """Nothing in the source gives a mapping that writes a value."""
+    """``init`` found no data in the source that it could map to the schema."""
 
     def __init__(
         self, message: str, entries: Sequence[DraftEntry] = (), *, next_action: str = "", problem_code: str = ""
@@ -121,15 +122,19 @@ class NoFitError(ConfigurationError):
 class Scaffold:
     """The text of the two files, and what a sync with them would do.
 
-    ``extension`` is None if none is needed. ``synthetic_values`` has the constants that mandatory fields get, by
-    ``Kind.field``.
-    ``empty_fields`` has the schema's own fields that get no value in any object, for each kind that gets objects.
-    ``pairs`` has the kind of each mapped table, and ``new_kinds`` those that the extension adds. ``rejected`` has the
-    schema's own kinds that were considered for the tables that have none of them. ``columns`` is for the lock.
-    ``files`` has the entries of files, without derived ones. ``added_fields`` has the kinds and fields of ``--add``.
-    ``secret_columns`` has the columns of each file that are named like secrets. ``empty_endpoints`` is for the lock.
-    ``custom_texts`` has the mapped custom fields of each endpoint that hold free text, and so could hold a secret.
-    ``unmappable`` says, by endpoint, why a table has no entry although the schema has a kind for it.
+    Attributes:
+        extension: The schema extension, or None if none is needed.
+        synthetic_values: The constants that mandatory fields get, by ``Kind.field``.
+        empty_fields: The schema's own fields that get no value in any object, for each kind that gets objects.
+        pairs: The kind of each mapped table.
+        new_kinds: The kinds that the extension adds.
+        rejected: The existing kinds that were considered for the tables that got no existing kind.
+        columns, empty_endpoints: Data for the lock. See ``InitLock``.
+        files: The entries of files, without derived entries.
+        added_fields: The kinds and fields that were requested with ``--add``.
+        secret_columns: The columns of each file that are named like secrets.
+        custom_texts: The mapped custom fields of each endpoint that hold free text, and so could hold a secret.
+        unmappable: Why a table has no entry although the schema has a kind for it, by endpoint.
     """
 
     configuration: str
@@ -178,7 +183,7 @@ async def build_scaffold(
         UsageError: A pair names a table or a kind that does not exist, or an added column is unknown.
         NoFitError: Nothing in the source fits the schema, or every row of a file would fail.
         ConfigurationError: An added column does not fit.
-        ApplyLedgerError: One of the two cannot be read.
+        ApplyLedgerError: The source or the destination cannot be read.
     """
     inventory, schema, gateway = inputs.inventory, inputs.schema, inputs.gateway
     # Only a kind without objects gets a key, because existing objects might violate it.
@@ -366,7 +371,7 @@ def _list_custom_texts(entries: Sequence[DraftEntry]) -> dict[str, set[str]]:
 
 
 def _list_synthetic_values(entries: Sequence[DraftEntry]) -> dict[str, Any]:
-    """Return the constants that are no identifiers, and the placeholders of files, which may differ by site."""
+    """Return the constants that are not identifiers, and the placeholders of files, which may differ by site."""
     values = {}
     for entry in entries:
         for name, mapped in entry.fields.items():
@@ -437,13 +442,16 @@ async def _recognise_files(
         named = find_kind_of_file(table, inputs.schema)
         if not entries and not paired and named and find_host_link(named, inputs.schema):
             entries = await finder.find(table, named)  # Gi0/1 must not be created beside GigabitEthernet0/1.
-        if written:  # It may gain nested tables, but no entry changes its sort.
+        if written:  # It may gain nested tables, but its entries stay update-only.
             kept = [finder.restore(table, item, entries) for item in written if len(item.for_each) <= 1]
             known = [(entry.row_set, entry.kind) for entry in kept]
             entries = kept + [entry for entry in entries if (entry.row_set, entry.kind) not in known]
         if paired and existing.counts[paired.kind] and not entries and not choices.creates:
-            # The rows may be those very objects, under other names.
-            message = f"For {table.endpoint}, no row matches an existing {paired.kind}, and only --create adds others."
+            # The rows may be the existing objects, under other names.
+            message = (
+                f"For {table.endpoint}, no row matches an existing {paired.kind}, "
+                "and new objects are only added with --create."
+            )
             raise NoFitError(message, [DraftEntry(table, paired, inputs.inventory.read(table.endpoint))])
         for entry in entries:
             file_columns.remove_prefixes(entry, inputs.inventory.catalog.prefix)
@@ -503,7 +511,7 @@ def _draft(
                 entry.table = entry.table.model_copy(update={"columns": added})
         return [entry for entry in draft.entries if not entry.is_derived]
 
-    # A kind may only fit with the help of a new one: the schema's virtual machines can be in a new kind of cluster.
+    # A kind may fit only together with a new kind. For example, virtual machines may need a new kind for clusters.
     validator = PairValidator(inventory, lambda pairs: add_kinds(pairs)[1:], can_extend=can_extend)
     chosen, rejected = pair_tables(tables, schema, overrides, validator)
     proposed, with_kinds, pairs = add_kinds(chosen)

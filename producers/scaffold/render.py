@@ -1,4 +1,7 @@
-"""The text of the two files. It is written line by line, because a YAML library would drop the comments."""
+"""Produce the text of the configuration and the schema extension that ``init`` writes.
+
+The text is built line by line, because a YAML serialiser would not write the comments.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The report on a mapping: how many objects, values and links arrive, which do not, and why.
+"""Report how many objects, values and links a mapping would sync to Infrahub, and why the others are left out.
 
-It comes from a trial of the real planner, which saves nothing and knows nothing of the ledger.
+The numbers come from a trial run of the real planner. The trial saves nothing and does not read the ledger.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _MAX_NAMED_ROWS = 5
 
 @dataclass(slots=True)
 class MatchCount:
-    """What becomes of the rows that ``update_only`` entries take from one table.
+    """The outcomes for the rows that ``update_only`` entries take from one table.
 
     Attributes:
         skipped: The number of rows with a problem, such as those that fit two objects.
@@ -66,7 +66,7 @@ class MatchCount:
                 f"{format_count(len(self.unmatched), 'row')} without an object will not be created: {names}."
             )
         if self.skipped:
-            sentences.append(f"{format_count(self.skipped, 'row')} will have a problem: ambiguous or invalid.")
+            sentences.append(f"{format_count(self.skipped, 'row')} will be skipped as ambiguous or invalid.")
         return sentences
 
 
@@ -82,16 +82,16 @@ class MappingReport:
         withheld: The rows of the endpoints, and the values of the columns, that ``init`` leaves out on purpose.
         offered: The rows of each endpoint that awaits the user's request. They do not count either.
         problems: What the plan would report.
-        losses: What the plan would warn about, such as the links that merged duplicates lose, and the unmapped columns
-            in which merged rows differ.
+        losses: The plan's warnings, such as links that merged duplicates lose. They include the unmapped columns in
+            which merged rows differ.
         has_invalid_rows: Whether the plan would be refused without ``--continue-on-error``.
         unreadable: The error for each endpoint that could not be read. Their objects are not counted.
         source_warnings: What else was not read, such as a file that is named like a secret, and the mapped secrets.
         unmatched: The number of objects in Infrahub that no row describes, for each kind that gets new objects.
-        matches: What becomes of the rows of ``update_only`` entries, by the name of their row set.
+        matches: The outcomes for the rows of ``update_only`` entries, by the name of their row set.
         enriched_fields: The fields for which those rows have a value, by node id.
         filled_fields: The fields that get a value in some object, by kind. A link fills both of its ends.
-        failed: The positions of the entries in which every row has a problem, other than a word to translate.
+        failed: The positions of the entries in which every row has a problem, other than an unknown choice.
     """
 
     objects: Share
@@ -169,7 +169,7 @@ def _format_share(share: Share, noun: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class _SourceRow:
-    """A row, and the records that the entries which select it have made of it."""
+    """A row, and the records that the mapping's entries have built from it."""
 
     row: Row
     is_outside_query: bool
@@ -450,7 +450,7 @@ def _list_own_records(item: _SourceRow) -> list[SourceRecord]:
 def _explain_absence(
     item: _SourceRow, records: Sequence[SourceRecord], computed: ComputedPlan, unselected: str
 ) -> str | None:
-    """Return why a row does not arrive, or None if it does. To give a placeholder is not to arrive."""
+    """Return why a row does not arrive, or None if it does. Creating only a placeholder does not count."""
     if item.is_outside_query:
         return "the endpoint's query excludes them"
     if any(map(computed.problems.is_skipped, records)):

@@ -1,4 +1,7 @@
-"""The destination's schema with the labels and descriptions that planning does not need, and its extension."""
+"""Give ``init`` access to Infrahub's schema, including the labels and descriptions that the planner does not need.
+
+This module also predicts the schema that Infrahub will have after a generated schema extension is loaded.
+"""
 
 from __future__ import annotations
 
@@ -100,7 +103,7 @@ class Schema:
         return next(definers, kind.kind)
 
     def find_common_parent(self, kind: Kind, relationship: Relationship) -> str | None:
-        """Return the relationship in which both ends of another must have the same peer, if either end says so."""
+        """Return the ``common_parent`` setting of a relationship or of its reverse, if either has one."""
         ends = [self._get_field(kind.kind, relationship.name)]
         for peer in self.parsed.concrete_kinds(relationship.peer):
             reverse = self.parsed.find_reverse(relationship, peer)
@@ -109,7 +112,10 @@ class Schema:
         return next((end["common_parent"] for end in ends if end.get("common_parent")), None)
 
     def can_become_optional(self, kind: Kind, relationship: Relationship) -> bool:
-        """Return whether Infrahub allows that. It does not for a parent, or a part of a key, a label or a template."""
+        """Return whether Infrahub allows a relationship to become optional.
+
+        A parent cannot be optional. Neither can a relationship that is used in a key, a label or a template.
+        """
         definer = self.find_defining_kind(kind, relationship.name)
         if relationship.kind in ("Parent", "Hierarchy") or definer.startswith(SYSTEM_GENERICS):
             return False

@@ -1,20 +1,23 @@
-"""Turning the columns of a flat file into the peers that they name.
+"""Generate the related objects, such as sites and racks, that the columns of a flat file refer to by name.
 
-Suppose that a device's ``location`` is a rack or a site, that racks are identified by site and name, and that a device
-type needs a manufacturer. The only file has these rows::
+Suppose that a device's ``location`` is a rack or a site. Racks are identified by site and name, and each device type
+needs a manufacturer. The source is a single file with these rows::
 
     Name,Site,Rack,Manufacturer,Type
     sw1,AMS,R1,Acme,X100
     sw2,FRA,,Acme,X100
 
-1. A relationship takes the columns that are named after it, or after a kind that it allows. ``device_type`` takes
-   ``Type``. ``location`` takes ``Rack`` and ``Site``, and the narrowest place with a value wins.
-2. A kind without a file of its own gets an entry that reads the same rows, and makes one object for each name.
-3. Such an object gets its *parent* from the row in the same way: a rack its site, and a type its manufacturer. The
-   other columns describe the device, so a rack does not get the row's tenant.
+1. A column fills a relationship if it is named after the relationship, or after a kind that the relationship allows.
+   ``Type`` fills ``device_type``. ``Rack`` and ``Site`` both fill ``location``, and the most specific non-empty column
+   is used.
+2. Sites, racks, manufacturers and device types have no file of their own. Each of these kinds gets a mapping entry that
+   reads the device rows and creates one object for each distinct name.
+3. The parent of each such object comes from the same row: a rack gets its site, and a device type gets its
+   manufacturer. All other columns describe only the device. For example, a tenant column would not apply to the rack.
 
-The location is then ``[Site, Rack]``, which names the rack of sw1 and the site of sw2. A marker such as ``N/A`` makes
-no object. Only if no row names a mandatory peer do new objects get a placeholder.
+``location`` is then mapped to ``[Site, Rack]``, which puts sw1 in the rack R1 and sw2 in the site FRA. A cell that
+means "unknown", such as ``N/A``, creates no object. If no row has a value for a mandatory relationship, new objects are
+linked to a placeholder.
 """
 
 from __future__ import annotations
@@ -42,9 +45,9 @@ class _Peers:
 
     Attributes:
         identity: The values by which a row refers to its object.
-        columns: The column that a row must fill to have one, and then those of its parents. A constant has none.
+        columns: The column that names the object, followed by the columns that name its parents. A constant has none.
         entries: The entries that make the objects, after those of their parents.
-        parent_columns: Those of the columns that name a parent in the key, and so must not be blank either.
+        parent_columns: The columns that name a parent in the key, and so must not be blank either.
     """
 
     kind: str
@@ -112,7 +115,7 @@ class Sheet:
         named = self.schema.list_named_columns(table.columns, owner, relationship.name)
         if relationship.name == "parent" and owner is not self.origin.kind:  # That is the parent of the row's object.
             named = []
-        if len(kinds) > 1:  # Of a generic, a name means the kind that is called so, or that a name alone identifies.
+        if len(kinds) > 1:  # For a generic, use the kind with the relationship's name, or with a single-field key.
             same_name_kinds = [kind for kind in kinds if self.schema.is_called(kind, relationship.name)]
             kinds = same_name_kinds or [kind for kind in kinds if len(self._list_identifiers(kind)) == 1]
             return [(kinds[0], named[0])] if named and len(kinds) == 1 else []
@@ -130,7 +133,7 @@ class Sheet:
         return [(kind, column)] if column else []
 
     def _match_places(self, kinds: Sequence[Kind], owner: Kind) -> list[tuple[Kind, Column]]:
-        """Return those of some kinds that are places around the owner and have a column, the narrowest first."""
+        """Return the kinds that are places around the owner and have a column, the narrowest first."""
         own_rank = self._rank_place(owner) or 0
         places: dict[int, tuple[Kind, Column]] = {}
         for kind in kinds:
@@ -225,7 +228,7 @@ class Sheet:
         return any(other.kind.kind == kind.kind for other in self.files)
 
     def _list_identifiers(self, kind: Kind) -> tuple[str, ...]:
-        """Return the fields of a key. One with the name comes first, as a synthetic slug finds no existing object."""
+        """Return the fields of a key. Prefer a key with the name, because a synthetic slug finds no existing object."""
         keys = list(get_candidate_keys(kind))
         if not self._has_file(kind):
             keys += kind.uniqueness_constraints
@@ -294,7 +297,7 @@ class Sheet:
     def _list_placeholders(self, peer: str, path: Sequence[Kind], *, is_constant: bool = False) -> list[_Peers]:
         """Return a list with a kind's placeholders, if any. Each site gets its own floor, so racks keep their site."""
         kind = self.schema.parsed.node(peer)
-        if kind is None and (len(path) == 1 or is_constant):  # Of a generic's kinds, the widest place says the least.
+        if kind is None and (len(path) == 1 or is_constant):  # For a generic, the widest place assumes the least.
             subkinds = [other for other in self.schema.kinds if peer in other.inherit_from]
             kind = max(subkinds, key=lambda other: self._rank_place(other) or 0, default=None)
         if kind is None or kind in path:

@@ -1,17 +1,21 @@
-"""Deriving a site's placeholder from the row of that site, so that both are renamed together.
+"""Generate a site's placeholder from the site's own row, so that renaming the site also renames the placeholder.
 
-If the schema needs a group for each VLAN, ``links`` drafts one entry that reads the VLANs without a group::
+A placeholder is an object that exists only to fill a mandatory relationship. Suppose that the schema requires a group
+for each VLAN. ``links`` then drafts a mapping entry that reads the ungrouped VLANs, and names a group after each VLAN's
+site::
 
     ipam.vlans    'site-' ~ site.name if site else 'global'
 
-Many VLANs give "site-Liege", so that group has no row id. Renaming the site would create another group, and ask to
-delete this one. This module replaces the entry with two that give the same names::
+A sync detects renames by the id of an object's source row. The group "site-Liege" comes from many VLAN rows, so it has
+no such id. If the site were renamed, the sync would create a new group and ask to delete the old group. This module
+therefore replaces the entry with two entries that produce the same names::
 
     dcim.sites    'site-' ~ name    The group has the row id of its site.
     ipam.vlans    'global'          Only for the VLANs that have no site either.
 
-A site's row does not show whether it has such VLANs, so every site gets a group. The drafted entry therefore stays if
-no site needs a placeholder yet. An update never switches between the two forms, which would create or delete groups.
+A site's row does not show whether the site has ungrouped VLANs, so the new entries create a group for every site. To
+avoid needless groups, the original entry is kept if no site needs a placeholder yet. ``init --update`` never switches
+between the two forms, because switching would create or delete groups.
 """
 
 from __future__ import annotations

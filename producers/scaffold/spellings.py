@@ -1,13 +1,17 @@
-"""Choosing how a value that ``init`` makes up is spelt, so that no object is renamed or created again (ADR 0039).
+"""Choose the spelling of the values that ``init`` generates, so that existing objects keep their names (ADR 0039).
 
-A VLAN without a group may need a placeholder, for example. From NetBox and from Nautobot, that is "site-DM-Akron".
-Release 0.4.0 called it "site-dm-akron". The first of these rules that tells the spellings apart decides:
+For example, a VLAN without a group may need a placeholder group. The current spelling of that group's name is
+"site-DM-Akron", for both NetBox and Nautobot. Release 0.4.0 used "site-dm-akron". Switching to a different spelling
+would rename the group or create a duplicate.
 
-1. The one that the file has, if a file is being updated.
-2. The one that gives the most values that Infrahub has. If a former spelling gives as many, the objects with those
-   values are this source's own, so it stays.
-3. The one that gives the fewest values that the schema refuses.
-4. The first current one that tells the most rows apart.
+The following rules are applied in order, until one spelling remains:
+
+1. If a configuration is being updated, keep the spelling that it already uses.
+2. Prefer the spelling that matches the most values in Infrahub. If an older and a current spelling match equally many
+   objects, but not the same objects, prefer the older spelling. This source is assumed to have created those objects.
+3. Prefer the spelling that produces the fewest values that violate the schema.
+4. Prefer a current spelling to an older one, and then the spelling that produces the most distinct values.
+5. Use the first of the remaining spellings.
 """
 
 from __future__ import annotations
@@ -25,7 +29,7 @@ from producers.scaffold.draft import DraftEntry, Expression, Field, Spelling
 
 @dataclass(frozen=True, slots=True)
 class SpellingChooser:
-    """Chooses by the objects of ``destination``, and by the entries that are ``written`` in a file already."""
+    """Chooses spellings based on the objects in ``destination`` and the entries already ``written`` to the file."""
 
     destination: DestinationSide
     written: Sequence[EntryTable]
@@ -45,7 +49,7 @@ class SpellingChooser:
     def choose(
         self, entry: DraftEntry, field: Field, spellings: Sequence[Spelling], ignored: Set[object] = frozenset()
     ) -> Spelling:
-        """Return the best of one or more spellings for an attribute. The ``ignored`` values speak for none of them."""
+        """Return the best of one or more spellings for an attribute. The ``ignored`` values are not evidence."""
         if written := self._find_written(entry, field, spellings):
             return written
         attribute = entry.kind.attributes[field.name]
@@ -62,7 +66,10 @@ class SpellingChooser:
         return max(spellings, key=rank)
 
     def _look_up_slugs(self, entry: DraftEntry, field: Field) -> list[Spelling]:
-        """Return a table of existing slugs, if the name stands in for one. Nothing else leads from Ohio to us-oh."""
+        """Return a lookup table of existing slugs, if the name is used as the slug.
+
+        No rule could derive a slug such as "us-oh" from the name "Ohio".
+        """
         name_field = entry.fields.get("name")
         is_slug = stem(field.name) in find_synonyms("slug")
         if not is_slug or name_field is None or field.column is None or field.column != name_field.column:

@@ -1,10 +1,17 @@
-"""Describing the source: which tables does it have, and which columns does each have?
+"""List the tables of a source and describe their columns, so that ``init`` can map them.
 
-The catalog says what is known in advance, the rows correct that, and the source's OpenAPI document adds what the rows
-cannot show. NetBox's ``dcim.interfaces``, for example, gives the tables "lag interface", "virtual interface" and
-"physical interface". Each has the catalog's columns that this version of NetBox sends, any other column whose type is
-known, and the custom fields of interfaces. Columns that may hold a secret are never listed. Nor are links to a table
-that awaits the user's request, because the name of a contact would otherwise arrive as text.
+A *table* is a set of rows that describe one type of object. For example, NetBox's endpoint ``dcim.interfaces`` is split
+into the tables "lag interface", "virtual interface" and "physical interface".
+
+The description starts from a built-in catalog of known tables and columns. It is corrected from the actual rows, and
+completed from the source's OpenAPI document. In the example, each table has these columns:
+
+* the columns in the catalog that this version of NetBox sends
+* any other columns whose type is known
+* the custom fields of interfaces
+
+Columns that may hold a secret are never listed. Some tables, such as contacts, are mapped only if the user asks for
+them. Until then, links to those tables are not listed either, because a contact's name would be synced as text.
 """
 
 from __future__ import annotations
@@ -37,7 +44,10 @@ from producers.scaffold.schema import Schema, is_built_in, list_writable_relatio
 from producers.sources.object_types import is_same_type, parse_type_name
 
 _MAX_CHOICES = 40
-"""A longer list, such as that of interface types, grows with every release of the source. It counts as open-ended."""
+"""The most choices in a fixed list.
+
+Longer lists, such as the interface types, grow with every release of the source, and count as open-ended.
+"""
 
 _MAX_LINE_LENGTH = 1000
 """The length of the longest text for an attribute that Infrahub indexes."""
@@ -165,7 +175,7 @@ def _propose_field_names(column: Column, prefix: str, names: Container[str]) -> 
 
 
 def _deduplicate_field_names(columns: Sequence[Column]) -> list[Column]:
-    """Return the columns with a field for each. Of several that ask for one name, that which is spelt so gets it."""
+    """Give each column a distinct field name. If names collide, the column with exactly that name keeps it."""
     owners: dict[str, Column] = {}
     for column in sorted(columns, key=lambda column: column.name != column.new_field_names[0]):
         owners.setdefault(column.new_field_names[0], column)
@@ -184,7 +194,7 @@ def _deduplicate_field_names(columns: Sequence[Column]) -> list[Column]:
 def _is_reverse(inventory: Inventory, table: Table, column: Column) -> bool:
     """Return whether a list of peers only repeats their own links, as the ``accounts`` of a provider do.
 
-    If both ends are lists, as for sites and ASNs, that of the endpoint which sorts first counts.
+    If both ends are lists, as for sites and ASNs, the list of the endpoint which sorts first counts.
     """
     is_known = any(known.name == column.name for known in table.columns)
     if is_known or not column.many or len(column.peers) != 1 or column.peers[0] not in inventory.counts:
@@ -337,7 +347,7 @@ def list_items(rows: Sequence[Row], for_each: str) -> tuple[list[Row], list[int]
     return items, row_indexes
 
 
-# The columns that wait for a value
+# Columns that stay unmapped until they have a value
 
 
 def record_columns(
@@ -357,7 +367,7 @@ def record_columns(
         described = {_get_path(column): column for column in entry.table.columns if not inventory.has_files}
         names[endpoint].update(path for path, column in described.items() if not column.derived)
 
-        # A unit only gets a field together with its quantity, so that is the one to watch.
+        # A unit only gets a field together with its quantity, so only the quantity is monitored.
         units = {column.unit_column.partition(".")[0] for column in entry.table.columns}
         waiting = names[endpoint] - _list_mapped_paths(entry) - units
         for row in entry.rows:
@@ -430,7 +440,7 @@ def _get_path(column: Column) -> str:
 
 
 def _has_free_field(schema: Schema, entry: DraftEntry, column: Column | None, path: str) -> bool:
-    """Return whether the kind itself has a place for a column, which only a value lets ``init`` find."""
+    """Return whether the kind has a field for an empty column, which ``init`` can only map once it has a value."""
     if column is not None and not column.peers:  # It has been tried.
         return False
     names: set[str] = set()
@@ -548,7 +558,7 @@ def _complete_column(known: Column, observed: Column) -> Column:
     if known.peers:
         changes["peers"] = tuple(dict.fromkeys([*known.peers, *observed.peers]))
         return known.model_copy(update=changes)
-    if known.value and known.value != known.name:  # What the source shows is about something else.
+    if known.value and known.value != known.name:  # The value is not the observed column.
         return known
 
     changes["type"] = "decimal" if known.fractional else known.type or observed.type

@@ -1,24 +1,30 @@
-"""Merging newly generated files into those that the user has, and may have edited (ADR 0039).
+"""Merge newly generated files into the user's existing files for ``init --update``, keeping any edits (ADR 0039).
 
-It is a three-way merge. The *base* is what was generated before, so it shows which side has changed:
+This is a three-way merge. The *base* is the text that ``init`` generated last time. A comparison with the base shows
+whether the user or ``init`` has changed an item:
 
 ==========  ==========  ==========  =============================================
 Base        Current     Generated   Result
 ==========  ==========  ==========  =============================================
 absent      absent      B           B is new, and is added.
-A           absent      A or B      The user has removed it, so it stays away.
-A           A           B           The user has not touched it, so it becomes B.
+A           absent      A or B      The user removed the item, so it is not added again.
+A           A           B           The user did not edit the item, so it becomes B.
 A           edited      A or B      The edit stays. B is reported.
 A           A           absent      A stays.
 ==========  ==========  ==========  =============================================
 
-The last rule keeps the entry of an endpoint that is empty today, and the parts of an extension that are loaded already.
-Only filters and transforms, which serve other parts, are removed. Without a base, all that exists counts as an edit.
+The last rule keeps the mapping of an endpoint that is currently empty. It also keeps the parts of a schema extension
+that are no longer generated because Infrahub has loaded them. Filters and transforms are the exception: they are
+removed when they are no longer needed. If there is no base, everything in the current file counts as the user's edit.
 
-The source may show fewer rows than before, as in a pilot of one site. So ``retain_known`` first gives the generated
-file what the base has learnt from other rows: ``{'A': 'a'}.get(tier)`` and today's ``{'B': 'b'}.get(tier)`` give a
-table of both. An expression is only replaced by one that has all of its parts and more. So the lookups and the tests
-for markers that earlier releases wrote stay, and their fields get ``values`` only for what they do not translate.
+The source may return fewer rows than before, for example during a pilot with one site. The newly generated mapping
+could then handle fewer values than the base. To prevent this, ``retain_known`` first copies the missing values from the
+base. If the base has ``{'A': 'a'}.get(tier)`` and the new file has ``{'B': 'b'}.get(tier)``, the result translates both
+A and B.
+
+An old expression is replaced only if the new expression uses all the same columns, values and functions, and adds more.
+Expressions from earlier releases that translate values or test for "unknown" are therefore kept. A field with such an
+expression gets a ``values`` table only for the values that the expression does not translate.
 """
 
 from __future__ import annotations
@@ -57,7 +63,7 @@ _CLEANING = re.compile(r"\b(omit_unknown|is unknown)(\((keep|also)=.*?\]\))?|\b(
 
 @dataclass(frozen=True, slots=True)
 class Merged:
-    """The new text of a file, and a sentence for each edit that has kept a generated change out."""
+    """The new text of a file, and a sentence for each edit that prevented a generated change."""
 
     text: str
     conflicts: Sequence[str] = ()
@@ -101,7 +107,7 @@ class _Merge:
         self._conflicts: list[str] = []
 
     def run(self) -> Merged:
-        """Return the result. A file that gains nothing keeps its text to the byte."""
+        """Return the result. A file that has no changes keeps its exact text."""
         before = self._current.render()
         self._merge()
         after = self._current.render()
@@ -148,14 +154,14 @@ class _ConfigurationMerge(_Merge):
 
     def _merge(self) -> None:
         root = self._current.root
-        # init writes no entry only for peers, so such an entry stands for none of its own.
+        # init never writes an entry without a mapping, so such an entry cannot match a generated entry.
         current = [entry for entry in root["schema_mapping"] if entry.get("mapping")]
         base = self._base.get("schema_mapping", [])
         generated = self._generated.root["schema_mapping"] or []
         in_base, base_in_current = _match_entries(generated, base), _match_entries(base, current)
         own = [entry for index, entry in enumerate(current) if index not in base_in_current.values()]
         in_own = _match_entries([{} if index in in_base else entry for index, entry in enumerate(generated)], own)
-        # Without a base, an entry of another kind may be what became of the generated one.
+        # Without a base, an entry of a different kind may be the generated entry after the user's edits.
         reserved = set() if base else set(map(_name_rows, current))
 
         for index, entry in enumerate(generated):
@@ -202,7 +208,9 @@ class _ConfigurationMerge(_Merge):
             if value == former or ours.get(fold_cell(key), ABSENT) != former:
                 continue
             if not is_same:
-                self._conflicts.append(f"{place} stays as it is. init would translate {_format({key: value})}.")
+                self._conflicts.append(
+                    f"{place} stays as it is. init would add {_format({key: value})} to the field's 'values' table."
+                )
             elif current.get("values"):
                 set_value(current["values"], key, value)
             else:
@@ -223,7 +231,7 @@ class _ConfigurationMerge(_Merge):
         _remove_items(current, "filters", [item for key, item in before.items() if key not in theirs])
 
     def _merge_transforms(self, place: str, current: CommentedMap, base: _Item, new: _Item) -> None:
-        """Merge the transforms after the fields, because one is needed as long as something reads its column."""
+        """Merge the transforms after the fields, because a transform is needed while something reads its column."""
         ours, before, theirs = (_index(item, "transforms", lambda item: item["field"]) for item in (current, base, new))
         for column, transform in theirs.items():
             if column in ours:
@@ -292,7 +300,7 @@ def _fold_values(field: _Item) -> dict[str, Any]:
 
 
 def _remove_items(parent: CommentedMap, section: str, items: Sequence[_Item]) -> None:
-    """Remove those of some items that a list has unchanged."""
+    """Remove the given items from a list, unless the user has edited them."""
     for item in items:
         if item in (parent.get(section) or ()):
             remove_item(parent[section], parent[section].index(item))
@@ -311,16 +319,16 @@ def _extend_order(order: CommentedSeq, kinds: Sequence[str], root: _Item) -> Non
             position = max(position, order.index(kind) + 1)
 
 
-# What the base has learnt from rows that the source does not show today
+# Keeping the parts of the base that came from rows which the source no longer returns
 
 
 def retain_known(
     base: str, generated: str, added: Container[tuple[str, str]], generics: Container[str], empty: Container[str] = ()
 ) -> Merged:
-    """Return a generated configuration that maps all that ``base`` does. That may be empty.
+    """Return a generated configuration that maps everything that ``base`` maps. ``base`` may be empty.
 
     The ``added`` kinds and fields may change in any way. ``generics`` has the names of the schema's generics.
-    The endpoints that are ``empty`` today are no evidence, so their entries are left to the base.
+    Endpoints that are currently ``empty`` provide no information, so their entries stay as they are in the base.
     """
     if not base:
         return Merged(generated)
@@ -367,7 +375,7 @@ def _widen_field(old: _Item, old_field: _Item, new: _Item, field: CommentedMap, 
 
 
 def _restore_field(old: _Item, old_field: _Item, new: _Item, field: CommentedMap) -> list[str]:
-    """Restore a field that would lose a part. Return a sentence if that keeps something new out."""
+    """Restore a field that would map less than before. Return a message if this discards a new part."""
     old_value, value = _spell_value(old, old_field), _spell_value(new, field)
     old_terms, terms = _list_terms(old_value), _list_terms(value)
     # A custom field may get a safer spelling, which survives its deletion.
@@ -383,7 +391,10 @@ def _restore_field(old: _Item, old_field: _Item, new: _Item, field: CommentedMap
     if terms <= old_terms:
         return []
     place = f"{field['name']} of {new['name']} ({new['mapping']})"
-    return [f"{place} stays as it is, because it maps more than today's rows show. For those, init would write {value}"]
+    return [
+        f"{place} stays as it is, because it handles values that the source's current rows do not have. "
+        f"For the current rows alone, init would write {value}"
+    ]
 
 
 def _restore_transforms(transforms: Sequence[_Item], new: Any) -> None:
@@ -437,7 +448,7 @@ def _join_lists(old: list[Any], new: list[Any]) -> list[Any]:
 
 
 def find_malformed_list(definition: _Item) -> str | None:
-    """Return the key of a list in a schema file that is no list of named items, so that it cannot be merged."""
+    """Return the key of a list in a schema file that is not a list of named items, so that it cannot be merged."""
     extensions = definition.get("extensions") or {}
     if not isinstance(extensions, Mapping):
         return "extensions"

@@ -1,16 +1,19 @@
-"""Deciding whether the VLANs of a file go into a placeholder group.
+"""Decide whether to put the VLANs of a file into a placeholder VLAN group.
 
     vlans.csv:  VLAN ID,Name
                 10,Users
 
-Suppose that the schema identifies a VLAN by its group and its number. A file normally gets no placeholder in a key,
-because a port of a synthetic device would be another port. A VLAN group only makes numbers unique, however, and many
-networks have none. These VLANs therefore get the group ``unassigned-vlangroup``, provided that:
+Suppose that the schema identifies a VLAN by its group and its number, but the file has no groups. Normally, ``init``
+does not use a placeholder as part of a key, because that would change the object's identity. For example, a port on a
+placeholder device would not be the real port. However, a VLAN group only makes VLAN numbers unique, and many networks
+have no groups. The VLANs are therefore put in the group ``unassigned-vlangroup``, on two conditions:
 
-* They are the only VLANs. Otherwise, VLAN 10 might duplicate one in a real group, or merge with one in another file.
-* No number repeats. A repeated number shows that the VLANs do have groups, in a column that was not recognised.
+* There are no VLANs in Infrahub or in another file. Otherwise, VLAN 10 might duplicate a VLAN in a real group, or be
+  merged with a VLAN from the other file.
+* No VLAN number repeats. A repeated number shows that the VLANs do have groups, in a column that was not recognised.
 
-An update keeps that placeholder even if the file has gained a column of groups, because every VLAN would get a new key.
+``init --update`` keeps the placeholder even if the file now has a column of groups. Using that column would change the
+key of every VLAN.
 """
 
 from __future__ import annotations

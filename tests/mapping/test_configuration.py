@@ -88,7 +88,7 @@ def test_transform_of_a_nested_column_gives_a_warning(tmp_path: Path) -> None:
     document = _make_document(schema_mapping=_mapping_with_field(name="description", mapping="notes.text"))
     document["schema_mapping"][0]["transforms"] = [{"field": "notes.text", "expression": "{{ notes.text | trim }}"}]
     (warning,) = load_configuration(_write(tmp_path, document)).warnings
-    assert "a nested value hides the result 'notes.text'" in warning
+    assert "the result 'notes.text' is ignored if the row has a nested value" in warning
 
 
 @pytest.mark.parametrize(("name", "value"), [("ca_file", "ca.pem"), ("proxy", "http://me:secret@proxy")])

@@ -85,7 +85,7 @@ def test_comments_quote_no_cell_and_no_heading_escapes_them(trial: Trial) -> Non
 
     assert "sesame" not in output + trial.read() + trial.read("config.init.lock")
     assert "prune" not in str(yaml.safe_load(trial.read()))
-    assert "secrets are not among them" in trial.run("init", "--update", "--add", "login.password", code=64)
+    assert "secrets are never listed" in trial.run("init", "--update", "--add", "login.password", code=64)
 
 
 @pytest.mark.usefixtures("sandbox")

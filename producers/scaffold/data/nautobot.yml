@@ -1,5 +1,5 @@
 # What scaffolding knows about Nautobot 2 and 3. See Catalog in catalog.py. Other endpoints and columns are matched by
-# name. Keep the synthetic names in step with netbox.yml. Those in lower case match NetBox's former ones, which had slugs.
+# name. Keep the synthetic names in step with netbox.yml. The lower-case names match NetBox's former, slug-based names.
 title: Nautobot
 prefix: nautobot
 
@@ -18,7 +18,7 @@ on_request: [plugins.*, extras.contact*, extras.team*]
 rarely_used_columns: ["*:breakout_*", "*:*_image", "*:*_image_files", "*-templates:*", "*:contact_*", "*:*_contact"]
 owners: [device, virtual_machine, device_type, power_panel, circuit, provider, location, manufacturer]
 
-# The definition of a column that a table lists without one, or does not list.
+# Default column definitions. They apply to any table that does not define the column itself.
 columns:
   description: {type: text}
   comments: {type: longtext}

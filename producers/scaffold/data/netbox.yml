@@ -22,7 +22,7 @@ rarely_used_columns: ["*:rf_*", "*:tx_power", "*:wireless_lans", "*:poe_*", "*:c
                      "*:vlan_translation_policy", "*:*_image", "*-templates:*"]
 owners: [device, virtual_machine, device_type, power_panel, circuit, virtual_circuit, provider, site, manufacturer]
 
-# The definition of a column that a table lists without one, or does not list.
+# Default column definitions. They apply to any table that does not define the column itself.
 columns:
   slug: {derived: true, as_text: {current: [$name, name]}}  # Nautobot may have filled the attribute with names.
   description: {type: text}

@@ -30,7 +30,7 @@ kinds:
   cluster: [hosting cluster, virtualization cluster, compute cluster]
   virtual machine: [vm]
 
-# Names that other things have too. Such a kind is only paired with the table if a relationship confirms it.
+# Synonyms that have other meanings too. Such a kind is only paired with the table if a relationship confirms it.
 loose_kinds:
   tenant: [customer]
   manufacturer: [make]
@@ -49,7 +49,7 @@ loose_kinds:
   ip address: [ip]
   cable: [link]
 
-# What else people call a kind in the name of a file, and in the heading of the column that identifies its rows.
+# Further synonyms for a kind in the name of a file, and in the heading of the column that identifies its rows.
 sheet_kinds:
   device: [switch, router, firewall]
   device type: [model]
@@ -123,7 +123,7 @@ places: [rack, row, pod, room, hall, suite, floor, building, site, campus, city,
 # The words in a file's name that do not say what its rows are.
 file_words: [netbox, nautobot, network, inventory, export, import, list, sheet, all]
 
-# If its name has no other words, a file with one of these columns lists devices.
+# A file with one of these columns lists devices, if the file's name has only the words above.
 device_columns: [rack, serial, device type, manufacturer]
 
 # The columns of a file that name a host, like "name" itself.
