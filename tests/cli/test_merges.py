@@ -196,7 +196,7 @@ def test_any_unique_value_can_be_taken_after_the_fork(tmp_path: Path, cli_databa
         planned = cli.read(0, *PLAN, "--branch", "early")
 
     assert (planned["counts"]["create"], planned["counts"]["skip"]) == (1, 1)
-    assert "an object with its description exists on the default branch" in planned["findings"][0]["message"]
+    assert "an object with the same description exists on the default branch" in planned["findings"][0]["message"]
 
 
 def test_blame_on_a_branch_shows_what_it_inherits(cli: CommandLine, store: SandboxStore) -> None:

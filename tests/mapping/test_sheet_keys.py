@@ -189,7 +189,7 @@ async def test_marker_in_a_filtered_column_deletes_only_if_the_filter_names_it(
 @pytest.mark.parametrize(
     ("name", "problem"),
     [
-        ("TBD", "LabHost (sheet row 2): The cell Name says that it is unknown, but the identifier name needs it."),
+        ("TBD", "LabHost (sheet row 2): The cell Name is marked as unknown, but the identifier name needs a value."),
         ("x" * 21, "at most 20 characters"),
     ],
 )

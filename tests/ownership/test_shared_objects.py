@@ -46,7 +46,7 @@ async def test_create_is_held_if_it_differs_from_another_source_only_in_case_or_
     (hold,) = list(run.held.manifest.holds or [])
     assert hold.cause == "similar_key"
     assert hold.reason.startswith("the new LabHost 'A' looks like LabHost 'a' of netbox, ")
-    assert "2 more (to enrich existing objects, give the entry update_only and its identifier a match)" in hold.reason
+    assert "2 more (to enrich the existing objects instead, set update_only on the entry and the match" in hold.reason
 
 
 async def test_whole_key_counts_and_children_wait_with_their_parent(lab: Lab) -> None:

@@ -261,7 +261,7 @@ async def test_host_of_a_port_is_compared_with_the_objects_and_not_with_similar_
     run = await team.sync("sheet", rows, [by_serial, HOSTS, ports], continue_on_error=True)
     assert [name for name, note in team.read("note", "LabPort").items() if note] == ["sw1"]
     assert run.omissions.unmatched_rows == 1
-    assert "fits 2 objects" in run.findings[0].message
+    assert "matches 2 objects" in run.findings[0].message
 
 
 async def test_ordinary_entry_creates_children_of_enriched_objects(team: AssetTeam) -> None:
@@ -364,7 +364,7 @@ async def test_two_rows_for_one_object_write_and_release_nothing(team: AssetTeam
     assert is_settled(run)
     (problem,) = run.findings
     assert (problem.count, problem.held_back) == (2, 2)
-    assert "LabHost 'sw1.lab.example' (hosts row 1) fits LabHost 'sw1'" in problem.message
+    assert "LabHost 'sw1.lab.example' (hosts row 1) matches LabHost 'sw1'" in problem.message
     assert sum("sheet" in owned.claims for owned in before.values()) == 2
 
 
@@ -385,7 +385,7 @@ async def test_row_that_fits_two_objects_writes_and_releases_nothing(team: Asset
     team.lab.pipeline.add("LabHost", name="sw1.lab.example", model="m")
     run = await team.plan("sheet", [{"name": "SW1", "note": "new"}], [HOSTS], continue_on_error=True)
     assert is_settled(run)
-    assert "fits 2 objects" in run.findings[0].message
+    assert "matches 2 objects" in run.findings[0].message
 
 
 async def test_repeated_rows_and_rows_of_several_tables_are_merged(team: AssetTeam) -> None:
@@ -399,7 +399,7 @@ async def test_repeated_rows_and_rows_of_several_tables_are_merged(team: AssetTe
     rows["hosts"] = [{"name": "sw1", "serial": "other"}]
     with pytest.raises(PlanRefusedError) as caught:
         await team.plan("sheet", rows, [HOSTS, serials])
-    assert "They differ in serial." in caught.value.findings[0].message
+    assert "The rows differ in serial." in caught.value.findings[0].message
 
 
 @pytest.mark.parametrize("invalid", [{"name": "sw1", "mtu": "many"}, {"name": 1.5}], ids=["value", "identifier"])
@@ -517,7 +517,7 @@ async def test_unchanged_row_stays_with_its_device_and_its_ports(team: AssetTeam
     await team.sync_netbox(*REPLACED)
     plan = await team.plan("sheet", [row], mapping)
     assert is_settled(plan)
-    assert any("behind in 1 unchanged row" in text and "'sw1-old'" in text for text in plan.warnings)
+    assert any("has 1 outdated row" in text and "'sw1-old'" in text for text in plan.warnings)
 
     copies_port = await team.plan("sheet", [row | {"serial": "F9"}], mapping)
     assert list_held(copies_port) == [("LabPort", "reassigned_ids")]

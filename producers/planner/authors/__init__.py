@@ -1,4 +1,4 @@
-"""Name the people who made each change in the source (ADR 0054).
+"""Identifies the people who made each change in the source (ADR 0054).
 
-``source_edits`` reads the source's change log, and ``row_history`` finds the entries that have led to a value.
+``source_edits`` reads the source's change log. ``row_history`` finds the log entries that produced a planned value.
 """

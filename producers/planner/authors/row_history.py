@@ -1,21 +1,24 @@
-"""Which edits of a row have led to a value that a mapping computes from it (ADR 0054).
+"""Finds the edits of a source row that produced a planned value (ADR 0054).
 
-Suppose that a device is named ``{{ name or 'U' ~ slot }}``, and that a plan renames it from sw1 to core1::
+Suppose that the mapping computes a device's name as ``{{ name or 'U' ~ slot }}``, and that a plan renames the device
+from sw1 to core1. The source's change log has these versions of the row::
 
-                 name   slot    if only the name had changed    if only the slot had changed
-    last write   sw1    3       sw1                             core1
-    ada          core1  3       core1                           core1
-    max          core1  30      core1                           core1
-    eve          oops   30      oops                            core1
-    eve          core1  30      core1                           core1
-    (the pass reads the row)
-    bob          edge1  30
+    edited by      name   slot    result of replaying name    result of replaying slot
+    (last write)   sw1    3       sw1                         core1
+    Ada            core1  3       core1                       core1
+    Max            core1  30      core1                       core1
+    Eve            oops   30      oops                        core1
+    Eve            core1  30      core1                       core1
+    (the sync reads the row)
+    Bob            edge1  30
 
-The versions that count lead from the value that was last written to the one that is planned, so bob's does not. Each
-column is then replayed by itself, while the others have their final values. The slot makes no difference. The name
-does, and since eve has taken her edit back, its author is ada.
+Only the edits between the last written value and the planned value are considered, so Bob's edit is ignored. The edits
+of each column are replayed separately, with all other columns fixed at their final values. Replaying ``slot`` never
+changes the result, so Max is not an author. Replaying ``name`` does change the result. Eve undid her own edit, so Ada
+is the author of the rename.
 
-The keys of an object and the members of a list are replayed like columns. Two people who each add a tag are both named.
+The keys of a nested object and the members of a list are also replayed separately. If two people each add a tag, both
+are named as authors.
 """
 
 from __future__ import annotations
@@ -38,13 +41,13 @@ Formula = Callable[[Mapping[str, Any]], Any]
 
 @dataclass(frozen=True, slots=True)
 class _Unknown:
-    """A result that cannot be computed, like the name of a former site. The same columns would give the same one."""
+    """A result that cannot be computed, like the name of a former site. Equal columns imply equal results."""
 
     columns: Mapping[str, Any]
 
 
 class _Cause(NamedTuple):
-    """The edit that has given a result, or None if that is unclear. It is certain if the result before it is known."""
+    """The edit that produced a result, or None if unclear. The cause is certain if the previous result is known."""
 
     edit: RowEdit | None
     is_certain: bool
@@ -56,7 +59,7 @@ class RowHistory:
     Args:
         versions: Oldest first. The first one is the row before the edits in question, or else its creation.
         current: The row as the API shows it now.
-        log_time: The end of the log before the pass read the row. It may or may not have seen the later versions.
+        log_time: The end of the log before the pass read the row. The pass may or may not have seen later versions.
     """
 
     def __init__(self, versions: Sequence[RowVersion], current: Mapping[str, Any], log_time: datetime | None) -> None:
@@ -77,7 +80,7 @@ class RowHistory:
     def find_authors(
         self, formula: Formula, planned: Any, previous: Any = ABSENT, *, has_changed: bool = True
     ) -> set[RowEdit]:
-        """Return the updates that have led to a value, without those of which that is unclear.
+        """Return the updates that produced a value. Updates whose effect is uncertain are omitted.
 
         Args:
             formula: Computes the value.
@@ -133,8 +136,8 @@ def _evaluate(formula: Formula, row: Mapping[str, Any], columns: Mapping[str, An
 
 
 def _find_cause(results: Sequence[Any], edits: Sequence[RowEdit | None]) -> _Cause | None:
-    """Return the cause of the last result, or None if that equals the first. Each edit has given its result."""
-    path = [results[0]]  # The results so far, without the detours.
+    """Return the cause of the last result, or None if it equals the first. ``edits[i]`` produced ``results[i]``."""
+    path = [results[0]]  # The results so far, except results that were undone.
     authors: list[RowEdit | None] = [None]
     for result, edit in zip(results[1:], edits[1:], strict=True):
         if result not in path:

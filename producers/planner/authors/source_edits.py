@@ -1,20 +1,22 @@
-"""Who changed a row in the source, according to its change log (ADR 0054).
+"""Uses the source's change log to record who caused each change in a plan (ADR 0054).
 
-Suppose that a plan updates the serial of sw1 from B to C, and that NetBox has these entries for the device::
+Suppose that a plan updates the serial number of sw1 from B to C, and that NetBox has these log entries for sw1::
 
-    Monday     ada  serial: A -> B   CHG-70
-    (a pass notes the end of the log, reads the rows, and writes ada's serial)
+    Monday     Ada  serial: A -> B   CHG-70
+    (a sync notes the end of the log, reads the rows, and writes the serial number B)
     Tuesday    bot  last_seen
-    Wednesday  bob  serial: B -> C   CHG-77
+    Wednesday  Bob  serial: B -> C   CHG-77
 
-The update's coverage line gets bob's entry. That of ada precedes the read behind the last write. It is the read that
-counts, and not the write: while a plan waits for an approver, people go on editing. To choose among the later entries,
-``row_history`` applies the mapping to the versions of the row that they show.
+The plan attributes the update to Bob. Ada's entry is ignored, because she made her edit before the previous sync of sw1
+read the source. The cutoff is the time of that read rather than the time of the write, because people keep editing
+while a plan waits for approval. To choose among the later entries, ``row_history`` applies the mapping to each logged
+version of the row.
 
-Each object in the cascade of a delete is looked up by its own row. If ben deletes a port and cleo then deletes its
-switch, the plan has a single delete, which names ben for that port and cleo for the switch.
+If a delete cascades to other objects, each object's author is looked up separately. Suppose that Ben deletes a port,
+and Cleo then deletes the switch. The plan has a single delete, which names Ben for the port and Cleo for the switch.
 
-This runs after triage, so the entries cannot influence what is applied, held or skipped.
+This module runs after the planner has decided which changes to apply, hold for approval or skip. The log entries
+therefore cannot influence those decisions.
 """
 
 from __future__ import annotations
@@ -138,7 +140,7 @@ class _AuthorFinder:
         self._get_server_filters = cache(source.list_value_filters)
         self._found: dict[TargetId, list[SourceEdit]] = {}
         self._found_in_cascades: dict[str, list[SourceEdit]] = {}  # By node id.
-        self._judged_times: set[str] = set()  # Those of the entries that the log still has.
+        self._judged_times: set[str] = set()  # The times of the entries that the log still has.
 
     # Which row is behind a change?
 
@@ -368,7 +370,7 @@ class _AuthorFinder:
         return authors
 
     def _keep_expired_entries(self) -> None:
-        """Give each change the authors from its request, which can outlast the log's entries and then be replaced."""
+        """Copy the authors of expired log entries from a change's waiting request, which this plan may replace."""
         requested = {}
         for held in self._context.ledger.decisions.list_pending_changes():
             line = held.change.line
@@ -424,7 +426,8 @@ class _AuthorFinder:
 class _FieldValues:
     """The values of an object's fields in comparable form: as planned, as last written, and in any version of its row.
 
-    A relationship is a set. It has the node id of each peer of the last write, and the reference to each other one.
+    A relationship is represented as a set. Peers from the last write appear as node ids, and other peers appear as the
+    text of their references.
     """
 
     def __init__(self, context: PlanningContext, matches: Matches, change: Change, record: SourceRecord) -> None:

@@ -1,1 +1,4 @@
-"""The first stage of planning: read the source and the destination into records. Start with ``loading``."""
+"""Reads the source and the destination into records. This is the first stage of planning.
+
+The entry points are in ``loading``.
+"""

@@ -1,14 +1,15 @@
-"""Incremental reads of the destination (ADR 0034).
+"""Reads the destination incrementally, using a cache file from the previous read (ADR 0034).
 
-Listing the ids and update times of a kind is much cheaper than fetching its objects. So every read lists them, fetches
-the objects that may have changed, and takes the others from a file that the previous read left. Times are listed before
-objects are fetched, so an object that is written in between is at worst fetched again next time.
+Listing the ids and update times of objects is much cheaper than fetching the objects. Each read therefore starts with
+such a listing. It then fetches the objects that may have changed, and takes all other objects from the cache. If an
+object is edited between the listing and the fetch, the only cost is that the next read fetches the object again.
 
-If the reader has a watch, the previous listing is patched from the kind's newest objects instead.
+If the Infrahub reader is watching for changes (see its ``Watch``), a complete listing can be avoided. The previous
+listing is updated with the most recently changed objects instead.
 
-Infrahub does not move an object's update time for every change. Each known gap has a function here: ``_is_trackable``,
-``_find_peers_of_new_objects`` and ``_find_unlinked``. Against unknown ones, a full read recurs regularly and precedes
-every delete.
+Some changes in Infrahub do not affect an object's update time. ``_is_trackable``, ``_find_peers_of_new_objects`` and
+``_find_unlinked`` each handle one known case. As a safeguard against unknown cases, the destination is read in full at
+regular intervals and before every delete.
 """
 
 from __future__ import annotations
@@ -270,7 +271,7 @@ class CacheUpdate:
         current: Revision,
         selections: Mapping[str, FieldSelection],
     ) -> Self | None:
-        """Return the edits between the revision of a plan and that of the reader's watch.
+        """Return the edits between a plan's revision and the current revision of the reader's watch.
 
         Return None if anything else has happened, such as a create or a merge, or if the cache is not that plan's.
         """
@@ -296,7 +297,7 @@ class CacheUpdate:
         self._cache.save(self._policy)
 
     async def _list_edits(self, kind: str, earlier: Revision) -> bool:
-        """Add the edited nodes of a kind. Return False if they are too many, or do not explain its revision."""
+        """Add the edited nodes of a kind. Return False if there are too many, or they do not explain the revision."""
         cache = self._cache
         if kind not in cache.kind_revisions or not earlier.agrees_with(kind, cache.timestamps[kind]):
             return False
@@ -340,11 +341,11 @@ def _is_trackable(kind: Kind, fields: FieldSelection) -> bool:
 
 def _find_reverse_ends(schema: DestinationSchema, kind: str, fields: FieldSelection) -> dict[str, FieldSelection]:
     """Return, by peer kind, the relationships through which a new object can add itself to one of ``fields``."""
-    link_identifiers = set()  # Both ends of a link have the same one in the schema.
+    link_identifiers = set()  # Both ends of a link have the same identifier in the schema.
     peer_kinds: set[str] = set()
     for name in (*fields.one, *fields.many):
         link = schema.kinds[kind].relationships[name]
-        if link.optional or link.cardinality == "many":  # A mandatory single peer leaves no room for another.
+        if link.optional or link.cardinality == "many":  # A mandatory single link cannot gain a second peer.
             link_identifiers.add(link.identifier)
             peer_kinds.update(schema.concrete_kinds(link.peer))
 

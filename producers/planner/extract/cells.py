@@ -1,12 +1,16 @@
-"""Conversion of a row's values to the types of their fields, by one rule for all sources: nothing may be lost.
+"""Converts source values to the types of their Infrahub fields.
 
-"false" becomes a Boolean, "12" a Number and 4711 a Text. "007" does not become 7, and 17.1 does not become text,
-because the source may have written 17.10. Such a value stays as it is, so that validation reports it with its row.
-A YAML file is the exception: its 17.10 is read as text, so its 17.9 is known to be exact.
+The same rule applies to all sources: a conversion must not lose information. The text "false" can become a Boolean, the
+text "12" can become a number, and the number 4711 can become text. However, "007" does not become 7. The number 17.1
+does not become text, because the source may have written it as 17.10. Such values are left unchanged, and validation
+later reports them as errors in their rows.
 
-Before that, blank text becomes null, and two notations are read. A CSV cell has commas for a list, and a transform may
-print a Python literal. Neither applies to other text, in which "Acme, Inc." is one name. The field's ``values`` then
-translate what has been read.
+Decimal numbers from YAML files are an exception. The YAML reader keeps a value such as 17.10 as text. If the reader
+returns a number such as 17.9, no digit has been lost, so that number can become text.
+
+Two notations are parsed before the conversion: comma-separated lists in CSV cells, and Python literals in the output of
+transforms. Other text is not parsed in this way, so "Acme, Inc." remains one name. The field's ``values`` option then
+translates the parsed value. Blank text is treated as null.
 """
 
 from __future__ import annotations
@@ -34,7 +38,7 @@ _MAX_TEXT_BITS = 256  # Python refuses to convert very long integers to text.
 
 
 def find_unknown_cells(entry: EntryMapping, row: Mapping[str, Any], markers: Markers | None) -> set[ColumnPath]:
-    """Return the paths at which an entry reads a marker. One that a field's ``values`` list is a real value."""
+    """Return the paths at which an entry reads a marker. A marker listed in a field's ``values`` is a real value."""
     unknown: set[ColumnPath] = set()
     if markers is None:
         return unknown
@@ -49,7 +53,7 @@ def find_unknown_cells(entry: EntryMapping, row: Mapping[str, Any], markers: Mar
 
 
 def convert_value(value: Any, field: FieldMapping, *, is_cell: bool) -> Any:
-    """Return a row's value as a value of the field. ``is_cell`` says that the source has no other type than text."""
+    """Convert a row's value to the field's type. ``is_cell`` means that all values of the source are text."""
     if value is None and field.translation is None:  # As in most fields of a wide mapping.
         return None
     value = _read_value(value, field, is_cell=is_cell)
@@ -99,7 +103,7 @@ def _convert_whole_number(number: int, attribute: Attribute) -> Any:
 
 def _is_plain_text(attribute: Attribute) -> bool:
     traits = attribute.traits
-    return traits.type is ValueType.TEXT and traits.format is None  # A number is no date or address.
+    return traits.type is ValueType.TEXT and traits.format is None  # A number cannot be a date or an address.
 
 
 def _get_type(field: FieldMapping) -> ValueType | None:
@@ -107,7 +111,7 @@ def _get_type(field: FieldMapping) -> ValueType | None:
 
 
 def _unwrap_choices(value: Any) -> Any:
-    """Return the value of a choice, which NetBox and Nautobot send as ``{value, label}``, or of each in a list."""
+    """Return the value of a choice or of each choice in a list. NetBox and Nautobot send ``{value, label}``."""
     if isinstance(value, list):
         return [_unwrap_choices(item) for item in value]
     is_choice = isinstance(value, dict) and value.keys() == {"value", "label"}
@@ -132,7 +136,7 @@ def _read_literal(text: str, field: FieldMapping) -> Any:
 
 
 def _read_cell(cell: str, field: FieldMapping) -> Any:
-    """Return the items of a cell for a field that takes several, and otherwise its text."""
+    """Return the items of a cell if the field takes a list, and otherwise the cell's text."""
     text = cell.strip()
     if field.relationship is not None:
         return parse_list_cell(text) if field.relationship.cardinality == "many" else text
@@ -167,7 +171,7 @@ def _parse_number(text: str) -> int | str:
 
 
 def _parse_padded_number(text: str) -> int | str:
-    """Return 7 for "007" too, for a comparison or for text that a person has written as a number."""
+    """Parse a number that may have leading zeros, such as "007", for a filter or a document."""
     return _parse_number(_LEADING_ZEROS.sub(r"\1", text.strip()))
 
 

@@ -1,4 +1,12 @@
-"""Warnings about mapped columns: one that no row has, looks like a secret, is cleared, or blocks a merge."""
+"""Warns about likely mistakes in the source columns that a mapping reads.
+
+There are four warnings:
+
+* No row has the column.
+* The column appears to contain a secret.
+* A transform replaces values in the column with null.
+* Values match the schema's pattern only partly, so Infrahub would refuse to merge a branch that contains them.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +24,7 @@ from producers.planner.extract.records import SourceRecord
 
 
 class ColumnCheck:
-    """What the rows of one entry have shown of their columns. Only names are kept, because a value may be a secret."""
+    """Checks the columns in the rows of one entry. Only column names are kept, because a value may be a secret."""
 
     def __init__(self, entry: EntryMapping) -> None:
         self._entry = entry
@@ -54,21 +62,22 @@ class ColumnCheck:
         for name, column in sorted(self._secrets.items()):
             yield (
                 f"{self._location}.{name}: {escape_text(column)} looks like a secret, which Infrahub would show and "
-                "the ledger would keep for ever. Remove the field or, if it is no secret, set its refuse_secrets to "
-                "false"
+                "the ledger would keep for ever. Remove the field from the mapping. If the value is not a secret, "
+                "set the field's refuse_secrets to false"
             )
 
     def warn_about_cleared(self) -> Iterator[str]:
         """Yield a warning for each column in which transforms have replaced values with null."""
         for column, count in sorted(self._cleared.items()):
             yield (
-                f"{self._location}.transforms: the result none clears {column} in {format_count(count, 'row')}, where "
-                "infrahub-sync would keep the value. If that is intended, give the result a new column name"
+                f"{self._location}.transforms: a transform returns none, which clears {column} in "
+                f"{format_count(count, 'row')}, whereas infrahub-sync would keep the value. "
+                "If you intend to clear the value, give the result a new column name"
             )
 
 
 def warn_about_patterns(mapping: CompiledMapping, records: Iterable[SourceRecord]) -> Iterator[str]:
-    """Yield a warning for each attribute with values of which the schema's pattern matches only the start."""
+    """Yield a warning for each attribute whose pattern matches only the start of some values."""
     with_pattern: dict[int, list[Attribute]] = {}  # By entry index.
     for entry in mapping.entries:
         attributes = [mapped.attribute for mapped in entry.fields]
@@ -98,7 +107,7 @@ def _list_expected_columns(entry: EntryMapping, mapped: FieldMapping) -> list[st
 
 
 def _list_suspected_secrets(entry: EntryMapping) -> list[tuple[str, ColumnPath]]:
-    """Return each field with each of its columns whose name may be that of a secret."""
+    """Return pairs of a field and an input column whose name suggests a secret."""
     suspects = []
     for mapped in entry.fields:
         for path in sorted(mapped.input_paths):

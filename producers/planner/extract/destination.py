@@ -1,7 +1,10 @@
-"""Extraction of destination objects.
+"""Reads the Infrahub objects that the planner needs.
 
-This reads the mapped kinds, the kinds that share a uniqueness constraint with them, and the kinds of their peers. A
-peer that no page returned is looked up afterwards, because others may create and delete objects during the read.
+This module reads every kind of object that the mapping writes. It also reads linked kinds, and kinds that share a
+uniqueness constraint with a mapped kind.
+
+Other users can create and delete objects during the read, so a link may point to an object that the read did not
+return. Such objects are looked up afterwards.
 """
 
 from __future__ import annotations
@@ -25,11 +28,11 @@ from producers.planner.extract.snapshots import SnapshotSet
 
 @dataclass
 class DestinationSide:
-    """The destination's nodes. Neither it nor they change after :func:`load_destination` has returned it.
+    """The destination's nodes. Nothing in this object changes after :func:`load_destination` has returned it.
 
     Attributes:
         by_id: The nodes by kind and id. A kind that was read has an entry even if it is empty.
-        by_ref: The nodes by kind and identity. Infrahub may have several with the same.
+        by_ref: The nodes by kind and identity. Several nodes may have the same identity.
     """
 
     by_id: dict[str, dict[str, NodeRecord]] = field(default_factory=dict)
@@ -230,7 +233,7 @@ class _Extraction:
     async def _fetch_nodes(self, kind: str, ids: Set[str]) -> dict[str, NodeRecord]:
         if kind not in self._mapping.schema.kinds:
             return {}
-        if kind not in self._side.by_id:  # The planner takes each kind that it finds there to be complete.
+        if kind not in self._side.by_id:  # The planner assumes that each kind in ``by_id`` is complete.
             await self.read([kind])
         objects = self._reader.read_by_id(kind, self._select_fields(kind), ids)
         return {item.id: self._build_node(item) async for item in objects}

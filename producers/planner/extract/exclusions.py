@@ -1,15 +1,16 @@
-"""The rows that filters exclude, directly or with a parent.
+"""Tracks the source rows that filters exclude, and also excludes the rows that cannot exist without them.
 
-Suppose that a filter excludes device sw1::
+Suppose that a filter excludes the device sw1::
 
-    port eth0       device: sw1           It cannot exist without its device, so it is excluded too.
-    optic 7         port: eth0            So is this row, in turn.
-    cable c1        ends: [eth0, eth9]    The link is optional, so the row stays. See ``planner.excluded``.
-    port eth5       device: sw7           No row is sw7, so this one stays, and becomes a problem.
+    port eth0     device: sw1           A port requires its device, so the port is excluded too.
+    optic 7       port: eth0            An optic requires its port, so the optic is excluded too.
+    cable c1      ends: [eth0, eth9]    The link is optional, so the row is kept. See ``planner.excluded``.
+    port eth5     device: sw7           The source has no sw7. The row is kept, and is reported as a problem.
 
-Only the rows decide this. What the destination has makes no difference.
+Exclusion depends only on the source rows, not on the objects in Infrahub.
 
-Exclusion is inherited because a second filter could not express it: a port's row does not contain its device's tags.
+Children are excluded automatically because users often cannot write an equivalent filter for them. For example, devices
+can be filtered by tag, but a port's row does not contain the tags of its device.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ class ExcludedRow(NamedTuple):
         position, row_id, url_type: As in a record.
         key: The values of the fields that :func:`list_key_fields` returns.
         filter: The filter that this row or its ancestor has failed.
-        ancestor: The row that the filter has excluded, if that is not this one.
+        ancestor: The ancestor that failed the filter, or None if this row failed the filter itself.
     """
 
     entry: EntryMapping
@@ -103,7 +104,7 @@ class Exclusions:
         self._filtered[record.kind].append(self._exclude(record, failed, ancestor=None))
 
     def exclude_dependents(self, records: Sequence[SourceRecord]) -> set[SourceRecord]:
-        """Exclude and return those of all other records that cannot do without an excluded row, directly or not."""
+        """Exclude and return the records that require an excluded row, directly or indirectly."""
         for record in records:
             self._records[record.kind].append(record)
 
@@ -121,7 +122,7 @@ class Exclusions:
         return set(self._dependents)
 
     def exclude_list(self, missing: MissingList) -> bool:
-        """Exclude a missing list if its items would be excluded with their parent, and return whether it is."""
+        """Exclude a missing list if its items would be excluded with their parent. Return whether it was excluded."""
         for name, references in missing.links.items():
             if not references or not self._is_mandatory(missing.entry, name):
                 continue
@@ -160,7 +161,7 @@ class Exclusions:
         return has_minimum or name in entry.identifiers or not mapped.is_optional_link(name)
 
     def _find_excluded_parents(self, record: SourceRecord, name: str) -> list[ExcludedRow]:
-        """Return the excluded peers in a mandatory link, unless it is a list that has enough others."""
+        """Return the excluded peers in a mandatory link, unless the link is a list with enough remaining peers."""
         parents, remaining = [], 0
         for reference in record.references.get(name, ()):
             if rows := self.find_peer(record, name, reference):
@@ -175,7 +176,7 @@ class Exclusions:
     # Look-ups
 
     def has_any(self, kinds: Iterable[str]) -> bool:
-        """Return whether a row of any of some kinds is excluded."""
+        """Return whether any of the given kinds has an excluded row."""
         return not self._excluded_kinds.isdisjoint(kinds)
 
     def list_families(self) -> list[ExcludedRow]:
@@ -186,7 +187,7 @@ class Exclusions:
         """Return the excluded rows that a reference in a field can mean, or none if it also fits another row.
 
         If filters divide ports among three kinds, a port of an excluded device is excluded three times. The exclusion
-        with the device then comes first, because it is the one that explains it.
+        that is inherited from the device comes first, because it explains why the port is not synced.
         """
         if isinstance(reference, UniqueId) and self._dependents:
             # In a flat sheet, a device means the rack R1 of its own row, and not the R1 of a site that is selected.
@@ -236,7 +237,7 @@ class Exclusions:
                     text = self.format_unique_id(row)
                 else:
                     text = row.position if reference_type is ParentRow else row.row_id
-                # A flat sheet repeats a site in thousands of rows. One stands for all that must share its fate.
+                # A flat sheet repeats a site in thousands of rows. Index only one of the rows with the same links.
                 links = tuple(row.references.items()) if isinstance(row, SourceRecord) else None
                 if text is not None and (text, row.entry.index, links) not in seen:
                     seen.add((text, row.entry.index, links))

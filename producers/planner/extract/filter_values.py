@@ -1,12 +1,13 @@
-"""Finding the filters whose own value can never match.
+"""Detects filters whose configured value can never match the source's data.
 
-Each of these would let in the rows that it is meant to exclude::
+Each of these filters would accept the rows that it is meant to exclude::
 
-    {field: tags.slug, operation: not contains, value: [no-sync]}    no slug is a list
-    {field: site.id, operation: "!=", value: "7"}                    the ids are numbers
-    {field: status.value, operation: "!=", value: Offline}           that is the label of "offline"
+    {field: tags.slug, operation: not contains, value: [no-sync]}    The value is a list, but slugs are text.
+    {field: site.id, operation: "!=", value: "7"}                    The value is text, but the ids are numbers.
+    {field: status.value, operation: "!=", value: Offline}           "Offline" is the label. The value is "offline".
 
-A value that merely occurs in no row is no fault. The rows must show that they spell such values in another way.
+A filter may look for a value that no row currently has. The filter is only reported if the rows show that its value has
+the wrong type or belongs to a different field.
 """
 
 from __future__ import annotations
@@ -29,10 +30,10 @@ _LIST_OPERATIONS = {
     "not in": "not in",
     "not contains": "not in",
 }
-"""The operations that look for a value, each with the one that looks for several."""
+"""Maps each operation that looks for a value to the equivalent operation for a list of values."""
 
 _OTHER_NAMES = {"value": "label", "label": "value", "slug": "name"}
-"""The keys of a nested object, each with a key whose value people mistake for it."""
+"""Maps a key of a nested object to the key that people often confuse it with."""
 
 _BOOLEANS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}  # As YAML reads them.
 _NUMBER = re.compile(r"-?[0-9]{1,20}(\.[0-9]{1,20})?")
@@ -46,7 +47,7 @@ class Misspelling(NamedTuple):
 
 
 class ValueCheck:
-    """Compares a filter's value with those of the rows. It keeps none of them, because they may be secrets."""
+    """Compares a filter's value with the rows' values. Row values are not kept, because they may be secrets."""
 
     def __init__(self, condition: CompiledFilter, *, is_text: bool) -> None:
         self._condition = condition
@@ -113,13 +114,13 @@ class ValueCheck:
         if isinstance(operand, list):
             return Misspelling(f"it looks for a list among the values of {self._field}", self._advise_on_list())
         if isinstance(operand, dict):
-            return Misspelling(f"{self._field} is no object", "write a text or a number as its value")
+            return Misspelling(f"{self._field} is not an object", "use text or a number as the filter's value")
         operands = self._condition.operands
         if isinstance(operand, str):
             parsed = _parse_text(operand)
             if _get_type(parsed) not in self._types or parsed in operands:
                 return None
-            return Misspelling(f"{self._field} is no text", f"write `{json.dumps(parsed)}` without quotes")
+            return Misspelling(f"{self._field} is not text", f"write `{json.dumps(parsed)}` without quotes")
 
         if isinstance(operand, date):
             is_spelt_as_text = str in self._types
@@ -136,11 +137,13 @@ class ValueCheck:
     def _advise_on_list(self) -> str:
         operation = _LIST_OPERATIONS[self._condition.operation]
         if operation == self._condition.operation:
-            return "write its values in one flat list"
+            return "write the filter's values in one flat list"
         if self._searches_list:
             return f"write `field: {self._field}.value` and `operation: {operation}`"
         if self._searches_text:
-            return f"write one text as its value, or `operation: {operation}` to compare whole values"
+            return (
+                f"use a single string as the filter's value, or write `operation: {operation}` to compare whole values"
+            )
         return f"write `operation: {operation}`"
 
 

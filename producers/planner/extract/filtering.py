@@ -1,12 +1,13 @@
-"""Filtering the rows of a read, and refusing the filters that cannot see their values (ADR 0057).
+"""Applies a mapping's filters to source rows, and refuses filters that do not fit the data (ADR 0057).
 
-Suppose that each device has ``"status": {"value": "offline", "label": "Offline"}``. Both of these would let an offline
-device in, because no row has the text that they look for::
+Suppose that a device row has ``"status": {"value": "offline", "label": "Offline"}``. Both of these filters are meant to
+exclude the device, but would accept it::
 
-    {field: status, operation: "!=", value: offline}        compares text with an object
-    {field: state.value, operation: "!=", value: offline}   names a key that no row has
+    {field: status, operation: "!=", value: offline}        The filter compares text with an object.
+    {field: state.value, operation: "!=", value: offline}   No row has the key ``state``.
 
-That is a fault of the configuration and not of a row, so there is no plan, even if invalid rows may be skipped.
+Such a filter is an error in the configuration rather than in a row. Planning therefore fails, even if the sync is
+allowed to skip invalid rows.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _MAX_LISTED_KEYS = 10
 
 
 class FailedFilter(NamedTuple):
-    """The filter that excludes a row. If only a marker fails it, it ``keeps_object``, so that no prune deletes that."""
+    """The filter that excludes a row. If a marker is the only cause, ``keeps_object`` prevents pruning."""
 
     condition: CompiledFilter
     keeps_object: bool = False
@@ -50,7 +51,7 @@ class EntryFilters:
 
     @property
     def needs_more_rows(self) -> bool:
-        """Whether no row has shown yet if a path leads through a list, although that decides about a null on it."""
+        """Whether a filter cannot interpret a null yet, because no row has shown whether its path crosses a list."""
         return any(check.condition.operation == "not contains" and not check.is_shape_known for check in self._checks)
 
     @property
@@ -108,13 +109,13 @@ class EntryFilters:
         )
 
     def iter_errors(self) -> Iterator[PlanningError]:
-        """Yield an error for each filter that could not see or match its value. Call this after the last row."""
+        """Yield an error for each filter that cannot be evaluated or can never match. Call this after the last row."""
         for check in self._checks:
             if error := check.find_error():
                 yield error
 
     def iter_warnings(self) -> Iterator[str]:
-        """Yield a warning for each key that no row has, and of which a filter only asks whether it is empty."""
+        """Yield a warning for each filter that tests whether a key is empty, if no row has that key."""
         for check in self._checks:
             if check.is_absent and check.condition.asks_if_empty:
                 yield f"{check.location}.filters: no row of {check.row_set} has {'.'.join(check.condition.path)}"
@@ -205,17 +206,17 @@ class _FilterCheck:
         field = ".".join(self.condition.path)
         if self._has_mismatch or (self._has_asked_for_key and not self._has_found_key):
             return PlanningError(
-                f"{subject} cannot see its value, because {field} is an object or a list in {self.row_set}.",
+                f"{subject} cannot be evaluated, because {field} is an object or a list in {self.row_set}.",
                 next_action=escape_text(self._advise_on_object(field)),
             )
         if self.is_absent and not self.condition.asks_if_empty:
             return PlanningError(
-                f"{subject} cannot see its value, because no row of {self.row_set} has {field}.",
+                f"{subject} cannot be evaluated, because no row of {self.row_set} has {field}.",
                 next_action=escape_text(self._advise_on_absent_key(field)),
             )
         if misspelling := self._value_check.find_misspelling():
             return PlanningError(
-                f"{subject} can never find its value, because {escape_text(misspelling.reason)} in {self.row_set}.",
+                f"{subject} can never match, because {escape_text(misspelling.reason)} in {self.row_set}.",
                 next_action=escape_text(misspelling.advice),
             )
         return None
@@ -223,12 +224,12 @@ class _FilterCheck:
     def _advise_on_object(self, field: str) -> str:
         keys = self._fitting_keys or self._object_keys
         if not keys:
-            return f"continue the path {field} to a text or a number, or remove the filter"
+            return f"extend the path {field} so that it leads to text or a number, or remove the filter"
         usual_keys = [key for key in _NAMING_KEYS if key in keys]
         spellings = [f"`field: {field}.{key}`" for key in usual_keys or sorted(keys)[:_MAX_LISTED_KEYS]]
         if self._fitting_keys or len(spellings) == 1:
             return f"write {spellings[0]}"
-        return f"write {' or '.join(spellings)}, whichever has such values"  # No row has the value today.
+        return f"write {' or '.join(spellings)}, whichever field you want to compare"  # No row has the value today.
 
     def _advise_on_absent_key(self, field: str) -> str:
         path = self.condition.path

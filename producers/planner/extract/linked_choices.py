@@ -1,12 +1,13 @@
-"""Dropdowns that only repeat the name of a linked object, such as a device's role.
+"""Handles unknown choices in dropdowns that repeat the name of a linked object, such as a device's role.
 
-Suppose that an entry maps NetBox's role twice::
+Suppose that a mapping writes NetBox's role both to a dropdown and to a link::
 
     - {name: role, mapping: role.slug}
     - {name: device_role, mapping: role, reference: DcimDeviceRole}
 
-Somebody creates the role "quarantine", and gives it to sw1. The link takes the new role, but the dropdown has no such
-choice. Keeping the old choice would contradict the link, so the dropdown is cleared, with a warning.
+Somebody creates the role "quarantine" in NetBox, and assigns it to sw1. The link is updated to the new role, but
+Infrahub's dropdown has no such choice. Keeping the old choice would contradict the link, so the dropdown is cleared
+with a warning.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _MAX_LISTED_CHOICES = 5
 
 
 def clear_missing_choices(mapping: CompiledMapping, records: Iterable[SourceRecord]) -> list[str]:
-    """Clear each value that a dropdown lacks and that a link of the same record holds. Return a warning per field."""
+    """Clear each unknown dropdown choice that repeats a link of the same record. Return a warning per field."""
     dropdowns = {entry.index: _list_linked_dropdowns(mapping, entry) for entry in mapping.entries}
     cleared: dict[tuple[str, str, str], Counter[str]] = defaultdict(Counter)  # By kind, dropdown and link.
     for record in records:
@@ -45,8 +46,8 @@ def clear_missing_choices(mapping: CompiledMapping, records: Iterable[SourceReco
             listed += f" and {len(choices) - _MAX_LISTED_CHOICES:,} more"
         warnings.append(
             f"{kind}.{dropdown} is left empty for {format_count(choices.total(), 'row')}, because the dropdown lacks "
-            f"{listed}. The link {link} has the value. To fill the dropdown too, add the choice to the schema, for "
-            "example with `apply-ledger init --update`"
+            f"{listed}. The link {link} still records the value. To fill the dropdown too, add the choice to the "
+            "schema, for example with `apply-ledger init --update`"
         )
     return warnings
 

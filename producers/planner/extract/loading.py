@@ -1,4 +1,7 @@
-"""The entry points of extraction: read both *sides*, the source and the destination, or only the destination."""
+"""Provides the entry points for reading the data that a plan is based on.
+
+:func:`load_sides` reads both the source and the destination. :func:`read_destination` reads only the destination.
+"""
 
 from __future__ import annotations
 
@@ -82,7 +85,7 @@ async def read_destination(
 def _combine_errors(errors: list[BaseException]) -> BaseException:
     """Return the exception to raise for one or two failures.
 
-    One that is not for the user takes precedence: a bug, a cancellation, or the request to read again in full.
+    An internal exception takes precedence: a bug, a cancellation, or the request to read again in full.
     """
     findings: list[Finding] = []
     for error in errors:

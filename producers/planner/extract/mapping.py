@@ -1,6 +1,6 @@
-"""Compilation of a configuration's mapping against the destination schema.
+"""Compiles a configuration's mapping, and checks it against the destination's schema.
 
-Errors in the mapping, such as an unknown kind or a read-only field, are all reported before any row is read.
+All errors in the mapping, such as an unknown kind or a read-only field, are reported before any source row is read.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ def has_namespace(kind: Kind) -> bool:
 
 
 def find_naming_fields(kind: Kind) -> tuple[str, ...]:
-    """Return the fields by which a plan names an object whose identifiers no mapping chooses. There may be none."""
+    """Return the fields that name an object in a plan if no mapping sets its identifiers. There may be none."""
     key = find_default_key(kind)
     return (*key, NAMESPACE_FIELD) if has_namespace(kind) and NAMESPACE_FIELD not in key else key
 
@@ -64,7 +64,7 @@ def can_refer(schema: DestinationSchema, relationship: Relationship, reference: 
 
 
 class Translation:
-    """The ``values`` of a field. Keys are compared as text, and an exact one wins over one in another case."""
+    """The ``values`` of a field. Keys are compared as text, and an exact match wins over a case-insensitive match."""
 
     def __init__(self, values: Mapping[str, Any]) -> None:
         self._exact = values
@@ -98,7 +98,7 @@ class FieldMapping:
         on_drift: The field's own policy for manual edits, if it has one.
         create_only: Whether only a create sets the field.
         qualify: Whether duplicates get qualified values in this field, or the dotted path of such a value.
-        refuses_secrets: Whether a value is an error of its row if it has a key that is named like a secret.
+        refuses_secrets: Whether the row gets an error if the value has a key that is named like a secret.
         allows_secrets: Whether the configuration says ``refuse_secrets: false``, which also ends the warning.
         match: How an identifier of an ``update_only`` entry is compared, if not exactly.
         attribute, relationship: The field in the schema. Exactly one of them is set.
@@ -156,12 +156,12 @@ class EntryMapping:
 
     @cached_property
     def row_set(self) -> str:
-        """The name of the entry's rows, within which their ids count: ``devices``, or ``devices[ports]``."""
+        """The name of the entry's rows, such as ``devices`` or ``devices[ports]``. Row ids are scoped to this name."""
         return format_row_set(self.endpoint, self.for_each)
 
     @cached_property
     def id_paths(self) -> tuple[ColumnPath, ...]:
-        """The paths of a row's id. A nested row has no default, because its ``id`` may count only within its parent."""
+        """The paths of a row's id. A nested row has no default, as its ``id`` may be unique only within its parent."""
         default = () if self.for_each else ("id",)
         return tuple(map(split_path, self.id_column or default))
 
@@ -212,7 +212,7 @@ class KindMapping:
 
     Attributes:
         identifiers: The fields of the identity. For addresses and prefixes, they always include the namespace.
-            With ``update_only``, they are the key of the schema, and each entry has its own for its rows.
+            With ``update_only``, they are the schema's key, and each entry matches its rows by its own identifiers.
         declared_identifiers: The identifiers in the configuration, which a reference by name spells out.
         optional_identifiers: References that the destination's key does not need, such as the VRF of an address.
             An identity omits those that are null.
@@ -258,7 +258,7 @@ class CompiledMapping:
         kinds: The mapped kinds, in order of first appearance.
         order: The order of kinds that the configuration prescribes. It is empty if the planner is to choose.
         peer_identifiers: The identifiers of the kinds whose entries map no rows.
-        markers: What means "unknown" in a cell, or None if the source's cells are not cleaned.
+        markers: The cell values that mean "unknown", or None if the source's cells are not cleaned.
     """
 
     schema: DestinationSchema
@@ -280,7 +280,7 @@ class CompiledMapping:
 
     @cached_property
     def get_number_meaning(self) -> Callable[[str], ReferenceBy | None]:
-        """A cached function that returns what a whole number is in a reference to a kind, or None if unclear."""
+        """A cached function that tells whether a number in a reference to a kind is an id, a key or unclear (None)."""
         return cache(self._find_number_meaning)
 
     def _find_number_meaning(self, reference: str) -> ReferenceBy | None:
@@ -329,7 +329,7 @@ class CompiledMapping:
         return False
 
     def _list_key_columns(self, kind: str, children: tuple[str, ...] = ()) -> list[bool]:
-        """Return for each plain part of a kind's name whether it is required. A parent adds the parts of its own."""
+        """Return whether each plain part of a kind's name is required, including the parts of its parents' names."""
         columns = []
         for name in self.get_name_parts(kind):
             relationship = self.schema.kinds[kind].relationships.get(name)
@@ -630,10 +630,10 @@ class _Compiler:
             )
         if table.qualify and (attribute is None or not attribute.traits.can_hold_name):
             self._add_error(
-                f"{kind.kind}.{table.name} does not hold a name, so it cannot be qualified.",
+                f"{kind.kind}.{table.name} does not hold a name, so it cannot use the qualify option.",
                 checked=location,
                 expected="qualify only on an attribute of free text",
-                found="another field",
+                found="a field of a different type",
             )
         if relationship is not None and not self._check_reference(location, table, relationship):
             return None
@@ -677,7 +677,7 @@ class _Compiler:
                     f"The field {location} is a password, which a plan cannot contain.",
                     checked=location,
                     expected="no value of a Password kind: plans are stored and shown",
-                    found=f"a field that goes to an attribute of kind {attribute.kind}",
+                    found=f"a field that is mapped to an attribute of kind {attribute.kind}",
                     next_action="remove the field from the mapping and set the password in Infrahub",
                 )
             )

@@ -1,16 +1,18 @@
-"""Narrowing a configuration to what Infrahub can take until its schema extension is loaded.
+"""Leaves out the parts of a configuration that depend on a schema extension that Infrahub has not loaded yet.
 
-Suppose that ``init --update`` has added three things to the mapping and to the extension, which nobody has loaded::
+Suppose that ``init --update`` has added three items to both the mapping and the schema extension. These items must
+*wait* until somebody loads the extension into Infrahub::
 
-    DcimDevice.cost_center     A new attribute.              The field waits.
-    OrganizationTenant         A new kind.                   Its entries wait.
-    DcimDevice.tenant          A link to that kind.          The field waits.
+    DcimDevice.cost_center     A new attribute           The field waits.
+    OrganizationTenant         A new kind                All mapping entries for the kind wait.
+    DcimDevice.tenant          A link to the new kind    The field waits.
 
-The sync is then planned from a configuration without them, so devices keep arriving. A whole entry also waits if its
-objects cannot be created without a field that waits, such as an identifier.
+The sync is planned without the waiting items, so devices continue to be synced. If a waiting field is required to
+create an object, as an identifier is, then the whole mapping entry waits.
 
-Only what is new can wait. A kind or a field that the extension lacks too is a mistake, and one that the ledger knows
-has been removed from Infrahub. Both stay in the configuration, which then fails to compile.
+Only new kinds and fields can wait. An item that is in neither Infrahub nor the extension is a mistake in the mapping.
+An item that the ledger has seen before is not new, but has been removed from Infrahub. In both cases, the item stays in
+the configuration, and compiling the mapping reports an error.
 """
 
 from __future__ import annotations
@@ -29,11 +31,11 @@ from producers.planner.extract.mapping import can_refer, format_row_set
 
 @dataclass(frozen=True, slots=True)
 class WaitingParts:
-    """What a configuration has been narrowed by. It is false if nothing waits.
+    """The parts that were left out of a configuration. The object is falsy if nothing waits.
 
     Attributes:
-        names: The waiting entries and fields, for people.
-        row_sets: Those of the waiting entries.
+        names: The display names of the waiting entries and fields.
+        row_sets: The row sets of the waiting entries.
         references: The kinds of those entries, and their generics. A reference to one of them may mean a waiting row.
         nodes: The ids of the nodes that those entries have synced so far.
     """
@@ -50,10 +52,10 @@ class WaitingParts:
 def narrow_configuration(
     config: SyncConfiguration, schema: DestinationSchema, extension: SchemaExtension, ownership: Ownership
 ) -> tuple[SyncConfiguration, WaitingParts]:
-    """Return a configuration without the entries and fields that wait for the extension, and what those are.
+    """Return a configuration without the entries and fields that wait for the extension, and the waiting parts.
 
-    It asks ``extension`` and ``ownership`` only about what does not fit the schema. Then it reads all claims, so call
-    it in a thread. If nothing would be left to sync, it returns the configuration as it is.
+    ``extension`` and ``ownership`` are only consulted if something does not fit the schema. In that case all claims are
+    read, so call this function in a thread. If nothing would be left to sync, the configuration is returned unchanged.
     """
     synced = _SyncedObjects(config.name, ownership)
     narrower = _Narrower(config, schema, extension, synced)
@@ -130,7 +132,7 @@ class _Narrower:
         # No later pass writes a ``create_only`` field.
         if field.create_only or field.name in self._find_identifiers(entry):
             return True
-        # To leave out a link that now leads to a new kind would release the peers that it has had so far.
+        # Leaving out a link that now leads to a new kind would release the link's existing peers.
         if self._synced.has_claimed_field(kind.kind, field.name):
             return True
         if field.name in kind.relationships:
@@ -147,14 +149,14 @@ class _Narrower:
 
 @dataclass(slots=True)
 class _ClaimedKind:
-    """The fields that a source has claimed in a kind, and its nodes by row set. Those without a row id have None."""
+    """The claimed fields of a kind, and the claimed nodes by row set. Nodes without a row id are under None."""
 
     fields: set[str]
     nodes: dict[str | None, list[str]]
 
 
 class _SyncedObjects:
-    """Tells what Infrahub has had so far, by the claims of one source and the schemas that the writer has recorded."""
+    """Tells which kinds and fields Infrahub has had, based on one source's claims and the recorded schemas."""
 
     def __init__(self, source: str, ownership: Ownership) -> None:
         self._source = source

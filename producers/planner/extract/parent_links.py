@@ -1,7 +1,11 @@
-"""Which links of an entry tell whose list an item is in. They can be read even if that list is missing.
+"""Chooses the mapped links that connect the items of a nested list to their parent.
 
-An entry with ``for_each: [ports, addresses]`` may have the links ``port: _parent`` and ``device: _parent._parent``. If
-a port lacks ``addresses``, both are known. If a device lacks ``ports``, then ``port`` means any of its unknown ports.
+If a list is missing from a source row, the planner uses these links to find the list's existing items in Infrahub.
+
+Suppose that a mapping entry reads addresses with ``for_each: [ports, addresses]``, and has the links ``port: _parent``
+and ``device: _parent._parent``. If a port has no ``addresses`` list, both links can still be read, because the port and
+the device are known. If a device has no ``ports`` list, only the device is known. The ``port`` link could then point to
+any port of that device.
 """
 
 from __future__ import annotations
@@ -31,11 +35,11 @@ def choose_parent_links(mapping: CompiledMapping, entry: EntryMapping, missing_l
 
 
 def count_field_steps(mapped: FieldMapping) -> int:
-    """Return how many levels above its own row the nearest column is that a field reads."""
+    """Return the number of ``_parent`` steps to the nearest column that a field reads."""
     return min(map(count_parent_steps, mapped.input_paths), default=0)
 
 
 def _list_ancestor_kinds(mapping: CompiledMapping, entry: EntryMapping, steps: int) -> set[str]:
-    """Return the kinds that are made of the rows some levels above those of an entry."""
+    """Return the kinds that are mapped from the rows ``steps`` levels above an entry's rows."""
     for_each = entry.for_each[:-steps]
     return {other.kind for other in mapping.entries if other.endpoint == entry.endpoint and other.for_each == for_each}

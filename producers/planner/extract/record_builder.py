@@ -1,18 +1,20 @@
-"""Turning one row into a record of one entry: first its filters, then its transforms, then its fields.
+"""Turns a source row into a record by applying a mapping entry's filters, transforms and fields, in that order.
 
-Suppose that an entry maps devices, whose ``status`` is mandatory, from a file with ``na_values: [TBD]``::
+The setting ``na_values`` lists *markers*, which are cell values that mean "unknown". Suppose that devices come from a
+file with ``na_values: [TBD]``, and that ``status`` is mandatory::
 
     name  status  serial  rack
-    sw1   active  A1      R1      The record has all four.
-    sw2   active          R1      Its serial is null, which clears it.
-    sw3   active  A3      TBD     It says nothing about the rack.
-    sw4           A4      R1      It says nothing about the status.
-    TBD   active  A5      R1      It has an error, because an identifier must be known.
+    sw1   active  A1      R1      The record has all four values.
+    sw2   active          R1      The serial number is null, so it is cleared.
+    sw3   active  A3      TBD     The rack is unknown.
+    sw4           A4      R1      The status is unknown.
+    TBD   active  A5      R1      The record has an error, because an identifier must be known.
 
-With ``na_values``, a field is *unknown* if it reads a marker, or is mandatory and blank. An existing object keeps its
-value, and a new one gets what the field gives for a blank (ADR 0057).
+When ``na_values`` is set, a field is *unknown* if its cell contains a marker. A mandatory field is also unknown if its
+cell is blank. An existing object keeps its current value in an unknown field. A new object gets the value that the
+mapping would produce for a blank cell (ADR 0057).
 
-An error in a row is stored on its record, so that one plan reports all of them.
+A row's errors are stored on its record instead of being raised, so that one plan can report the errors of all rows.
 """
 
 from __future__ import annotations
@@ -64,7 +66,7 @@ from producers.sources.object_types import parse_type_name, parse_url_type
 
 
 class MappedRow(NamedTuple):
-    """What an entry makes of a row.
+    """The result of applying an entry to a row.
 
     Attributes:
         excluded_by: The filter that excludes the row. The record then has only its key.
@@ -105,7 +107,7 @@ class RecordBuilder:
         try:
             failed = self.filters.find_excluding(columns, is_partial=row.is_partial, unknown=unknown)
             if failed is not None and row.has_only_key and failed.condition.path != (KEY_COLUMN,):
-                # To exclude a host that did not answer would drop its ports. Without values, it finds no object.
+                # Excluding a host that did not answer would drop its ports. A record without values matches nothing.
                 return MappedRow(record)
             if failed is not None:
                 self._extract_key(row, record)
@@ -124,19 +126,19 @@ class RecordBuilder:
         return MappedRow(record, None, transformed, present_fields)
 
     def _require_one_meaning_of_row(self, row: SourceRow) -> None:
-        """Refuse the plan if ``row.name`` is the name of a rack's row for one rack, and the rack's own for another."""
+        """Refuse the plan if ``row`` means a column in some rows, such as a rack's row, and the whole row in others."""
         entry, has_column = self._entry, ROW_VARIABLE in row.columns
         if self._has_row_column is None:
             self._has_row_column = has_column
         if self._has_row_column != has_column:
             raise PlanningError(
-                f"A transform of schema_mapping.{entry.index} ({entry.kind}) uses row, which is ambiguous because only "
-                f"some rows of {row.row_set} have a column of that name.",
+                f"A transform of schema_mapping.{entry.index} ({entry.kind}) uses the variable row, which is "
+                f"ambiguous because only some rows of {row.row_set} have a column of that name.",
                 next_action="write _row for the whole row, or _row['row'] for the column",
             )
 
     def _extract_key(self, row: SourceRow, record: SourceRecord) -> None:
-        """Copy what an excluded row has of its key, by which others may refer to it. The row need not be valid."""
+        """Copy the available key fields of an excluded row, for references from other rows. Errors are ignored."""
         columns = row.columns
         for transform in self._key_transforms:
             with suppress(ApplyLedgerError):
@@ -161,7 +163,7 @@ class RecordBuilder:
                 values = {**row.columns, mapped.name: find_value(transformed, mapped.path)}
                 record.errors += (_add_row_context(exc, record, values).about(mapped.name),)
                 record.invalid_fields |= {mapped.name}
-        for mapped in self._unknown_if_blank:  # The record says nothing, so a new object lacks it and is a problem.
+        for mapped in self._unknown_if_blank:  # Omit the blank field. For a new object, this becomes a problem.
             if mapped.relationship is not None:
                 record.null_references -= {mapped.name}
             elif is_blank(record.values.get(mapped.name)):
@@ -171,15 +173,15 @@ class RecordBuilder:
     def _extract_unknown_field(
         self, mapped: FieldMapping, row: SourceRow, unknown: Set[ColumnPath], record: SourceRecord
     ) -> None:
-        """Copy what a field gives for a blank, as a first value. For ``Rack or Site``, that is the site."""
+        """Use the field's result for a blank cell as a create-only value. For ``Rack or Site``, that is the site."""
         entry = self._entry
         if entry.update_only:  # It creates nothing, and a row without its key finds no object.
             return
         if mapped.name in entry.identifiers:
             column = escape_text(".".join(min(mapped.input_paths & unknown)))
             raise InvalidRowError(
-                f"The cell {column} says that it is unknown, but the identifier {mapped.name} needs it.",
-                next_action="complete the row or, if that is a real value, list it in the field's values",
+                f"The cell {column} is marked as unknown, but the identifier {mapped.name} needs a value.",
+                next_action="fill in the cell. If its text is a real value, list it in the field's values option",
             )
 
         trial = SourceRecord(entry, row.number)
@@ -244,14 +246,14 @@ class RecordBuilder:
         return MissingList(self._entry, row.get_real_row().location, self._read_parent_links(row))
 
     def _excludes_all_items(self, placeholder: SourceRow) -> bool:
-        """Return whether a filter such as that on ``_parent.status`` decides without seeing an item."""
+        """Return whether a filter on a parent's column, such as ``_parent.status``, excludes all items."""
         convert = convert_for_filter if self._is_text else None
         for condition in self._entry.filters:
             if count_parent_steps(condition.path) < placeholder.missing_levels:
                 continue
             found = follow_path(placeholder.columns, condition.path)
             if not found.values or any(isinstance(value, Mapping | list) for value in found.values):
-                continue  # The filter may be unable to see its value, and there may be no item that shows it.
+                continue  # The filter's path may be wrong, and there may be no item to reveal the mistake.
             with suppress(InvalidRowError):
                 if not condition.accepts(found, convert):
                     return True
@@ -357,7 +359,7 @@ def _require_no_secret(attribute: Attribute, value: Any) -> None:
             f"The value for {attribute.name} has the key '{escape_text(key)}', which suggests a secret "
             "that the ledger would keep for ever.",
             next_action="remove the key from the source or the field from the mapping. "
-            "If it is no secret, set the field's refuse_secrets to false",
+            "If the value is not a secret, set the field's refuse_secrets to false",
         )
 
 
@@ -389,7 +391,7 @@ def _set_references(record: SourceRecord, name: str, references: tuple[Reference
 
 
 def _add_peer_type(reference: RowId, columns: Mapping[str, Any], path: ColumnPath) -> RowId:
-    """Return a reference with the type that the row keeps beside it, without which region 5 could pass for site 5.
+    """Return a reference with the peer type from the row, so that region 5 is not mistaken for site 5.
 
     ``scope_type`` has the type for each of the paths ``scope``, ``scope.id`` and ``scope_id``.
     """

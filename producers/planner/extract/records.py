@@ -1,7 +1,10 @@
-"""What extraction gives to the planner: a record for each source row, and a node for each destination object.
+"""Defines the planner's input: a ``SourceRecord`` for each source row, and a ``NodeRecord`` for each Infrahub object.
 
-Extraction fills them in. The planner only reads them, except that it qualifies and respells names, sets row keys, and
-clears the row ids of identical rows. To save memory, they share equal texts and equal dictionaries of links.
+The records are filled in while the source and the destination are read. Later stages treat them as read-only, with a
+few exceptions. Those stages make duplicate names unique, adjust the spelling of names, set ``row_keys``, and clear the
+row ids of identical rows.
+
+To save memory, records share a single copy of equal strings and of equal link dictionaries.
 """
 
 from __future__ import annotations
@@ -27,12 +30,12 @@ _Link = TypeVar("_Link", bound=Hashable)
 class ObjectRef:
     """The name of an object in a plan: its kind and its identity.
 
-    An identity contains those of its peers. That of an interface is, for example::
+    An identity includes the identities of its peers. For example, an interface has this identity::
 
         {"name": "eth0", "device": {"peer_kind": "DcimDevice", "identity": {"name": "sw1"}}}
 
-    Refs are compared, hashed and sorted by ``text``, the canonical JSON of the identity. Python itself would hold
-    1, 1.0 and True equal.
+    Refs are compared, hashed and sorted by ``text``, the canonical JSON of the identity. Comparing the Python values
+    would treat 1, 1.0 and True as equal.
     """
 
     kind: str
@@ -69,7 +72,7 @@ class SourceRecord:
     Records are hashed by object identity, because two rows with the same content are still two rows.
 
     Attributes:
-        row_number: The row's number in its endpoint, from 1. A row from a nested list has that of its parent.
+        row_number: The row's number in its endpoint, from 1. A row from a nested list has its parent's number.
         item_numbers: The row's number in each nested list, from the outside in.
         row_id: The row's own id, if it has one.
         url_type: The object type in the row's own URL.
@@ -78,7 +81,7 @@ class SourceRecord:
         original_values: Descriptions of the values that normalisation changed, for error messages.
         qualified_names: Each field whose ``qualify`` gives a column, with the name in that column.
         references: Relationships. Null ones are in ``null_references`` instead.
-        first_values: The fields that read a marker. They are ``create_only`` in this row, and else say nothing.
+        first_values: The fields that read a marker. Their values are only used for a create, as with ``create_only``.
         errors: What extraction found wrong with the row.
         invalid_fields: The fields that those errors are about. They are not also reported as missing.
         origin: Where a document or a revert declares the object. Empty for a real row.
@@ -159,7 +162,7 @@ class MissingList(NamedTuple):
         location: The row's place in messages.
         links: The references to their parent that all its items would have, by field. None stands for an item of an
             outer list that is missing too. If there are no links, any object of the entry may be an item.
-        is_unreadable_row: Whether the row itself is missing in this way, because none of its cells can be trusted.
+        is_unreadable_row: Whether the whole row counts as missing, because none of its cells can be trusted.
     """
 
     entry: EntryMapping
@@ -207,7 +210,7 @@ class NodeRecord:
         return f"{name} (destination id {self.id})"
 
     def get_pointers(self, name: str) -> tuple[PeerPointer, ...]:
-        """Return the peers of a relationship of either cardinality. One that was not read has none."""
+        """Return the peers of a relationship of either cardinality. The result is empty if the field was not read."""
         pointer = self.one.get(name)
         return self.many.get(name, ()) if pointer is None else (pointer,)
 

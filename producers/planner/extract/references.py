@@ -1,9 +1,13 @@
-"""The two ways in which a source row refers to a peer: by the id of the peer's row, or by the peer's name.
+"""Parses the references from a source row to linked objects. A reference is either a row id or a name.
 
-``{"id": 7}`` is always an id. Text is a name, and a whole number is an id unless the peer's key has a number too.
-A field's ``reference_by`` overrides both of these defaults. What the rows happen to contain never decides.
+``{"id": 7}`` is always a row id. Plain values have two defaults, which a field's ``reference_by`` option overrides:
 
-A name of several parts can come from as many columns, as with ``mapping: [Device, Interface]``.
+* Text is a name.
+* A whole number is a row id, unless the key of the linked kind includes a number, as a VLAN's key does.
+
+The interpretation never depends on which ids or names happen to exist in the source.
+
+If a name has several parts, each part can come from its own column, as with ``mapping: [Device, Interface]``.
 """
 
 from __future__ import annotations
@@ -79,7 +83,7 @@ Reference = RowId | UniqueId
 
 
 class PlainValues(NamedTuple):
-    """What text and whole numbers are in the references of one field. None means that a number could be either."""
+    """How one field interprets text and whole numbers: as ids or as keys. None means that a number is ambiguous."""
 
     text: ReferenceBy
     number: ReferenceBy | None
@@ -88,7 +92,7 @@ class PlainValues(NamedTuple):
 def parse_references(value: Any, *, many: bool, field: str, plain: PlainValues) -> tuple[Reference, ...] | None:
     """Return the distinct references in a row's value, or None if the value is null.
 
-    One peer stands for a list of one, and the reverse.
+    A single peer and a list of one peer are interchangeable.
 
     Args:
         value: The value in the row.
@@ -138,7 +142,7 @@ def join_name_parts(mapping: CompiledMapping, field: FieldMapping, columns: Mapp
         else:
             raise InvalidRowError(
                 f"The reference {field.name!r} needs a name in {'.'.join(path)}, but finds a {type(part).__name__}.",
-                next_action="continue the path to a text or a whole number, as in device.name",
+                next_action="extend the path so that it leads to text or a whole number, as in device.name",
             )
     if parts and blanks and not mapping.allows_blanks(field.reference or "", blanks):
         raise InvalidRowError(

@@ -1,14 +1,15 @@
-"""The rows that an entry maps, whatever the source: an endpoint's own, or the items of a list in each (ADR 0057).
+"""Produces the rows for a mapping entry, either directly from a source endpoint or from nested lists (ADR 0057).
 
 Suppose that the third row of the endpoint ``devices`` is ``{"serial": "A1", "ports": [{"number": 1}, {"number": 2}]}``.
-An entry with ``for_each: ports`` gets two rows from it, which belong to the *row set* ``devices[ports]``. The second is
-at the position ``devices[ports] row 3.2``, and has these columns::
+A mapping entry with ``for_each: ports`` gets one row for each port. These rows belong to the *row set*
+``devices[ports]``. The second port has the position ``devices[ports] row 3.2``, and these columns::
 
     {"number": 2, "_parent": {"serial": "A1", "ports": [...]}}
 
-With ``id_column: [_parent.serial, number]``, its id is ``A1__2``. An id is never guessed.
+With ``id_column: [_parent.serial, number]``, the port's row id is ``A1__2``. A row id is never guessed.
 
-A row without the column ``ports`` says nothing about its ports. It gives one *placeholder*, which has only ``_parent``.
+If a device row has no ``ports`` column, its ports are unknown. The device then produces one *placeholder* row, whose
+only column is ``_parent``.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ class SourceRow:
     Attributes:
         row_set: The name of the rows that it belongs to.
         number, item_numbers: As ``row_number`` and ``item_numbers`` of a record.
-        parent: The row that holds the list of which this one is an item.
+        parent: The row whose nested list contains this row.
         missing_levels: For a placeholder, the number of levels up to the nearest real row. Otherwise 0.
     """
 
@@ -79,7 +80,7 @@ class SourceRow:
 
     @property
     def has_only_key(self) -> bool:
-        """Whether the row says nothing but its name, like that of a host which did not answer."""
+        """Whether the row has only its name, as when a host did not answer."""
         return len(self.columns) == 1 and KEY_COLUMN in self.columns
 
     @property
@@ -88,11 +89,11 @@ class SourceRow:
         return self.has_only_key or isinstance(self.columns, PartialRow)
 
     def get_real_row(self) -> SourceRow:
-        """Return the row that lacks the list for which this one is a placeholder, or else this row."""
+        """Return the row that lacks the list if this row is a placeholder, and otherwise this row."""
         return self.parent.get_real_row() if self.missing_levels and self.parent else self
 
     def find_ancestor(self, value: Any) -> SourceRow | None:
-        """Return the row that a value is, if a path or a transform has taken it from ``_parent``."""
+        """Return the ancestor row if ``value`` is that row's columns, as taken from ``_parent``."""
         ancestor = self.parent
         while ancestor is not None and ancestor.columns is not value:
             ancestor = ancestor.parent
@@ -100,7 +101,7 @@ class SourceRow:
 
 
 class RowSet:
-    """Gives some entries their rows and ids. The entries have the same endpoint and the same ``for_each``.
+    """Produces the rows and row ids for entries that have the same endpoint and the same ``for_each``.
 
     Attributes:
         name: The endpoint, followed by the paths of the lists.
@@ -204,13 +205,13 @@ def _find_list(row: SourceRow, path: str) -> Any:
     try:
         return get_path_value(row.columns, split_path(path))
     except InvalidRowError:
-        raise _build_list_error(row, path, "is below a value that is not an object") from None
+        raise _build_list_error(row, path, "is nested under a value that is not an object") from None
 
 
 def find_members(columns: Mapping[str, Any]) -> Any:
     """Return the object from which ``for_each: .`` takes the items of a row, or ``ABSENT``."""
     members = {name: value for name, value in columns.items() if name not in (KEY_COLUMN, PARENT_COLUMN)}
-    # A host that did not answer has no members, or only those of an error, such as {"failed": true}.
+    # A host that did not answer has no members, or only error details such as {"failed": true}.
     return members if list_keyed_rows(members) else ABSENT
 
 
@@ -218,7 +219,7 @@ def _build_list_error(row: SourceRow, path: str, problem: str) -> SourceUnreadab
     """Return an error for the whole read, because skipping the row would make its items look deleted."""
     return SourceUnreadableError(
         f"The column {path} of {row.location} {problem}, so for_each cannot take rows from it.",
-        next_action="correct this row of the source, or for_each; give a list inside a list as [ports, addresses]",
+        next_action="correct the source row or for_each; for nested lists, use the form for_each: [ports, addresses]",
     )
 
 

@@ -1,7 +1,7 @@
-"""Parquet snapshots of source and destination, with one file per kind.
+"""Writes Parquet snapshots of the source and the destination, with one file for each kind of object.
 
-``A/`` holds the selected source rows and is covered by the manifest. ``B/`` holds the destination objects and is
-informational.
+The folder ``A/`` contains the source rows that passed the filters. The plan's manifest records these files. The folder
+``B/`` contains the destination's objects, and is for information only.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class SnapshotSet:
         return writer
 
     def add_source_records(self, records: Iterable[SourceRecord]) -> None:
-        """Write source records. One with values of the wrong type gets an error for each instead."""
+        """Write source records. A record with wrongly typed values is not written, and gets an error per value."""
         for record in records:
             self._add_source_record(record)
 

@@ -1,6 +1,8 @@
-"""Reading a source: each mapped endpoint once, with each row shown to the entries that map it.
+"""Reads a source into records for the planner.
 
-``rows`` expands nested lists, ``record_builder`` turns one row into a record, and ``column_warnings`` watches columns.
+Each mapped endpoint is read once, and each row is passed to all mapping entries for that endpoint. ``rows`` expands
+nested lists, ``record_builder`` turns a row into a record, and ``column_warnings`` checks the columns for likely
+mistakes.
 """
 
 from __future__ import annotations
@@ -37,17 +39,17 @@ class SourceSide:
 
     Attributes:
         exclusions: The rows that filters exclude, directly or with a parent.
-        filtered: Their number, by entry index.
+        filtered: The number of excluded rows, by entry index.
         has_list_filter: Whether the path of any filter has led through a list.
         rows: Row counts by row set.
         without_id: The number of selected rows that have no id, by entry index.
         missing_lists: The nested lists that rows lack, and the rows that cannot even be identified.
         unreadable_rows: For each row that cannot be read, a record that has only the error and is not planned.
-        columns: What the selected rows have shown of their columns, by entry index.
+        columns: The column checks of the selected rows, by entry index.
         absent_columns: A warning for each list or filtered column that no row has.
         cleared_choices: A warning for each dropdown that is left empty, because only a link can hold its value.
         incomplete_read: Why rows may be missing although the read succeeded, as a clause. Deletes are then held.
-        endpoint_ids: The column ``id`` of each row of an endpoint, in order. The source's change log knows it by that.
+        endpoint_ids: The ``id`` column of each endpoint's rows, in order. The source's change log uses these ids.
     """
 
     records: list[SourceRecord]
@@ -95,11 +97,11 @@ def load_source(
         mapping: The compiled mapping.
         snapshots: Receives each selected row.
         progress: Called with the number of rows read and the total, if known.
-        on_row: Is shown each row as it was read.
+        on_row: Called with each row as it was read.
 
     Raises:
         IncompleteExtractionError: An id repeats, or the rows do not match the source's count.
-        PlanRefusedError: A filter cannot see its value, or can never match it.
+        PlanRefusedError: A filter cannot be evaluated, or can never match.
         ApplyLedgerError: The source cannot be read.
     """
     is_text = getattr(source, "YIELDS_TEXT", False)  # Every value is a string, as in a CSV file.
@@ -141,7 +143,7 @@ def load_source(
     absent_lists = [f"No row has the list that for_each names in {item.name}" for item in row_sets if item.lacks_list]
     filter_warnings = _check_filters(filters.values())
 
-    # A row that cannot do without an excluded one counts as filtered too.
+    # A row that requires an excluded row counts as filtered too.
     dependents = exclusions.exclude_dependents(records)
     records = [record for record in records if record not in dependents]
     missing_lists = [missing for missing in missing_lists if not exclusions.exclude_list(missing)]
@@ -266,7 +268,7 @@ def _count_left_out(
 
 
 def _check_filters(filters: Iterable[EntryFilters]) -> list[str]:
-    """Return the warnings of the filters, or raise ``PlanRefusedError`` if any could not see its value."""
+    """Return the warnings of the filters, or raise ``PlanRefusedError`` if any filter is invalid."""
     warnings: list[str] = []
     findings: list[Finding] = []
     for entry_filters in filters:

@@ -1,10 +1,12 @@
-"""Find the node that each row of a sync describes.
+"""Finds the Infrahub object (the *node*) that each source row describes.
 
-``references`` turns the extracted records into rows, with the help of ``identities`` and ``peers``.
-``duplicate_resolution`` and ``duplicates`` deal with rows that share an identity. ``matcher`` then pairs rows with
-nodes, with the help of ``row_ids`` and ``renames``. On a branch, ``missing_nodes`` skips the rows whose objects it
-lacks.
+The main modules run in this order:
 
-``enrichment`` finds the nodes of ``update_only`` rows, and ``declared`` those of a document or a revert. ``skipped``
-says what follows for other objects when a row is left out.
+1. ``references`` gives each extracted row an identity and resolves its links, using ``identities`` and ``peers``.
+2. ``duplicate_resolution`` and ``duplicates`` handle rows that have the same identity.
+3. ``matcher`` pairs rows with nodes, using ``row_ids`` and ``renames``.
+4. If the destination is a branch, ``missing_nodes`` skips the rows whose objects exist only on the default branch.
+
+``enrichment`` matches ``update_only`` rows, which only add values to existing objects. ``declared`` handles the objects
+of a document or a revert, whose nodes are already known. ``skipped`` decides how a skipped row affects other objects.
 """

@@ -1,14 +1,18 @@
-"""Missed nodes: those whose row ids a pass has not found in the source (ADR 0027).
+"""Remembers which row ids have disappeared from a source, so that a reused id is detected (ADR 0027).
 
-Suppose that row 17, device sw1, disappears while a proposal is open. Its delete waits for the next proposal, so the log
-has no trace of it. If the source then gives id 17 to the new device sw9, that looks like a rename of sw1. A pass
-therefore records the node of sw1 as missed, whatever becomes of its plan, and ``renames`` holds the rename.
+Suppose that row 17, the device sw1, disappears from the source while a Proposed Change is open. The delete of sw1 is
+postponed until the next Proposed Change, so the event log does not show that the row is gone. If the source then gives
+the id 17 to a new device sw9, sw1 appears to have been renamed to sw9.
 
-The record has a *fingerprint* of the claimed key and id. It stops counting once either of them changes, for
-example because a person has approved the rename.
+To detect this case, the sync records sw1 as *missed* when the row disappears, even if the plan is never applied.
+``renames`` makes the rename of a missed object wait for approval.
 
-A node that a revert has created again gets its row id back, although its row was gone. No record has its new id, so it
-counts as missed from the start, until a pass records it as ``_FOUND``.
+The record includes a *fingerprint*, which is a hash of the key and row id that the ledger has for the object. The
+record is ignored once that key or row id changes, for example because a person has approved the rename.
+
+A revert can recreate a deleted object. The object gets its old row id back, even though that row had disappeared. The
+object also gets a new Infrahub id, so earlier records do not apply to it. A recreated object therefore counts as missed
+until a sync finds its row and records the object as ``_FOUND``.
 """
 
 from __future__ import annotations
@@ -28,8 +32,8 @@ _FOUND = "found"
 def compute_missed_nodes(context: PlanningContext, records: Sequence[SourceRecord], matches: Matches) -> dict[str, str]:
     """Return what this pass must record: the fingerprint of each missed node, or else ``_FOUND``, by node id.
 
-    Those of earlier passes stay missed until their ids are back with the claimed keys. That includes released nodes,
-    because a revert may restore their claims.
+    A node from an earlier pass stays missed until its row id returns with the claimed key. This includes released
+    nodes, because a revert may restore their claims.
     """
     claims = context.claims
     absent = claims.issuers.keys() - claims.dropped  # The log already shows the dropped ones.
@@ -69,7 +73,7 @@ def _find_logged(context: PlanningContext) -> set[str]:
     node_ids = set(context.claims.dropped)
     for held in ledger.decisions.list_unapplied_changes():
         node_ids.update(item.id for item in held.change.cascade)
-    # The delete of a device is skipped while that of its port is rejected, which can last for good.
+    # A device's delete is skipped while the delete of its port is rejected, which can last indefinitely.
     pending: list[str] = [held.target for held in ledger.decisions.rejected if held.change.action == "delete"]
     while pending:
         if node := context.destination.nodes.get(pending.pop()):

@@ -1,10 +1,13 @@
-"""Objects that a document or a revert declares by id, instead of mapping them from rows (ADR 0031).
+"""Prepares the objects of a document or a revert for the planning pipeline (ADR 0031).
 
-Their nodes are known, so they need no matching. What they lack is a mapping and identities. This module derives both
-from the schema, and gives the ``Matches`` with which the pipeline continues as for a sync.
+A sync has to match source rows with Infrahub objects. Documents and reverts need no matching here, because they declare
+each object by id. However, the pipeline also needs a mapping, and an identity for each object. This module derives the
+mapping and the identities from the schema. It returns a ``Matches`` object, so the remaining stages work as they do for
+a sync.
 
-A plan names an object by its key, such as the name of a device or the device and name of an interface. An object whose
-key is missing or ambiguous, such as a cable, is named by its node id or, if it is new, by a placeholder.
+A plan normally identifies an object by its key. For example, the key of an interface is its device and its name. Some
+objects, such as cables, have no key or an ambiguous key. The plan identifies such an object by its Infrahub id, or by a
+placeholder if the object is new.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecor
 from producers.planner.model import Matches, PlanningContext, Row
 
 _MAX_KEY_DEPTH = 16
-"""The longest chain of parents that a key may contain. An object with a longer one is named by its id."""
+"""The longest chain of parents that a key may contain. An object with a longer chain is named by its id."""
 
 
 @dataclass(slots=True)
@@ -38,7 +41,7 @@ class DeclaredObject:
 
     Attributes:
         origin: Where the object is declared, for messages.
-        values: Attributes in normal form. None clears one.
+        values: Attributes in normal form. None clears an attribute.
         peers: The ids of nodes or of other declared objects.
         client_id: The object's name in its document.
         invalid_fields: Fields that already have an error, and are not also reported as missing.
@@ -55,9 +58,10 @@ class DeclaredObject:
 
 @dataclass(frozen=True, slots=True)
 class Declaration:
-    """The objects of a document or a revert. Unlike a sync, it says nothing about the objects that it lacks.
+    """The objects of a document or a revert. Unlike in a sync, omitting an object does not drop it.
 
-    ``deleted_first`` are the nodes that it deletes before its writes. The pipeline's destination lacks them.
+    ``deleted_first`` are the nodes that are deleted before the writes. They are omitted from the pipeline's
+    destination.
     """
 
     objects: Sequence[DeclaredObject]
@@ -141,7 +145,7 @@ def _build_row(context: PlanningContext, item: DeclaredObject, number: int, name
 
 
 def _build_peer_row(context: PlanningContext, ref: ObjectRef) -> Row:
-    """Return a row that is never planned. It only makes all stages know a peer by the name ``ref``."""
+    """Return a row that is never planned. The row only ensures that all stages use ``ref`` as the peer's name."""
     record = SourceRecord(context.mapping.kinds[ref.kind].entries[0], 0, values={}, origin="")
     return Row(record, ref=ref, source_ref=ref, peers={}, invalid_fields=frozenset())
 
@@ -153,7 +157,7 @@ class _Names:
 
     Attributes:
         refs: The names by id.
-        taken: The names that the plan gives out. A peer that keeps the key which it has at the destination takes none.
+        taken: The names that the plan assigns. This omits the peers that keep their current keys.
         peers_named_by_id: The nodes that are not declared, and cannot be named by their key.
     """
 
@@ -189,7 +193,7 @@ class _Names:
 
     def _name_declared(self, item: DeclaredObject, key: ObjectRef | None) -> ObjectRef:
         if key is not None:
-            # The key must be free, or held by one declared object: this one, or one that may give it up.
+            # The key must be free, or belong to one declared object, which is this object or may give the key up.
             holders = self._context.destination.find(key)
             if not holders or (len(holders) == 1 and holders[0].id in self._objects):
                 return self._take(key)

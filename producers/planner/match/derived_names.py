@@ -1,15 +1,17 @@
-"""Renames that only follow from the loss of another object.
+"""Detects renames that are only a side effect of removing another object from the source.
 
-A cable without a label is named after its ends. If the source drops sw1, ``sw1:eth0 <-> sw2:eth0`` becomes
-``sw2:eth0``, and ``#17`` if it drops sw2 as well. The same expression also gives the label that somebody types in, so
-the mapping cannot tell these renames from others. The words of the two names can.
+A cable without a label is named after the ports that it connects. If sw1 is removed from the source, the cable
+``sw1:eth0 <-> sw2:eth0`` is renamed to ``sw2:eth0``. If sw2 is removed too, the cable is named after its row id:
+``#17``. One mapping expression produces both these generated names and the labels that people enter. The mapping
+therefore does not show why a name changed, so this module compares the words of the old and new names.
 
-A new name *follows* a dropped node in two cases:
+A rename *follows* a removed object (is caused by the removal) in two cases:
 
-1. The row loses its link to the node, and the name loses a word of the node's name. The name gains no word but the
-   row's id, or else it names a peer that stays in that relationship.
-2. A transform computes the name, which loses the node's whole name and gains no word but the row's id. A power cable is
-   named after its device, although the schema may have no power port to link it to.
+1. The row loses its link to the removed object, and the row's name loses a word of that object's name. In addition, the
+   new name must either add no word except the row id, or mention an object that is still linked in the same field.
+2. A transform computes the row's name. The name loses the whole name of the removed object, and adds no word except the
+   row id. This case needs no link. For example, a power cable is named after its device even if the schema has no power
+   ports.
 """
 
 from __future__ import annotations
@@ -31,13 +33,13 @@ _MAX_WORDS = 64
 
 
 class DerivedNames:
-    """Finds the dropped nodes that the renames of other objects follow."""
+    """Finds the dropped nodes that cause other objects to be renamed."""
 
     def __init__(self, dropped: Iterable[NodeRecord]) -> None:
         self._dropped = {node.id: node for node in dropped}
 
     def find_followed(self, row: Row, node: NodeRecord, identifier: str, unlinked: Container[str] = ()) -> set[str]:
-        """Return the ids of the dropped nodes because of which an identifier differs between a row and its node.
+        """Return the ids of the dropped nodes that explain why an identifier differs between a row and its node.
 
         ``unlinked`` has the ids of lost peers that are known to have no replacement, even if the row gains others.
         """
@@ -76,7 +78,7 @@ class DerivedNames:
 
 
 def _list_words(value: Any) -> list[str]:
-    """Return the words of a text, or of an identity with those of its peers."""
+    """Return the words in a text or an identity, including the identities of peers."""
     if is_reference(value):
         return _list_words(value["identity"])
     if isinstance(value, Mapping):

@@ -1,22 +1,24 @@
-"""Decide which rows wait when duplicates have the same identity, but describe different objects.
+"""Decides which rows are skipped when rows for different objects have the same identity.
 
-Device row 1 is synced as sw1. Somebody adds row 2, another sw1 at another site, with the ports eth0 and eth9. Later
-stages know an object only by its name, so they would give those ports to the node of row 1. This module runs while a
-reference still means a row, and decides which rows *wait*:
+Suppose that device row 1 has been synced as sw1. Somebody adds row 2, a different device that is also called sw1, with
+the ports eth0 and eth9. Later planning stages know objects only by name, so they would attach these ports to the first
+device. This module runs earlier, while each reference still points to a specific row. It decides which rows *wait*,
+which means that they are skipped until the duplicate is corrected:
 
-* Row 1 keeps syncing, because the ledger knows its id. Row 2 waits. If the ledger knew neither, both would.
-* Row 2 also waits if a filter excludes row 1, because the node is still that of row 1.
-* The ports of row 2 wait with it, and so do their own children.
-* Any other link to a waiting row is skipped. So is the row that has the link, if it cannot do without.
+* Row 1 keeps syncing, because the ledger knows its row id. Row 2 waits. If the ledger knew neither id, both rows would
+  wait.
+* Row 2 waits even if a filter excludes row 1, because the device in Infrahub still belongs to row 1.
+* The ports of row 2 wait too, and so do the children of those ports.
+* Any other link to a waiting row is skipped. If the link is required, the row that contains the link is skipped too.
 
-A reference by name does not say which duplicate it means, so it counts as one to a waiting row.
+A reference to the name sw1 could mean either row, so it is treated as a reference to the waiting row.
 
-Row 2 and its ports also lose their identities, which would lead to the nodes of row 1. If all duplicates wait, they
-keep theirs, so that the nodes with those names do not look dropped.
+Row 2 and its ports also lose their identities, so that they cannot be matched with the objects of row 1. If both rows
+wait, they keep their identities. Otherwise sw1 would appear to have been removed from the source.
 
-The duplicate can also be in another source. If that source's rename or delete of sw1 is not applied yet, a new row
-called sw1 with other values probably reuses the name. It waits too, or both rows would follow their ids to one node for
-good.
+A duplicate can also involve two sources. Suppose that source A has renamed or deleted sw1, but that change is not
+applied yet. Source B now adds a row sw1 with different values, which probably describes a new device. This row waits
+too. Otherwise the row ids of both sources would be permanently tied to the same Infrahub object.
 """
 
 from __future__ import annotations
@@ -45,7 +47,7 @@ from producers.planner.model import PlanningContext, Row
 from producers.planner.problems import Problems
 
 _Duplicate = list[Row]
-"""The rows that describe one object. The first one stands for all."""
+"""The rows that describe one object. The first row represents the group."""
 
 
 def separate_duplicates(
@@ -71,7 +73,7 @@ def _find_filtered_duplicates(
     exclusions = context.sync.exclusions
     if not (context.sync.track_renames and exclusions):
         return {}
-    # One entry can exclude a row that another entry maps. Such a row speaks for its node itself.
+    # One entry can exclude a row that another entry maps. Such a row is matched with its node as usual.
     exempt = {node_id for record in index.records for node_id in context.get_tracked_nodes(record)}
     exempt.update(find_nodes_with_distrusted_ids(context))
     duplicates = {}
@@ -100,7 +102,7 @@ class _Separator:
         self._records_by_name: dict[ObjectRef, list[SourceRecord]] = defaultdict(list)  # Parents come before children.
         for row in sorted(rows, key=lambda row: row.ref.parents_first_key):
             self._records_by_name[row.ref].append(row.record)
-        # Each waiting record, and each name that one has, with the skipped row that stands for it.
+        # Maps each waiting record, and the name of each, to the skipped row that represents it.
         self._waiting: dict[SourceRecord, Row] = {}
         self._waiting_names: dict[ObjectRef, Row] = {}
         # The waiting records that lose their identity, and the names that no record keeps.
@@ -139,7 +141,7 @@ class _Separator:
     # Which rows wait
 
     def _assign_name(self, ref: ObjectRef, records: Sequence[SourceRecord]) -> None:
-        """Leave a name to at most one object. The names of its parents must have been assigned."""
+        """Assign a name to at most one object. The names of the object's parents must already be assigned."""
         for record in records:
             self._wait_for_parents(self._rows[record])
         contenders = [self._rows[record] for record in records if record not in self._waiting]
@@ -168,7 +170,7 @@ class _Separator:
         if len(duplicates) == 1:
             return
         known = [duplicate for duplicate in duplicates if self._find_known_nodes(duplicate)]
-        if len(known) > 1:  # One was renamed to the name of another, which keeps it.
+        if len(known) > 1:  # One object was renamed to the name of another. The original holder keeps the name.
             known = [duplicate for duplicate in known if self._has_claimed_name(duplicate)]
         chosen = known[0] if len(known) == 1 else None
         waiting = [duplicate for duplicate in duplicates if duplicate is not chosen]
@@ -194,14 +196,14 @@ class _Separator:
                 continue
             if self._has_other_values(row, node.id):
                 error = PlanningError(
-                    f"{row.label} has the key of an object with other values, which {change}.",
-                    next_action=f"{advice}. If both are one object, plan with --force-conflicts",
+                    f"{row.label} has the key of an object that {change}, but their values differ.",
+                    next_action=f"{advice}. If the row describes that same object, plan with --force-conflicts",
                 )
                 self._problems.block(row.record, error, OUTGOING_KEY)
                 self._wait([row])
 
     def _has_other_values(self, row: Row, node_id: str) -> bool:
-        """Return whether a new row contradicts a node's owners, and no precedence settles that."""
+        """Return whether a new row contradicts a node's owners, and no precedence rule decides the conflict."""
         claims = self._context.claims
         state = claims.get_shared(node_id)
         if state is None or self._context.options.force_conflicts:
@@ -210,7 +212,7 @@ class _Separator:
         for name in contested.keys() - row.record.entry.create_only_fields:
             owner = contested[name].owner
             status = decide_conflict(claims.precedence, state.kind, name, owner=owner, source=claims.source)
-            # A source is silent while its delete waits, so even an overruled row would replace its value.
+            # While a source's delete waits, its values are unstated, so even an overruled row would replace them.
             if status == "open" or (status == "overruled" and not state.list_confirming_sources(name)):
                 return True
         return False
@@ -242,8 +244,8 @@ class _Separator:
     def _split_identical(self, rows: list[Row]) -> list[_Duplicate]:
         """Return identical rows as one object, unless references to their ids tell them apart.
 
-        Two devices are identical if their site is not mapped. Merging them would pool their ports or, if one of them
-        has a node already, give that node the links to the other.
+        Two devices can look identical if their site is not mapped. Merging them would combine their ports. If one
+        device already has a node, that node would also get the links that are meant for the other device.
         """
         by_id: dict[tuple[str, str], _Duplicate] = defaultdict(list)
         without_id: _Duplicate = []
@@ -261,7 +263,7 @@ class _Separator:
         return [duplicate for duplicate in (*by_id.values(), without_id) if duplicate]
 
     def _is_derived(self, record: SourceRecord) -> bool:
-        """Return whether a record only borrows the id of another object, as the zone in the row of a host does."""
+        """Return whether a record has another object's row id, like a zone that is derived from a host's row."""
         if record.entry.is_constant:
             return True
         for other in self._records_by_position[record.position]:
@@ -310,7 +312,7 @@ class _Separator:
         return peers
 
     def _drop_links(self, row: Row) -> Row:
-        """Return a row without its links to waiting rows, other than its parents. Skip it if it needs one."""
+        """Return a row without its links to waiting rows, except to parents. Skip the row if a link is required."""
         record = row.record
         for name, refs in row.peers.items():
             lost = list(self._find_waiting_peers(row, name).values())
@@ -319,7 +321,7 @@ class _Separator:
             reason = _explain_waiting(name, lost[0])
             if self._context.can_drop_link(row.kind, name):
                 self._problems.skip_link(record, name, reason, because=lost[0].record)
-                # A list can have both duplicates, and then keeps the name for the one that does not wait.
+                # A list can contain both duplicates. It then keeps its link to the duplicate that does not wait.
                 others = [peer for peer in self._iter_peers_by_id(record, [name]) if peer not in self._waiting]
                 lost_refs = {peer.ref for peer in lost}.difference(map(self._index.get_ref, others))
                 row = _replace_peers(row, name, tuple(ref for ref in refs if ref not in lost_refs))

@@ -1,11 +1,14 @@
-"""Rows that share an identity: merge those that describe one object, and report the others.
+"""Merges or reports source rows that have the same identity.
 
-A mapping can derive a parent from a column. A thousand hosts in three zones then give a thousand zone rows, which merge
-into three. Two devices that are both called sw1 but differ in another field are an error, and ``duplicate_resolution``
-decides which of them wait.
+Identical rows are merged. For example, a mapping can derive zones from a column of a host list. A thousand hosts in
+three zones produce a thousand zone rows, which are merged into three rows.
 
-An entry with ``merge_duplicates`` states that its rows are one object even if they differ. NetBox has a VRRP address
-once for each router, for example. The object then gets the interface of one row, and a warning names the other.
+Rows with the same identity but different values are reported as an error. An example is two different devices that are
+both called sw1. ``duplicate_resolution`` decides which of these rows are skipped.
+
+If a mapping entry sets ``merge_duplicates``, rows with the same identity are merged even if their values differ. For
+example, NetBox lists a VRRP address once for each of two routers. The merged address is linked to the interface of one
+router, and a warning names the interface that was left out.
 """
 
 from __future__ import annotations
@@ -33,12 +36,12 @@ MAX_LISTED_LOSSES = 10
 """The number of lost values or links that one warning lists."""
 
 OUTGOING_KEY = "outgoing key"
-"""The subject of the problem of a row whose duplicate is in another source."""
+"""The problem subject for a row whose duplicate is in another source."""
 _SAME_IDENTITY = "same identity"
 
 
 def can_merge(same_name_rows: Sequence[Row], problems: Problems) -> bool:
-    """Return whether rows that share an identity are one object by the word of their entries, and all are valid."""
+    """Return whether rows with the same identity are all valid, and their entries all set ``merge_duplicates``."""
     return all(row.record.entry.merges_duplicates and not problems.is_skipped(row.record) for row in same_name_rows)
 
 
@@ -81,7 +84,7 @@ def _rank_as_main_row(context: PlanningContext, row: Row) -> tuple[bool, bool]:
 
 
 def _add_links(context: PlanningContext, main: Row, other: Row, problems: Problems) -> Row:
-    """Return the main row with those links of another one for which it has room."""
+    """Return the main row with the links of ``other`` added to its lists and its empty relationships."""
     relationships = context.schema.kinds[main.kind].relationships
     mapped = {field.name for field in main.record.entry.fields}
     peers = dict(main.peers)
@@ -91,7 +94,7 @@ def _add_links(context: PlanningContext, main: Row, other: Row, problems: Proble
         elif not peers.get(name):
             peers[name] = other.peers[name]
     for name in problems.get_incomplete_fields(other.record):
-        # The node may have the link that the other row cannot give for now, and must not lose it.
+        # The other row's link is unresolved for now. If the node already has that link, the node must keep it.
         if name in mapped and (relationships[name].cardinality == "many" or not peers.get(name)):
             problems.skip_link(main.record, name, f"{name} of {other.label} cannot be planned", because=None)
     excluded_peers = [peer for peer in other.excluded_peers if peer.field in mapped]
@@ -99,7 +102,7 @@ def _add_links(context: PlanningContext, main: Row, other: Row, problems: Proble
 
 
 def _find_lost_fields(merged: Row, other: Row) -> dict[str, str]:
-    """Return the values and links of a row that the merged one lacks, as text by field."""
+    """Return the values and links of ``other`` that the merged row lacks, as text by field."""
     lost = {}
     for name, value in other.record.values.items():
         is_set = not is_blank(value) and value != [] and name not in other.record.defaulted
@@ -120,8 +123,8 @@ def _warn_about_losses(field: str, losses: Sequence[str]) -> str:
 def merge_identical_rows(rows: Sequence[Row], problems: Problems) -> Sequence[Row]:
     """Return the rows without those that repeat an earlier one. Rows that share only their identity all remain.
 
-    Call this after the references are resolved, so that the id of any of those rows refers to the merged object. It
-    clears the row ids of derived objects.
+    Call this after the references are resolved, so that the id of any merged row refers to the merged object. This
+    function also clears the row ids of derived objects.
     """
     uses = Counter(row.ref for row in rows)
     if len(uses) == len(rows):
@@ -129,7 +132,7 @@ def merge_identical_rows(rows: Sequence[Row], problems: Problems) -> Sequence[Ro
     groups: dict[Hashable, list[Row]] = defaultdict(list)
     for row in rows:
         content = encode_content(row) if uses[row.ref] > 1 else None  # Encoding is slow, and most rows are unique.
-        # The eth0 of each duplicate stays a row.
+        # If two duplicate devices each have an eth0, those ports remain separate rows.
         own_id = row.record.row_id if waits_for_duplicate(row, problems) else None
         groups[row.ref, content, own_id, problems.is_skipped(row.record)].append(row)
     # If a zone kept the id of its first host, moving that host would rename the zone. The record is changed in place,
@@ -149,8 +152,9 @@ def encode_content(row: Row) -> Hashable:
 def _find_derived_rows(groups: Sequence[Sequence[Row]]) -> list[Row]:
     """Return the first row of each group of identical rows that is derived from the rows of other objects.
 
-    A zone is derived if rows with different ids give it. A zone that has only one host today does not show this, so it
-    counts as derived if most rows of its entry do: with zones of 3, 1 and 1 hosts, that is 3 rows against 2.
+    A zone is derived if rows with different ids produce it. This test misses a zone that has only one host. Such a zone
+    counts as derived if most rows of its entry are derived. With zones of 3, 1 and 1 hosts, 3 of the 5 rows are
+    derived, so all three zones count.
     """
     derived: Counter[int] = Counter()  # By entry: the rows that are merged with rows of other ids.
     ordinary: Counter[int] = Counter()  # By entry: the other rows. Repeats of one id count once.
@@ -182,7 +186,7 @@ def skip_rows_with_several_nodes(context: PlanningContext, rows: Sequence[Row], 
 
 
 def report_duplicates(waiting: Sequence[Row], duplicates: Sequence[Row], problems: Problems) -> None:
-    """Add an error to each of the ``waiting`` rows, which names the other ``duplicates`` that have its identity."""
+    """Add an error to each ``waiting`` row. The error names the other ``duplicates`` with the same identity."""
     respelled = _list_respelled_identifiers(duplicates)
     for row in waiting:
         _report_duplicate(row, duplicates, respelled, problems)
@@ -191,7 +195,8 @@ def report_duplicates(waiting: Sequence[Row], duplicates: Sequence[Row], problem
 def report_filtered_duplicate(row: Row, duplicate: ExcludedRow, problems: Problems) -> None:
     """Add an error to a new row whose name leads to the node of a row that a filter excludes."""
     error = InvalidRowError(
-        f"{row.label} was synced from another row, which {duplicate.describe_filter()} now excludes.",
+        f"{row.label} matches an object that was synced from a different row. "
+        f"That row is now excluded by {duplicate.describe_filter()}.",
         next_action="rename or delete that object in Infrahub, or let the new row take it over by syncing once with "
         "track_renames: false",
     )
@@ -199,7 +204,7 @@ def report_filtered_duplicate(row: Row, duplicate: ExcludedRow, problems: Proble
 
 
 def waits_for_duplicate(row: Row, problems: Problems) -> bool:
-    """Return whether a row is skipped because it, or a row that it needs, has the identity of another row."""
+    """Return whether a row is skipped because it, or a row that it depends on, is a duplicate."""
     cause = problems.find_root_cause(row.record) if problems.is_skipped(row.record) else None
     return cause is not None and cause.subject in (_SAME_IDENTITY, OUTGOING_KEY)
 

@@ -1,12 +1,13 @@
-"""Make one record of the ``update_only`` rows that have found the same node.
+"""Merges the ``update_only`` rows that match the same Infrahub object into one record.
 
-Suppose that all of these rows have found the device sw1:
+An ``update_only`` row only adds values to an existing object. Suppose that all of these rows match the device sw1:
 
-* ``hosts.csv`` has ``SW1`` twice with the same values. The second is a repeat.
-* ``warranty.csv`` has ``sw1`` with a date. That is another table, which adds its fields.
+* ``hosts.csv`` lists ``SW1`` twice with the same values. The second row adds nothing.
+* ``warranty.csv`` lists ``sw1`` with a date.
 
-They become one record with the fields of both tables, and without the identifiers. They would not if the two rows of
-``hosts.csv`` differed, or if the tables gave one field different values.
+The merged record has the fields from both tables. It omits the identifiers, which are only used to find the device. The
+rows cannot be merged if the two rows of ``hosts.csv`` differ, or if the tables have different values for the same
+field.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ def can_merge_records(records: Sequence[SourceRecord]) -> bool:
         return True
     if list_disputed_fields(records):
         return False
-    # A list of ports repeats its host for each, so only the distinct rows are compared in pairs.
+    # A list of ports repeats the host for each port, so only the distinct rows are compared in pairs.
     distinct = {}
     for record in records:
         distinct[record.entry.index, record.row_keys, frozenset(_encode_fields(record))] = record
@@ -80,7 +81,7 @@ def _encode_fields(record: SourceRecord) -> dict[str, Hashable]:
 
 
 def _list_positions(records: Sequence[SourceRecord]) -> dict[int, set[str]]:
-    """Return the positions of the rows that each entry has selected, by its index."""
+    """Return the positions of the rows that each entry has selected, by entry index."""
     positions = defaultdict(set)
     for record in records:
         positions[record.entry.index].add(record.position)
@@ -97,7 +98,7 @@ def _can_be_one_object(first: SourceRecord, second: SourceRecord, positions: Map
 
 
 def _read_spellings(record: SourceRecord) -> list[Spelling]:
-    """Return the identifiers that have a ``match``. Those of sw1.lab.example and sw1.corp.example do not fit."""
+    """Return the spellings of the identifiers with a ``match``, to tell sw1.lab.example from sw1.corp.example."""
     spellings = []
     for mapped in record.entry.fields:
         value = record.values.get(mapped.name)
@@ -132,7 +133,7 @@ def _omit_keys(values: Mapping[str, _Value], names: Set[str]) -> dict[str, _Valu
 
 
 def _add_fields(record: SourceRecord, other: SourceRecord) -> SourceRecord:
-    """Return a record with the fields that only another one has, or in which only that one has a value."""
+    """Return a copy of ``record`` in which ``other`` fills the missing and empty fields."""
     added = _list_fields(other) - _list_fields(record)
     added |= _encode_fields(other).keys() - _encode_fields(record).keys()
     kept = _omit(record, added)

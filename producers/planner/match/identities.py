@@ -1,11 +1,14 @@
-"""Give each source record its identity, which is its values for the identifiers of its kind.
+"""Computes the identity of each source record, which consists of the values of its identifier fields.
 
-An identity contains those of the record's parents. The interface row ``{"name": "eth0", "device": {"id": 17}}`` is
-identified as "eth0 of sw1", so it must wait until the device row 17 is identified as "sw1".
+A record's identity includes the identities of its parents. For example, the interface row
+``{"name": "eth0", "device": {"id": 17}}`` is identified as "eth0 of sw1". Device row 17 must therefore be identified as
+"sw1" first.
 
-A record gets no identity if it lacks an identifier, if a parent cannot be found or has no identity, or if its parents
-lead back to itself. This module reports the first and the last case. ``references`` reports every bad reference,
-whether it is to a parent or not.
+A record gets no identity in three cases:
+
+* The record has no value for an identifier. This module reports the error.
+* The record's chain of parents is circular. This module reports that error too.
+* A parent cannot be found or has no identity. ``references`` reports this case, along with all other bad references.
 """
 
 from __future__ import annotations
@@ -66,7 +69,7 @@ class _IdentityBuilder:
         if len(waiting) < len(pending):
             return waiting
 
-        # Some records name a parent that is nowhere. Those that wait for them fail in the next round.
+        # Some records name a parent that does not exist. Their children fail in the next round.
         self._failed.update(record for record in pending if self._names_unknown_parent(record))
         waiting = [record for record in pending if record not in self._failed]
         if len(waiting) < len(pending):
@@ -75,7 +78,7 @@ class _IdentityBuilder:
         # All records wait for each other.
         for record in pending:
             error = InvalidRowError(
-                f"The identity of {record.label} depends on itself, or on that of a parent which does.",
+                f"The identity of {record.label} depends on itself, or on a parent whose identity is circular.",
                 next_action="choose identifiers that do not refer back to the object",
             )
             self._problems.add_error(record, error, "circular identity")
@@ -117,7 +120,7 @@ class _IdentityBuilder:
         padded = self._padded_names.get(ref)
         if padded is None:
             return ref
-        # The row's name has been trimmed. It keeps the node's stray spaces, or it would make a second object.
+        # The row's name has been trimmed. Restore the node's stray spaces, or the plan would create a second object.
         record.values.update({name: part for name, part in padded.identity.items() if isinstance(part, str)})
         return padded
 
@@ -200,7 +203,7 @@ def _build_identifier_error(mapped: KindMapping, record: SourceRecord, missing: 
         checked=f"the key of {record.label}",
         expected=f"a usable value for each of the identifiers {', '.join(mapped.identifiers)}",
         found=parts,
-        next_action="exclude such rows with a filter, add the missing part by a transform, or choose other identifiers",
+        next_action="exclude such rows with a filter, add the missing part in a transform, or choose other identifiers",
     )
 
 

@@ -1,18 +1,21 @@
-"""Find the nodes of the nested lists that rows lack. Such a list is unknown, and not empty (ADR 0057).
+"""Protects existing objects when a nested list is missing from a source row (ADR 0057).
 
-Suppose that a poll gives these devices, and that entries map ``ports`` and the ``addresses`` in each port::
+A missing list means that the items are unknown. Only an empty list means that there are no items. Suppose that the
+mapping reads the ``ports`` of each device and the ``addresses`` of each port, and that a poll returns these devices::
 
     {"name": "sw1", "error": "timeout"}
     {"name": "sw2", "ports": []}
 
-The ports that link to sw1 are *protected*, like the nodes of skipped rows: they are not released, deleted or counted as
-missed. So are the addresses that link to those ports. The source is silent about their values, as about any missing
-cell. The ports of sw2 are dropped.
+The ports of sw2 count as removed from the source. The ports of sw1 and their addresses are *protected*: they are not
+deleted, the source keeps ownership of them, and their row ids are not recorded as absent. Their values are treated like
+any other missing data.
 
-If no link tells whose items the nodes of an entry are, all that have no row are protected.
+The ports of sw1 are found through their link to the device. If the mapping has no such link, any port could belong to
+sw1. All ports without a source row are then protected.
 
-That is also so for each entry that reads a CSV row whose cells are shifted, because not even its identifier can be
-trusted. Such a row is a problem, so the claims stay as they are, and the source does not count as silent.
+A CSV row with shifted cells could describe any object, because even its identifier is unreliable. Each mapping entry
+that reads the file therefore protects all of its objects that have no row. The shifted row is reported as a problem. In
+this case, the ledger does not mark the values of the protected objects as missing from the source.
 """
 
 from __future__ import annotations
@@ -33,13 +36,13 @@ from producers.planner.model import Matches, PlanningContext
 from producers.planner.problems import Problems
 
 _Parents = dict[str, set[str]]
-"""By the name of a link, the nodes at its other end whose lists are missing."""
+"""The ids of the parent nodes whose lists are missing, by the name of the link to the parent."""
 
 
 def protect_missing_lists(
     context: PlanningContext, source: SourceRows, matches: Matches, problems: Problems
 ) -> Matches:
-    """Return the matches with the nodes that the missing lists may hold among the ``protected`` ones."""
+    """Return the matches, with the possible items of the missing lists added to ``protected``."""
     if not context.sync.missing_lists:
         return matches
     lists_by_entry: dict[int, list[MissingList]] = defaultdict(list)
@@ -64,14 +67,14 @@ def protect_missing_lists(
             unlisted |= node_ids
         if claimed := node_ids & context.claims.own:
             warnings.append(_describe_protection(lists, len(claimed)))
-    if unreadable:  # A switch that has left two sheets must not lose its ports while it stays itself.
+    if unreadable:  # If a protected switch has also left the sheet of ports, its ports must be protected too.
         unreadable = find_reachable(matches.index_unmatched_referrers(), unreadable)
     protected = matches.protected | unlisted | unreadable
     return replace(matches, protected=protected, unlisted=unlisted, warnings=[*matches.warnings, *warnings])
 
 
 class _ParentFinder:
-    """Finds the nodes to which the items of missing lists would link. If in doubt, it finds more."""
+    """Finds the nodes that the items of missing lists would link to. Uncertain candidates are included."""
 
     def __init__(self, context: PlanningContext, source: SourceRows, matches: Matches, problems: Problems) -> None:
         self._context = context
@@ -80,8 +83,8 @@ class _ParentFinder:
         self._matches = matches
         self._problems = problems
         self._skipped_nodes = find_skipped_nodes(context, matches, problems)
-        self._doubted_links: set[str] = set()  # Those that lead to a skipped row, which may be any skipped node.
-        self._nameless_links: set[tuple[str, str]] = set()  # Those to a row without its identifiers, with its kind.
+        self._doubted_links: set[str] = set()  # Links to a skipped row, which may describe any skipped node.
+        self._nameless_links: set[tuple[str, str]] = set()  # Links to a row without identifiers, with its kind.
 
     def find_all(self, lists: Sequence[MissingList], outer_items: Set[str]) -> _Parents | None:
         """Return the parents for one entry, or None if a list has no link. ``outer_items`` are protected already."""
@@ -151,7 +154,7 @@ def _has_parent(context: PlanningContext, node: NodeRecord, parents: _Parents) -
 
 
 def _list_peers(context: PlanningContext, node: NodeRecord, name: str) -> set[str]:
-    """Return the peers of a link, and those that this source gave it before somebody else changed it."""
+    """Return the current peers of a link, and the peers that this source last claimed for it."""
     peer_ids = {peer.id for peer in node.get_pointers(name)}
     claim = context.claims.get_last_claim(node.id)
     if claim is not None:
@@ -164,7 +167,7 @@ def _list_peers(context: PlanningContext, node: NodeRecord, name: str) -> set[st
 def _skip_merged_rows(
     context: PlanningContext, matches: Matches, entry: EntryMapping, parents: _Parents | None, problems: Problems
 ) -> None:
-    """Skip the objects that are merged from several rows, and would lose a link that a missing one may have."""
+    """Skip the merged objects that would lose a link, if a missing row may be the origin of that link."""
     names = [field.name for field in entry.fields if field.relationship] if parents is None else list(parents)
     for node in context.destination.get_nodes(entry.kind):
         row = matches.get_row(node.id)
@@ -188,4 +191,7 @@ def _describe_protection(lists: Sequence[MissingList], count: int) -> str:
     effect = f"schema_mapping.{entry.index} ({entry.kind}) leaves {format_count(count, 'object')} alone"
     if lists[0].is_unreadable_row:
         return f"{effect}, because {', '.join(locations)} cannot be read"
-    return f"{effect}, because the list is missing in {', '.join(locations)}. Only an empty list drops its objects"
+    return (
+        f"{effect}, because the list is missing in {', '.join(locations)}. "
+        "To remove these objects from the source, provide an empty list"
+    )

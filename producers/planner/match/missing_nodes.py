@@ -1,12 +1,14 @@
-"""Find the rows that look new, although their object is known elsewhere.
+"""Finds source rows that look new, although their objects were deleted or exist only on the default branch.
 
-The row of device sw1 has no match if the destination lacks its node. Two causes of that need care:
+A row for the device sw1 looks new if the destination does not have that device. Two cases need special handling:
 
-* A person has deleted the node. The plan creates it again, and ``drift`` reports that this undoes an edit.
-* The destination is a branch, and the node was created on the default branch after the fork. Infrahub would refuse the
-  create in the middle of the run, or the merge would duplicate the object. The row is skipped until a rebase.
+* A person has deleted sw1 in Infrahub. The plan creates the device again, and ``drift`` reports that the create undoes
+  a manual edit.
+* The destination is a branch, and sw1 was added to the default branch after the destination branch was created. A
+  second create would either fail in the middle of the run, or produce a duplicate when the branch is merged. The row is
+  therefore skipped until the branch is rebased.
 
-Such a node is also in the way of a row that is renamed to its key.
+In the second case, a row that renames another device to sw1 is skipped too.
 """
 
 from __future__ import annotations
@@ -61,7 +63,7 @@ def find_recreated_nodes(context: PlanningContext, drafts: Sequence[Draft]) -> d
 
 
 def find_deleted_nodes(context: PlanningContext, unmatched: Sequence[Row]) -> dict[Row, str]:
-    """Return those of some rows without a node whose object was deleted, each with the id that it had."""
+    """Return the ``unmatched`` rows whose objects were deleted, each with the id of the deleted node."""
     if not unmatched:
         return {}
     deleted_ids = context.claims.own.difference(context.destination.nodes, context.default_only)
@@ -76,8 +78,8 @@ def find_deleted_nodes(context: PlanningContext, unmatched: Sequence[Row]) -> di
 def block_default_only_rows(context: PlanningContext, matches: Matches, problems: Problems) -> None:
     """Skip the rows whose objects only the default branch has.
 
-    This source's claims show the objects that it has mapped there. Those of other sources and of people are searched
-    for by key.
+    This source's claims show which objects it has synced to the default branch. Objects from other sources or from
+    people are searched for by key.
     """
     if context.find_taken_keys is None:
         return
@@ -94,7 +96,7 @@ def block_default_only_rows(context: PlanningContext, matches: Matches, problems
 
 
 def block_renames_to_taken_keys(context: PlanningContext, drafts: Sequence[Draft], problems: Problems) -> None:
-    """Skip the updates that give an object the key of one that only the default branch has."""
+    """Skip the updates whose new key belongs to an object that exists only on the default branch."""
     if context.find_taken_keys is None:
         return
     searches: list[tuple[Row, NodeKey]] = []
@@ -110,13 +112,14 @@ def _block_taken_keys(context: PlanningContext, searches: Sequence[tuple[Row, No
     are_taken = context.find_taken_keys([key for _, key in searches])
     for (row, (_, key)), is_taken in zip(searches, are_taken, strict=True):
         if is_taken:
-            _block_until_rebased(row, f"{row.label}: an object with its {' and '.join(key)}", problems)
+            _block_until_rebased(row, f"{row.label}: an object with the same {' and '.join(key)}", problems)
 
 
 def _iter_keys(context: PlanningContext, matches: Matches, row: Row) -> Iterator[NodeKey]:
     """Yield the keys by which Infrahub tells objects apart, as far as the row has all their values.
 
-    A new peer is no value: nothing on the default branch links to it, and if its own key is taken, the row waits too.
+    Keys that contain a new peer are omitted, because nothing on the default branch links to that peer. If the peer's
+    own key is taken, the row waits too.
     """
     kind = context.schema.kinds[row.kind]
     values: dict[str, Any] = {name: attribute.default for name, attribute in kind.attributes.items()}
@@ -161,7 +164,7 @@ def _get_final_value(context: PlanningContext, draft: Draft, node: NodeRecord, n
 def _block_until_rebased(row: Row, obstacle: str, problems: Problems) -> None:
     error = PlanningError(
         f"{obstacle} exists on the default branch, but not on this branch.",
-        next_action="rebase the branch in Infrahub or, if the object was deleted on it, sync to a new branch",
+        next_action="rebase the branch in Infrahub. If the object was deleted on this branch, sync to a new branch",
     )
     problems.block(row.record, error, _MISSING_FROM_BRANCH)
 
@@ -205,10 +208,10 @@ async def search_default_branch(
     default_only: Iterable[str],
     branched_from: str,
 ) -> list[bool]:
-    """Return for each key whether a node of the default branch has it, and stands in the way of a create.
+    """Return, for each key, whether a node on the default branch has the key and blocks a create.
 
-    A node is in the way if the branch lacks it, and it is claimed (``default_only``) or has changed since the fork.
-    Any other node gave up its key on the branch, where it was renamed or deleted.
+    A node blocks a create if the branch lacks the node, and the node is claimed (``default_only``) or has changed since
+    the fork. Any other node gave up its key on the branch, where it was renamed or deleted.
     """
     try:
         found = await NodeLookup(default_reader, await default_reader.schema()).find(keys)

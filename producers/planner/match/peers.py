@@ -1,12 +1,12 @@
-"""An index of the rows and nodes that a reference in a source row can mean.
+"""Looks up the rows and Infrahub objects that a reference in a source row can point to.
 
-An interface can refer to its device in two ways:
+An interface row can refer to its device in two ways:
 
-* By ``RowId``, such as ``{"id": 17}``. This means the device row with that id.
-* By ``UniqueId``, such as ``"ams__sw1"``, which is the device's identity as one text. This means the row with that
-  identity or, if there is none, the node.
+* A ``RowId``, such as ``{"id": 17}``, points to the device row with that id.
+* A ``UniqueId``, such as ``"ams__sw1"``, is the device's identity written as one string. It points to the row with that
+  identity. If the source has no such row, it points to the Infrahub object with that identity.
 
-A look-up returns everything that fits. The caller decides what to do if that is not exactly one object.
+A lookup returns all matches. The caller decides what to do if there is no match or more than one.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ from producers.planner.model import PlanningContext
 class PeerIndex:
     """Finds the source's records by row id, and rows and nodes by unique id.
 
-    All records are known by row id from the start. They are known by unique id once :meth:`add` has given them their
-    identity, because that may itself contain a peer which must be looked up here.
+    All records can be found by row id from the start. A record can only be found by unique id after :meth:`add`,
+    because computing its identity may require looking up a peer in this index.
     """
 
     def __init__(self, context: PlanningContext, records: Sequence[SourceRecord]) -> None:
@@ -60,7 +60,7 @@ class PeerIndex:
         return self._refs.get(record)
 
     def has_row(self, ref: ObjectRef) -> bool:
-        """Return whether any record has a name."""
+        """Return whether any record has the given name."""
         return ref in self._first_records
 
     def describe(self, record: SourceRecord) -> str:
@@ -68,13 +68,13 @@ class PeerIndex:
         return record.describe(self.get_ref(record))
 
     def describe_row(self, ref: ObjectRef) -> str:
-        """Return the label of the first record that has a name."""
+        """Return the label of the first record that has the given name."""
         return self._first_records[ref].describe(ref)
 
     # Look-ups
 
     def find_by_row_id(self, field: FieldMapping, reference: RowId) -> list[SourceRecord]:
-        """Return the records of a field's peer kind that have a row id."""
+        """Return the records of a field's peer kind that have the given row id."""
         peer_kind = field.reference or ""  # Every relationship has one.
         index = self._by_position if isinstance(reference, ParentRow) else self._by_row_id
         records: list[SourceRecord] = []
@@ -96,7 +96,7 @@ class PeerIndex:
         return {record.kind for record in self.records} - {kind for kind, _ in self._by_row_id}
 
     def find_rows(self, kinds: Sequence[str], text: str) -> list[ObjectRef]:
-        """Return the names of the rows of some kinds that have a unique id."""
+        """Return the names of the rows of ``kinds`` whose unique id is ``text``."""
         # This index is filled on demand, because many sources refer to peers only by row id.
         for ref in self._unindexed:
             self._by_unique_id[ref.kind, format_unique_id(self._mapping, ref.kind, ref.identity)].append(ref)
@@ -104,20 +104,20 @@ class PeerIndex:
         return [ref for kind in kinds for ref in self._by_unique_id.get((kind, text), ())]
 
     def find_nodes(self, kinds: Sequence[str], text: str) -> list[NodeRecord]:
-        """Return the nodes of some kinds that have a unique id, or else those that had it. Try :meth:`find_rows` first.
+        """Return the nodes of ``kinds`` whose unique id is ``text``, or else used to be. Try :meth:`find_rows` first.
 
-        With former ids, a source keeps working after another one has renamed a site or a tag that it links to.
+        Former ids keep a source working after another source has renamed a linked site or tag.
         """
         current = [node for kind in kinds for node in self._get_node_index(kind, former=False).get(text, ())]
         return current or [node for kind in kinds for node in self._get_node_index(kind, former=True).get(text, ())]
 
     def is_current_id(self, kind: str, text: str) -> bool:
-        """Return whether a node of a kind has a unique id now."""
+        """Return whether ``text`` is the current unique id of a node of the given kind."""
         return text in self._get_node_index(kind, former=False)
 
 
 def _drop_derived_records(records: list[SourceRecord]) -> list[SourceRecord]:
-    """Return the main ones among records that share a row id.
+    """Return the main records among the records that share a row id.
 
     Several entries can map one row. The row of a rack may also give the room that the rack is in, and a constant site.
     All three records have the row's id, but a reference to that id means the rack.

@@ -1,20 +1,26 @@
-"""Qualifying the names of duplicates, for the fields that have ``qualify`` (ADR 0039).
+"""Makes duplicate names unique in the fields that have the ``qualify`` option (ADR 0039).
 
-A row has up to three names: its plain one, the one in the column that ``qualify`` gives, and the plain one with its id.
-Device row 1 is synced as "sw1". Somebody adds row 2, another sw1, which can be "sw1", "sw1 (fra)" or "sw1 #2". Each
-row takes a name that no other object has, by the first of these rules that applies:
+Suppose that device row 1 has been synced as "sw1", and somebody adds row 2, which is also called sw1. Row 2 has up to
+three possible names. Its *plain* name is "sw1". Its *qualified* names are "sw1 (fra)", from the column that ``qualify``
+specifies, and "sw1 #2", from its row id.
 
-1. The name under which the ledger knows the row. So row 1 stays "sw1", and row 2 stays "sw1 (fra)" if row 1 goes.
-2. A name that a node has, so that the node is not created again. Of several rows, the most similar one takes it.
-3. The plain name, unless another row or an object of another kind has it too.
-4. The first qualified name that is free. So row 2 becomes "sw1 (fra)".
+Each row gets a name that no other object has. The first rule that applies decides:
 
-A row that finds no name keeps the plain one, and ``duplicate_resolution`` reports it.
+1. The row keeps the name under which the ledger knows it. Row 1 therefore stays "sw1". A qualified name is also kept,
+   even after the duplicate has been removed.
+2. If an Infrahub object already has one of the possible names, the row takes that name, so that the object is not
+   created again. If several rows compete, the row that is most similar to the object wins.
+3. The row takes its plain name, unless another row or an object of a different kind has that name too.
+4. The row takes the first qualified name that is free. Row 2 therefore becomes "sw1 (fra)".
 
-In a flat sheet, the row of a device also gives the rack that the device refers to by name. Such a record is *derived*,
-even if a filter excludes the device of its row. All rows that give the same rack take one name together, and their
-devices' references follow it. A derived record never takes the name of a node with another parent, because that would
-move the R1 of another site, with all that is in it.
+If no name is free, the row keeps its plain name, and ``duplicate_resolution`` reports the duplicate.
+
+In a spreadsheet, one row can produce both a device and the rack that the device refers to by name. The rack's record is
+called *derived*, even if a filter excludes the device. All derived records for one rack get the same name, and the
+devices' references are updated to that name.
+
+A derived record never takes the name of an Infrahub object that has a different parent. Otherwise a new rack R1 would
+match the rack R1 of another site, and the plan would move that rack with all of its contents.
 """
 
 from __future__ import annotations
@@ -46,7 +52,7 @@ class NameKey(NamedTuple):
 
 
 class _Slot(NamedTuple):
-    """What only one object can have, such as the name "R1" in the site with the id 7."""
+    """A name within its scope, such as "R1" in the site with the id 7. Only one object can occupy a slot."""
 
     key: NameKey
     scope_values: tuple[Hashable, ...]
@@ -85,7 +91,7 @@ def qualify_names(context: PlanningContext, records: Sequence[SourceRecord]) -> 
 def _group_copies(
     mapping: CompiledMapping, records: Sequence[SourceRecord], derived: _DerivedRecords
 ) -> dict[SourceRecord, list[SourceRecord]]:
-    """Return the records that give the same object, by the first of them. Only own ids tell equal records apart."""
+    """Group the records of each object under the first record. Equal records stay apart if they have their own ids."""
     qualifying = {entry.index for entry in mapping.entries if any(field.qualify for field in entry.fields)}
     groups: dict[Hashable, list[SourceRecord]] = defaultdict(list)
     for record in records:
@@ -116,8 +122,8 @@ class _DerivedRecords:
     """The records that another record of the same row refers to by name, or would without a filter or a bad cell.
 
     Attributes:
-        referrers: The records and fields that refer to each.
-        peers: The reverse, by the record and field that refer.
+        referrers: The referring records and fields, by derived record.
+        peers: The derived records, by referring record and field.
     """
 
     def __init__(self, mapping: CompiledMapping, records: Sequence[SourceRecord]) -> None:
@@ -178,7 +184,7 @@ class _NameChooser:
         self._node_texts: dict[tuple[str, str], set[str]] = {}
 
     def choose(self) -> dict[SourceRecord, str]:
-        """Return the name of each record that finds one."""
+        """Return the chosen name of each record. Records without a free name are omitted."""
         qualifying = set()
         for entry in self._context.mapping.entries:
             if any(field.name == self._field and field.qualify for field in entry.fields):
@@ -228,7 +234,7 @@ class _NameChooser:
                 return
 
     def _adopt_existing_names(self, records: Sequence[SourceRecord]) -> None:
-        """Give rows the names of nodes. A qualified name says more about its row, so those come first."""
+        """Give rows the names of existing nodes. Qualified names are more specific, so they are tried first."""
         offers = []
         for record in records:
             plain, *qualified = self._list_names(record)
@@ -271,7 +277,7 @@ class _NameChooser:
         return slots
 
     def _take(self, record: SourceRecord, name: str) -> bool:
-        """Give a record a name if no other one has taken it, and return whether that was so."""
+        """Give a record a name unless another record has taken it. Return whether the record got the name."""
         slots = self._list_slots(record, name)
         if not self._taken.isdisjoint(slots):
             return False
@@ -288,7 +294,7 @@ class _NameChooser:
         return any(slot in self._records_by_name for slot in self._list_slots(record, name))
 
     def _belongs_to_other_kind(self, record: SourceRecord, name: str) -> bool:
-        """Return whether a node of another kind has a name. The scope of a node cannot be compared with a row's."""
+        """Return whether a node of a different kind has the name. Keys with a scope cannot be compared here."""
         for key in self._keys[record.kind]:
             if key.owner != record.kind and not key.scope:
                 kinds = self._context.schema.concrete_kinds(key.owner)
@@ -299,7 +305,7 @@ class _NameChooser:
     # Where a derived record is
 
     def _is_elsewhere(self, record: SourceRecord, name: str) -> bool:
-        """Return whether the nodes of a name have other parents than a derived record, so that none is its node."""
+        """Return whether a derived record's parents differ from the parents of every node with the given name."""
         nodes = self._nodes.get((record.kind, name))
         if not nodes or record not in self._derived:
             return False
@@ -338,7 +344,7 @@ class _NameChooser:
         named = self._peers.find_nodes(mapped.peer_kinds[field], references[0].text)
         return all(node.id != current.id for node in named)
 
-    # Which of several rows a node is, if the ledger does not know
+    # Choosing among several rows for a node that the ledger does not know
 
     def _measure_similarity(self, record: SourceRecord, name: str) -> int:
         """Count the texts that a row and its peers share with the nodes of a name, such as a serial or a site."""

@@ -1,10 +1,14 @@
-"""The first stage: turn the extracted records into rows, which have an identity and know their peers.
+"""Turns extracted records into rows that have an identity and resolved links. This is the first step of matching.
 
-The record ``{"name": "eth0", "device": {"id": 17}, "vlan": "office"}`` becomes the row "eth0 of sw1", with the peers
-sw1 and office. ``identities`` finds the identities, and ``peers`` finds what a reference can mean.
+For example, the record ``{"name": "eth0", "device": {"id": 17}, "vlan": "office"}`` becomes the row "eth0 of sw1",
+which links to the device sw1 and the VLAN office. ``identities`` computes the identities, and ``peers`` looks up the
+linked objects.
 
-A reference must mean exactly one object. A bad one costs only the link if that is optional, and otherwise the row.
-One that means an excluded row is not bad, and ``planner.excluded`` decides about it once the rows have their nodes.
+A reference is invalid unless it matches exactly one object. If an optional link has an invalid reference, only the link
+is skipped. If the link is required, the whole row is skipped.
+
+A reference may point to a row that a filter excludes. This is not an error. ``planner.excluded`` handles such
+references after the rows have been matched with Infrahub objects.
 """
 
 from __future__ import annotations
@@ -46,7 +50,7 @@ class SourceRows:
             ``Kind.field``. They have no row, but must not be planned as deletes.
         warnings, needs_second_pass: As in ``Matches``.
         enrichment: The nodes of the records of ``update_only`` entries.
-        enriching_rows: The rows of those that have a node.
+        enriching_rows: The ``update_only`` rows that have a node.
         index, finder: For looking up further references.
     """
 
@@ -118,7 +122,7 @@ def _fill_default_namespace(context: PlanningContext, record: SourceRecord) -> N
     if namespace is None or namespace.identity is None:
         return
     reference = UniqueId(format_unique_id(context.mapping, namespace.kind, namespace.identity))
-    # Not in a copy, because the report of ``init`` looks up the problems of the records that it has passed.
+    # Change the record in place, because the report of ``init`` looks up problems by the original records.
     record.references = {**record.references, NAMESPACE_FIELD: (reference,)}
     record.null_references -= {NAMESPACE_FIELD}
 
@@ -126,7 +130,7 @@ def _fill_default_namespace(context: PlanningContext, record: SourceRecord) -> N
 def _add_error(
     context: PlanningContext, record: SourceRecord, error: ApplyLedgerError, problems: Problems, subject: str = ""
 ) -> None:
-    """Record an error, which costs only the link if it is about an optional one."""
+    """Record an error. An error in an optional link skips only the link, and any other error skips the row."""
     if context.can_drop_link(record.kind, error.field):
         problems.add_link_error(record, error, subject)
     else:
@@ -184,7 +188,7 @@ class _Resolver:
     def resolve_peers(self, record: SourceRecord) -> tuple[dict[str, tuple[ObjectRef, ...]], list[ExcludedPeer]]:
         """Return the distinct, sorted peers of each relationship, and the excluded ones. Record each bad reference.
 
-        An optional list keeps its good peers. Any other relationship is skipped if it has a bad one.
+        An optional list keeps its valid peers. Any other relationship is skipped if it has a bad reference.
         """
         peer_kinds = self._context.mapping.kinds[record.kind].peer_kinds
         peers, excluded = {}, []
@@ -211,7 +215,7 @@ class _Resolver:
         if not exclusions or not exclusions.has_any(link.peer_kinds):
             return None
         if isinstance(link.reference, RowId) and self._index.find_by_row_id(link.field, link.reference):
-            return None  # As for most links, so save indexing the excluded rows.
+            return None  # Most links lead to a selected row, so avoid indexing the excluded rows.
         rows = exclusions.find_peer(link.record, link.field.name, link.reference)
         return ExcludedPeer(link.field.name, rows) if rows else None
 
@@ -224,7 +228,7 @@ class _Resolver:
 
     def _resolve_enriched(self, link: _Link, peer: EnrichedPeer) -> ObjectRef | None:
         if peer.ref is None:
-            reason = f"{link.field.name} refers to {peer.record.label}, which does not fit exactly one object"
+            reason = f"{link.field.name} refers to {peer.record.label}, which does not match exactly one object"
             self._skip(link, reason, because=peer.record, disposition="left_alone")
             return None
         (node,) = self._context.destination.find(peer.ref)
@@ -238,7 +242,7 @@ class _Resolver:
             return None
         (peer,) = records
         ref = self._index.get_ref(peer)
-        if ref is None:  # The error to correct is the peer's, so this record gets none.
+        if ref is None:  # The error is in the peer, so this record is skipped without an error.
             self._skip(link, f"{link.field.name} refers to {peer.label}, which cannot be planned", because=peer)
             return None
         if row_id.object_type or link.peer_kinds == (ref.kind,):
@@ -340,7 +344,7 @@ def _diagnose(context: PlanningContext, index: PeerIndex, link: _Link, candidate
     if isinstance(reference, UniqueId) and index.find_by_row_id(field, RowId(reference.text)):
         return _Diagnosis(
             cause="has an id for a name",
-            detail=f", which is not the key of any {kinds}, but is the id of such a row",
+            detail=f", which is not the key of any {kinds}, but matches a row id",
             advice="set reference_by: id on this field if it holds row ids, or else add the peer",
         )
     if isinstance(reference, UniqueId):
@@ -358,14 +362,14 @@ def _diagnose(context: PlanningContext, index: PeerIndex, link: _Link, candidate
     if index.find_rows(link.peer_kinds, reference.text) or index.find_nodes(link.peer_kinds, reference.text):
         return _Diagnosis(
             cause="has a name for an id",
-            detail=f", which is not the id of any row of {kinds}, but is the key of such an object",
-            advice="map the plain value with reference_by: key if this field holds keys, or else add the peer's row",
+            detail=f", which is not the id of any row of {kinds}, but matches an object's key",
+            advice="if this field holds keys, map the plain value with reference_by: key. Otherwise add the peer's row",
         )
     if without_ids := sorted(index.kinds_without_ids.intersection(link.peer_kinds)):
         return _Diagnosis(
             cause="has a peer without ids",
             detail=f" by its id, but the rows of {' and '.join(without_ids)} have no ids",
-            advice="name the column that has them in the id_column of the peer's entry",
+            advice="set id_column in the peer's mapping entry to the column that contains the ids",
         )
     if any(kind in context.mapping.kinds for kind in link.peer_kinds):
         return _Diagnosis(
@@ -398,8 +402,8 @@ def _find_templated_parents(
 
 
 def _may_come_from_template(link: _Link, templated_parents: Mapping[str, Set[str]]) -> bool:
-    """Return whether a unique id contains that of such a parent. If this guess is wrong, the next pass reports it."""
+    """Return whether a unique id names a parent that is created from a template. The next pass reports a bad guess."""
     parts = link.reference.text.split("__")
-    # The parent can be anywhere in it, so try every run of parts: "sw1__eth0" gives sw1, eth0 and sw1__eth0.
+    # The parent can be anywhere in the id, so try every run of parts: "sw1__eth0" gives sw1, eth0 and sw1__eth0.
     names = {"__".join(parts[start:stop]) for start, stop in combinations(range(len(parts) + 1), 2)}
     return any(not names.isdisjoint(templated_parents.get(kind, ())) for kind in link.peer_kinds)

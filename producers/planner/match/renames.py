@@ -1,13 +1,14 @@
-"""Renames: matched rows whose key differs from that of their node (ADR 0027).
+"""Handles renames, in which a source row and its matched Infrahub object have different keys (ADR 0027).
 
-If row 17 was sw1 and is now sw2, its node is renamed. Matching calls three steps of this module in order:
+If row 17 was called sw1 and is now called sw2, its object is renamed. The matcher calls three functions in order:
 
-1. :func:`find_renames` lists such rows.
-2. :func:`free_new_keys` deals with any other node that is called sw2 so far.
-3. :func:`hold_doubtful_keys` makes the new keys that look accidental wait for a person.
+1. :func:`find_renames` lists the renamed rows.
+2. :func:`free_new_keys` deals with any other object that is currently called sw2.
+3. :func:`hold_doubtful_keys` makes a change wait for approval if its new key looks accidental.
 
-A wrong match often makes its own rename impossible, and the row is skipped. A person must be able to reject it all the
-same, so :func:`claim_doubted_keys` puts a claim in the place of the write.
+If a row is matched with the wrong object, the resulting rename often cannot be written, so the row is skipped. A person
+must still be able to reject the wrong match. :func:`claim_doubted_keys` therefore plans a change that only records the
+row's key and id in the ledger. The person can approve or reject that change instead of the rename.
 """
 
 from __future__ import annotations
@@ -30,16 +31,16 @@ from producers.planner.model import Dependency, Draft, Matches, PlanningContext,
 from producers.planner.problems import Problems
 
 MIN_MASS_RENAMES = 10
-"""The number of renames from which renaming most objects of a kind is doubted, even if all keys are new."""
+"""The minimum number of renames at which renaming most objects of a kind is held, even if all keys are new."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rename:
-    """A row whose key differs from that of its node, as when sw1 becomes sw2.
+    """A row whose key differs from its node's key, as when sw1 becomes sw2.
 
     Attributes:
-        holders: The nodes that have the new key so far: those called sw2.
-        taker: The row that takes the old key: the one now called sw1.
+        holders: The nodes that currently have the new key, sw2.
+        taker: The row that takes the old key, sw1.
     """
 
     row: Row
@@ -121,7 +122,7 @@ def skip_row_with_reserved_key(row: Row, skipped: SourceRecord, problems: Proble
 
 
 def block_ambiguous_row(row: Row, nodes: Sequence[NodeRecord], problems: Problems) -> None:
-    """Skip a row for which there is no telling which node it describes."""
+    """Skip a row that cannot be matched with one node unambiguously."""
     error = PlanningError(
         f"{row.label} could be {' or '.join(node.label for node in nodes)}.",
         next_action="rename or delete the wrong object in Infrahub",
@@ -130,11 +131,11 @@ def block_ambiguous_row(row: Row, nodes: Sequence[NodeRecord], problems: Problem
 
 
 def _block_rename(rename: Rename, holder: NodeRecord, sources: Sequence[str], problems: Problems) -> None:
-    # Deleting the holder in Infrahub is no remedy, because those sources would create it again.
+    # Deleting the holder in Infrahub would not help, because those sources would create it again.
     names = " and ".join(sources)
     error = PlanningError(
         f"{rename.node.label} cannot take the key of {holder.label}, which is used by {names}.",
-        next_action=f"rename or remove that object in {names}, and sync that first",
+        next_action=f"rename or remove that object in {names}, and sync that change first",
     )
     problems.block(rename.row.record, error, f"key used by {names}")
 
@@ -151,7 +152,7 @@ def hold_doubtful_keys(
 ) -> StageHolds:
     """Return the holds of the renames and creates that look accidental, and of the deletes that follow from them.
 
-    ``unrecorded`` are the nodes whose row ids a rejection has corrected, but no claim has yet.
+    ``unrecorded`` are the nodes whose row ids were corrected by a rejection, but are not recorded in a claim yet.
     """
     # Only a key that has changed in the source is in doubt. If a row still has the key that it claimed, it merely
     # undoes a rename by hand or by another source.
@@ -191,15 +192,15 @@ def _hold_reassigned_ids(
         if any(node.id in unrecorded for node in (rename.node, *rename.holders)):
             sign = f"keys of {kind} have changed again since their reassigned ids were rejected"
         elif issuer != context.sync.issuer and IssuedIds(kind, issuer) not in former_addresses:
-            sign = "the row ids were recorded at another address of the source, or from another id_column"
+            sign = "the source's address or id_column has changed since the row ids were recorded"
         elif mass_rename:
             sign = mass_rename
         elif _is_in_chain(matches, rename):
             sign = f"keys of {kind} pass from row to row, as they do when a source reassigns its ids"
         elif rename.node.id in missed and _has_new_key(context, rename):
-            sign = f"the id of a dropped row of {kind} is back with another key, as when a source reuses its ids"
+            sign = f"the id of a dropped row of {kind} is back with a different key, as when a source reuses its ids"
         elif rename.node.id in undecided:
-            sign = f"an earlier pass has doubted the same row ids of {kind}"
+            sign = f"an earlier pass suspected that these row ids of {kind} were reassigned"
         else:
             continue
         hold = Hold(cause="reassigned_ids", reason=f"{sign} (reject the renames to match these rows by key)")
@@ -219,9 +220,9 @@ def _has_new_key(context: PlanningContext, rename: Rename) -> bool:
 def _explain_mass_rename(
     context: PlanningContext, matches: Matches, renames: Sequence[Rename], missed: Container[str]
 ) -> str | None:
-    """Return the sign that the source was rebuilt, if there is one. It casts doubt on the renames of all kinds."""
+    """Return the evidence that the source was rebuilt, if any. Such evidence holds the renames of all kinds."""
     tracked = Counter(row.kind for row in matches.rows if context.get_tracked_nodes(row.record))
-    # To retire a switch can rename most cables. To reject that must not say that their ids are wrong.
+    # Retiring a switch can rename most cables. Rejecting that change must not mark the cables' ids as wrong.
     dropped = list(matches.unmatched)
     for node_id in matches.rows_by_node:
         node = context.destination.nodes[node_id]
@@ -245,8 +246,8 @@ def _explain_mass_rename(
 def _is_in_chain(matches: Matches, rename: Rename) -> bool:
     """Return whether a rename passes keys along, which people rarely do on purpose.
 
-    One handover is ordinary: sw1 takes the key of a dropped object, or a new object takes the key of sw1. A chain is a
-    handover between two renamed objects, or both of those at once.
+    A single handover is normal: sw1 takes the key of a dropped object, or a new object takes the key of sw1. It is a
+    chain if both happen at once, or if a key passes between two renamed objects.
     """
     takes_from_renamed = any(matches.get_row(holder.id) for holder in rename.holders)
     gives_to_renamed = rename.taker is not None and matches.get_node(rename.taker) is not None
@@ -299,10 +300,10 @@ def depends_on_doubted_id(matches: Matches, refs: Iterable[ObjectRef]) -> bool:
 def claim_doubted_keys(
     context: PlanningContext, matches: Matches, changes: Sequence[ClaimChange], problems: Problems
 ) -> list[ClaimChange]:
-    """Return the claim changes of a sync, with one for each doubted rename whose row is skipped.
+    """Return the claim changes of a sync, plus a claim change for each held rename whose row is skipped.
 
-    Such a claim has the row's key and id, and otherwise stays as it is. It is held like the rename. If it is approved,
-    the rename is no longer doubted, and is written as soon as that is possible.
+    The added change updates only the claim's key and row id, and is held like the rename. Once the change is approved,
+    the rename is no longer held, and is written as soon as possible.
     """
     skipped = {record for record in _find_doubted_records(matches) if problems.is_skipped(record)}
     if not skipped:
@@ -324,12 +325,13 @@ def claim_doubted_keys(
 
 
 def list_doubted_ancestor_dependencies(matches: Matches, drafts: Sequence[Draft]) -> list[Dependency]:
-    """Return that the change to a row needs the change to each ancestor whose row id is in doubt.
+    """Return the dependencies of each row's change on the changes to its ancestors with suspicious row ids.
 
     If a device has been matched wrongly, so have its interfaces. Usually they wait for its new name anyway, but the
     plan has no rename if another source owns that name.
 
-    The guessed rename of a cable also needs the changes to its switches, because their ports are its evidence.
+    The guessed rename of a cable also depends on the changes to its switches, because the guess is based on their
+    ports.
     """
     doubted = _find_doubted_records(matches)
     if not doubted:

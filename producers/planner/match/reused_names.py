@@ -1,21 +1,24 @@
-"""Moves: ``update_only`` rows whose name has passed to another object (ADR 0027).
+"""Handles ``update_only`` rows whose name has been reused for a different object (ADR 0027).
 
-A sheet has given sw1 the serial F1 and the owner ops. Then sw1 becomes sw1-old, and a new switch is called sw1:
+An ``update_only`` row only adds values to an existing object. Suppose that a spreadsheet row has given sw1 the serial
+number F1 and the owner ops. The switch is then renamed to sw1-old, and a new switch is named sw1:
 
 =================  =========================================================================================
 The row is now     Result
 =================  =========================================================================================
-``sw1, F1, ops``   It is *outdated*, and stays with sw1-old, its *former* node. The pass warns.
-``sw1, F9, lab``   It *moves* to the new switch.
-``sw1, F9, ops``   It moves too, but that is held: nobody has said that ops owns the new switch.
+``sw1, F1, ops``   The row is *outdated*. It still applies to sw1-old, its *former* object. The sync warns.
+``sw1, F9, lab``   All values have changed, so the row *moves* to the new switch.
+``sw1, F9, ops``   The move needs approval, because the owner ops may be left over from the old switch.
 =================  =========================================================================================
 
-What the row said before is in the source's claim on the former node. ``enrichment`` decides with that which rows stay.
-Once the writes are known, :func:`hold_copies` finds those that copy an unchanged value.
+The row's previous values come from the *claim*, which is the ledger's record of the values that the source gave
+sw1-old. ``enrichment`` uses these values to decide which rows are outdated. Once the writes are planned,
+:func:`hold_copies` finds the writes that would copy an unchanged value to the new object.
 
-That claim may be gone by then: sw1-old is deleted, another row has taken it, or the row has moved while its serial was
-blank. So a row's *first* value in each field of a node is also compared with the last one that the source has stated
-under the same name, whatever has become of that node. The ledger looks those up, even if they were never applied.
+The claim is not always available. For example, sw1-old may have been deleted or matched with another row, or the row
+may have moved while its serial number was blank. A second check therefore runs when a row fills a field of an object
+for the first time. The value is compared with the last value that the source gave to an earlier object of the same
+name. The ledger can look up that value even if it was never applied.
 """
 
 from __future__ import annotations
@@ -43,7 +46,7 @@ FindPeerIds = Callable[[SourceRecord, FieldMapping], Sequence[Set[str]]]
 
 
 def list_data_fields(record: SourceRecord) -> list[FieldMapping]:
-    """Return the fields in which a row can say something about its object. A constant is true of any object."""
+    """Return the fields that describe a row's particular object. Constants are omitted, as they fit any object."""
     entry = record.entry
     fields = []
     for mapped in entry.fields:
@@ -53,7 +56,7 @@ def list_data_fields(record: SourceRecord) -> list[FieldMapping]:
 
 
 def list_hardware_keys(context: PlanningContext, record: SourceRecord) -> list[FieldMapping]:
-    """Return the attributes that identify a row and are no names, such as a serial number."""
+    """Return the identifying attributes of a row that are not names, such as a serial number."""
     naming_fields = context.mapping.kinds[record.kind].identifiers
     fields = []
     for name in record.entry.identifiers:
@@ -77,11 +80,11 @@ def _get_cell(record: SourceRecord, name: str) -> Any:
 
 
 class PreviousValues:
-    """What the rows of a source have said about which node."""
+    """Looks up the values that a source's rows have previously given to each node."""
 
     def __init__(self, context: PlanningContext) -> None:
         self._context = context
-        # A value that waits or was rejected is in no recorded claim, but it is not new either.
+        # A waiting or rejected value is not in any recorded claim, but it is not new either.
         self._unapplied: dict[tuple[str, str], list[Claim]] = {}  # By node id and row key.
         for held in context.ledger.decisions.list_unapplied_changes():
             claim = held.change.claim.claim if held.change.claim else None
@@ -99,7 +102,7 @@ class PreviousValues:
         return False
 
     def is_unchanged(self, record: SourceRecord, former: NodeRecord, find_peer_ids: FindPeerIds) -> bool:
-        """Return whether a row says nothing new about its former node. A missing or invalid cell says nothing."""
+        """Return whether a row only repeats what it gave its former node. Missing and invalid cells are ignored."""
         for mapped in list_data_fields(record):
             name = mapped.name
             if name in record.invalid_fields:
@@ -135,7 +138,7 @@ class PreviousValues:
         return any(same_value(attribute, cell, value) for value in self._list_earlier_cells(record, node, mapped))
 
     def _list_earlier_cells(self, record: SourceRecord, node: NodeRecord, mapped: FieldMapping) -> list[Any]:
-        """Return what a row has said in a field, as values or as sets of peer ids. The recorded one comes first."""
+        """Return a row's earlier values or sets of peer ids for a field, starting with the recorded claim."""
         index, name = self._context.claims, mapped.name
         state = index.get(node.id)
         claims = [state.get_supplied(self._context.source) if state else Claim()]
@@ -160,7 +163,7 @@ def _list_added_peers(draft: Draft, name: str) -> list[PeerPointer]:
 
 
 def _can_mean_peers(choices: Sequence[Set[str]], peer_ids: Set[str]) -> bool:
-    """Return whether some references can mean exactly these peers. One that leads nowhere may be any of them."""
+    """Return whether the references can mean exactly these peers. An unresolved reference may mean any peer."""
     for node_ids in choices:
         if node_ids and node_ids.isdisjoint(peer_ids):
             return False
@@ -176,14 +179,14 @@ def warn_about_outdated_rows(former_nodes: Mapping[SourceRecord, NodeRecord]) ->
     if omitted := len(by_position) - len(examples):
         examples.append(f"and {omitted:,} more")
     warning = (
-        f"The source is behind in {format_count(len(by_position), 'unchanged row')}, whose name has passed to "
-        f"another object: {'; '.join(examples)}. Update the name or the values in the source."
+        f"The source has {format_count(len(by_position), 'outdated row')} with a name that now belongs to "
+        f"a different object: {'; '.join(examples)}. Update the name or the values in the source."
     )
     return [warning]
 
 
 async def hold_copies(context: PlanningContext, computed: ComputedPlan, reporter: ProgressReporter) -> ComputedPlan:
-    """Return a plan in which the moves that copy an unchanged value are held, with what must wait for them."""
+    """Return a plan that holds the moves which copy an unchanged value, together with their dependents."""
     if not any(entry.update_only for entry in context.mapping.entries):
         return computed
     names = await reporter.run_in_thread(_list_names_to_look_up, context, computed)
@@ -205,7 +208,7 @@ def _find_first_fields(context: PlanningContext, draft: Draft) -> set[str]:
     if state is None or context.source not in state.claims:
         return fields
     claim = state.claims[context.source].stated
-    if any(key.text not in claim.row_keys for key in record.row_keys):  # The claim is that of another row.
+    if any(key.text not in claim.row_keys for key in record.row_keys):  # The claim came from a different row.
         return fields
     owned = [name for name in claim.fields if state.owners.get(name) == context.source]
     return fields.difference(owned, claim.peers, _list_supplied_lists(context, draft))
@@ -304,10 +307,10 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
         kind, former_id = draft.row.kind, origins.get(draft.desired.id)
         if former_id is None:
             continue
-        reason = f"rows of {kind} follow their names to other objects, and would copy unchanged values to them"
+        reason = f"rows of {kind} now match different objects by name, and would copy old values to those objects"
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target
-        if matches.get_row(former_id) is None:  # Until the move is made, its claim must remember the row.
+        if matches.get_row(former_id) is None:  # Until the move, the former node's claim must remember the row.
             moves[former_id] = draft.operation.target
     if not moves:
         return computed
@@ -318,7 +321,7 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
 def _iter_move_dependencies(
     context: PlanningContext, matches: Matches, drafts: Sequence[Draft], moves: Mapping[str, TargetId]
 ) -> Iterator[Dependency]:
-    """Yield that the changes to both nodes of a move need it, and so do those to their descendants, such as ports."""
+    """Yield a dependency on each move for the changes to its two nodes and their descendants, such as ports."""
     nodes = context.destination.nodes
     starts: dict[TargetId, list[str]] = {TargetId(node_id): [node_id] for node_id in (*nodes, *moves)}
     for draft in drafts:

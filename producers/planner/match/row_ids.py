@@ -1,16 +1,19 @@
-"""Which of the recorded row ids can be trusted, and which to record (ADR 0027).
+"""Decides which recorded row ids can be trusted, and which new row ids to record (ADR 0027).
 
-The claim on a node has the id of its row, such as 17 for the device sw1, so that a rename can be followed. An id counts
-only within the system that issued it, so the claim also has its *issuer*: a hash of the source's address,
-and of the columns that the mapping names for ids. Another ``id_column`` therefore counts as another address.
+To detect renames, the ledger records the id of each object's source row, such as 17 for the device sw1. An id is only
+meaningful within the system that issued it, so the ledger also records the *issuer*. The issuer is a hash of the
+source's address and the mapping's id columns. Changing ``id_column`` therefore has the same effect as changing the
+address.
 
-A recorded id can go wrong in three ways:
+A recorded id can become unreliable in three ways:
 
-* The source has another address. Its ids still count if it is the same system.
-* The row gets a new id while it is skipped. The claim must follow, although nothing else of that row is recorded.
-* The source is rebuilt, and gives its ids to other rows. ``renames`` holds the renames that follow from this. If a
-  person rejects them, those ids are *distrusted*: their rows are matched by key, until their new ids are recorded.
-  The keys that count are those in the rejected plan, so a row that is renamed meanwhile keeps its node.
+* The source's address changes. The recorded ids are still trusted if the rows show that it is the same system.
+* A row gets a new id while the row is being skipped. The recorded id is updated, although the rest of the row is not
+  recorded.
+* The source is rebuilt, and assigns the old ids to different rows. These rows appear to be renamed, and ``renames``
+  makes the renames wait for approval. If a person rejects the renames, the old ids become *distrusted*. The rows are
+  then matched by key until their new ids are recorded. Matching uses the keys from the rejected plan, so a row still
+  finds its object if the row is renamed in the meantime.
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ from producers.planner.model import Matches, PlanningContext, Row
 from producers.planner.problems import Problems
 
 MAX_REISSUED_IDS = 100
-"""The number of ids of a kind that are recorded again under a new address. More keep their old issuer."""
+"""The most ids of one kind that are recorded again under a new address. Larger kinds keep their old issuer."""
 
 
 def check_missing_ids(
@@ -41,8 +44,8 @@ def check_missing_ids(
     """Return a warning for each entry with rows that cannot be tracked. ``without_id`` counts those by entry index.
 
     Raises:
-        PlanningError: The ledger knows an entry's objects by their ids, and none of its rows has one any more. Version
-            0.3.0 guessed a column for them.
+        PlanningError: The ledger has row ids for an entry's objects, but the entry's rows no longer have ids. Version
+            0.3.0 guessed the id column.
     """
     with_ids = {(record.kind, record.entry.row_set) for record in records if record.row_id is not None}
     warnings = []
@@ -56,12 +59,12 @@ def check_missing_ids(
         if (entry.kind, entry.row_set) not in with_ids and context.claims.has_row_ids(entry.kind, entry.row_set):
             raise PlanningError(
                 f"The ledger has recorded row ids for {location}, but the rows of {entry.row_set} no longer have any.",
-                next_action="name their id in the entry's id_column (version 0.3.0 took the first column that ends "
-                "in _id), or sync once with track_renames: false",
+                next_action="set the entry's id_column to the column with the ids (version 0.3.0 used the first "
+                "column that ends in _id), or sync once with track_renames: false",
             )
         warnings.append(
             f"{location}: track_renames cannot follow {format_count(count, 'row')} of {entry.row_set} without an id. "
-            "Name the column that identifies a row in the entry's id_column"
+            "Set the entry's id_column to the column that identifies each row"
         )
     return warnings
 
@@ -79,8 +82,8 @@ class IssuedIds(NamedTuple):
 def find_former_addresses(context: PlanningContext, matches: Matches) -> dict[IssuedIds, int]:
     """Return the ids that this same system has issued at other addresses, with their number.
 
-    An address alone does not tell a NetBox that has moved, or the next dated folder, from another system. The rows do:
-    in the same system, most ids still have their keys.
+    A new address may belong to a different system, or to the same system, such as a relocated NetBox or the next dated
+    folder. It counts as the same system if most row ids still have their recorded keys.
     """
     claimed: Counter[IssuedIds] = Counter()
     unchanged: Counter[IssuedIds] = Counter()  # Those whose row still has both the id and the key.
@@ -151,7 +154,7 @@ def claim_new_row_ids(context: PlanningContext, unapplied: Sequence[Change]) -> 
 def _find_new_row_ids(
     context: PlanningContext, matches: Matches, problems: Problems
 ) -> dict[NodeRecord, dict[str, str]]:
-    """Return the nodes of skipped rows that are claimed with an outdated id, each with its ids from now on, if any."""
+    """Return the nodes of skipped rows whose claimed ids are outdated, each with its new ids, if any."""
     skipped = [row for row in matches.rows if problems.is_skipped(row.record)]
     rows_per_name = Counter(row.source_ref for row in skipped)
     new_ids: dict[NodeRecord, dict[str, str]] = {}
@@ -159,7 +162,7 @@ def _find_new_row_ids(
         new_ids[same_name_node] = {}
     for row in skipped:
         node = matches.get_node(row)
-        # Rows that share a name share its node. Only the one that has taken the node speaks for it.
+        # Rows with the same name share a node. Only the row that was paired with the node can update its id.
         if node is None or matches.get_row(node.id) is not row:
             continue
         claim = context.claims.get_own_claim(node.id)
@@ -213,7 +216,7 @@ def _with_row_ids(change: ClaimChange, ids_by_endpoint: dict[str, str], issuer: 
 
 
 def find_nodes_with_distrusted_ids(context: PlanningContext) -> set[str]:
-    """Return the nodes whose rename was rejected as a reassigned row id, and for which that id still stands.
+    """Return the nodes that are still recorded with a row id that a person has rejected as reassigned.
 
     A new id is recorded with the row's claim, which can take many passes if its write fails or waits for a merge.
     """
@@ -254,10 +257,10 @@ class _RowId(NamedTuple):
 
 
 class CorrectedIds:
-    """The node that each reassigned id stands for, from the rejection until a claim records that.
+    """Maps each reassigned row id to its correct node, from the rejection until a claim records the correction.
 
-    Suppose that row 17 was sw1, and is sw2 after a rebuild. To reject that rename is to say that row 17 is the object
-    which is called sw2. If the row becomes sw3 before a pass has recorded this, it is sw2 that is renamed.
+    Suppose that row 17 was sw1, and is sw2 after a rebuild. Rejecting that rename means that row 17 describes the
+    existing object sw2. If the row becomes sw3 before a pass has recorded the correction, sw2 is renamed to sw3.
 
     Only the object that had the key in the rejected plan counts. If row 18 has given its own node the name sw2 since,
     that node is a *successor*, and neither it nor its children have anything to do with row 17.
@@ -293,12 +296,12 @@ class CorrectedIds:
         return renamed
 
     def has_new_key(self, row: Row) -> bool:
-        """Return whether a row's id was rejected, and its key is another than in the rejected plans."""
+        """Return whether a row's id was rejected, and its key differs from the keys in the rejected plans."""
         rejected = self._rejected.get(_RowId.from_row(row), [])
         return bool(rejected) and row.ref not in map(_build_ref, rejected)
 
     def belongs_to_other_row(self, node_id: str, row: Row) -> bool:
-        """Return whether a rejection has given a node to another row than this one."""
+        """Return whether a rejection has assigned the node to a different row."""
         return node_id in self.unrecorded and self.unrecorded[node_id] != _RowId.from_row(row)
 
     def find_needed_renames(self, unsettled: Set[str], kept_renames: Set[str]) -> set[str]:
@@ -361,7 +364,7 @@ def _build_ref(match: RejectedMatch) -> ObjectRef:
 
 
 def find_rows_with_distrusted_ids(context: PlanningContext, rows: Sequence[Row], corrected: CorrectedIds) -> set[Row]:
-    """Return the rows whose recorded ids no longer count, because a person has rejected a rename by one of them.
+    """Return the rows whose recorded ids are ignored, because a person has rejected a rename based on such an id.
 
     Half of a swap cannot be matched by key, so this includes every row whose id or key leads to the same nodes. It also
     includes their children. ``rows`` must have parents before children.

@@ -1,7 +1,8 @@
-"""The guard against new keys that look like other keys (ADR 0035).
+"""Requires approval for a new key that looks almost the same as another key (ADR 0035).
 
-Suppose that NetBox has the device ``sw1``. A key with invisible characters, such as ``"sw1 "``, is doubted in any
-source. ``SW1`` and ``sw1.corp.example`` are doubted only in another source, because NetBox knows its own devices apart.
+Suppose that the device ``sw1`` has been synced from NetBox. A new key that differs only in invisible characters, such
+as ``"sw1 "``, needs approval whichever source it comes from. The keys ``SW1`` and ``sw1.corp.example`` need approval
+only if they come from a different source. NetBox is trusted to distinguish between its own devices.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ def _get_visible_text(ref: ObjectRef) -> str:
 
 
 def hold_other_spellings(context: PlanningContext, matches: Matches, new_rows: Iterable[Row]) -> StageHolds:
-    """Hold each create whose key differs from that of another source's object only in case, or by a domain."""
+    """Hold each create whose key matches another source's object except for letter case or a domain."""
     if not context.claims.shared:
         return StageHolds()
     by_kind: dict[str, list[Row]] = defaultdict(list)
@@ -152,4 +153,7 @@ def _describe_similar_nodes(context: PlanningContext, similar_nodes: Mapping[Row
         examples.append(f"the new {new} looks like {existing} of {sources}")
     if omitted := len(similar_nodes) - len(examples):
         examples.append(f"and so on for {omitted:,} more")
-    return f"{', '.join(examples)} (to enrich existing objects, give the entry update_only and its identifier a match)"
+    return (
+        f"{', '.join(examples)} "
+        "(to enrich the existing objects instead, set update_only on the entry and the match option on its identifier)"
+    )

@@ -1,8 +1,10 @@
-"""What follows for other objects when a row is skipped.
+"""Decides how a skipped source row affects other objects.
 
-* The nodes that the row may describe stay as they are. A bad row is no evidence that its object is gone.
-* An optional link to the row is skipped, and the object that has the link is still planned. That field then counts as
-  incomplete: the links that it has at the destination stay, and so do their claims.
+* Any Infrahub object that the skipped row might describe is left unchanged. An invalid row does not mean that its
+  object has been removed from the source.
+* Another row may have an optional link to an object whose create or rename is skipped. That row is still planned, but
+  without the link. The link's field is marked as incomplete, so the field's existing links are kept, both in Infrahub
+  and in the ledger.
 """
 
 from __future__ import annotations
@@ -24,9 +26,9 @@ _Fields = tuple[str, ...]
 
 
 def report_unreadable_rows(context: PlanningContext, matches: Matches, problems: Problems) -> None:
-    """Report each unreadable row. Create nothing for a host whose file is broken, because it may be no host at all.
+    """Report each unreadable row. Create nothing from a broken host file, because it may not describe a host.
 
-    The row of an existing host is not skipped. It has only its key, so the source is silent about the rest.
+    The row of an existing host is not skipped. The row has only its key, so all other values are unstated.
     """
     unreadable: dict[tuple[str, int], SourceRecord] = {}
     for record in context.sync.unreadable_rows:
@@ -48,7 +50,7 @@ def report_unreadable_rows(context: PlanningContext, matches: Matches, problems:
 def find_reserved_nodes(
     context: PlanningContext, rows: Iterable[Row], unidentified: Iterable[SourceRecord], problems: Problems
 ) -> dict[str, SourceRecord]:
-    """Return the nodes that the ids of the rows skipped by now stand for, each with its row. No other may take them."""
+    """Return the nodes that are reserved by the ids of skipped rows, each with its row. No other row may take them."""
     skipped = [row.record for row in rows if problems.is_skipped(row.record)]
     reserved: dict[str, SourceRecord] = {}
     for record in (*unidentified, *skipped):
@@ -57,12 +59,12 @@ def find_reserved_nodes(
 
 
 def find_skipped_nodes(context: PlanningContext, matches: Matches, problems: Problems) -> set[str]:
-    """Return the nodes that the rows which are skipped by now may describe. They are neither released nor deleted.
+    """Return the nodes that the rows skipped so far may describe. These nodes are neither released nor deleted.
 
     A row without a match may describe any unmatched node that has its row id, or whose claimed identity agrees with
     the parts of the row's identity that are valid. If a part is invalid, that includes a node which an earlier pass has
     released. Otherwise matching has decided that the row is another object, which may be waiting for that node to go.
-    The nodes of a missing nested list are included too, and those of which a skipped row looks like a rename.
+    The result also includes the nodes of missing nested lists, and the nodes that a skipped row appears to rename.
     """
     reserved = find_reserved_nodes(context, matches.rows, matches.unidentified, problems)
     node_ids = {node_id for node_id in reserved if matches.get_row(node_id) is None}
@@ -115,7 +117,7 @@ class _PartialIdentities:
         by_fields.setdefault(fields, set()).add(self._encode(values, fields))
 
     def fits_claim(self, node_id: str) -> bool:
-        """Return whether any of them agrees with the identity under which this source last mapped a node."""
+        """Return whether any added record agrees with the identity under which this source last mapped a node."""
         node = self._context.destination.nodes.get(node_id)
         if node is None or node.kind not in self._encoded_parts:
             return False
@@ -140,7 +142,7 @@ class _PartialIdentities:
 
 
 def is_unreachable(matches: Matches, skipped: Row) -> bool:
-    """Return whether nothing can link to a skipped row, because only its create or rename would give it its name."""
+    """Return whether a skipped row cannot be linked to, because its object would first need a create or a rename."""
     node = matches.get_node(skipped)
     return node is None or node.ref != skipped.ref
 
@@ -192,10 +194,11 @@ def _drop_links(
 def omit_overfull_lists(
     context: PlanningContext, matches: Matches, is_cable_end: Callable[[Link], bool], problems: Problems
 ) -> Matches:
-    """Return the matches without the incomplete lists that have no room for both their old and their new members.
+    """Return the matches without the incomplete lists that lack the capacity for both their old and new members.
 
-    A list loses no member while one cannot be resolved. If a cable's row has a misspelt end and a re-patched one,
-    adding the new port would give the cable three ends. Such a list stays as it is until the row is corrected.
+    While a list has an unresolved member, no member is removed. If a cable's row has one misspelt end and one
+    re-patched end, adding the new port would give the cable three ends. Such a list stays unchanged until the row is
+    corrected.
     """
     changed: dict[Row, Row] = {}
     for node_id, row in matches.rows_by_node.items():

@@ -1,6 +1,7 @@
-"""Draft the creates and updates of a plan. Start with ``diff``.
+"""Drafts the creates and updates of a plan. Start reading at ``diff``.
 
-``diff`` finds the fields that differ, and ``operations`` puts them in the plan's format. ``checks`` and ``templates``
-report what Infrahub would refuse. ``preconditions`` finds what each write waits for, among the ``links`` and the
-``unique`` values.
+``diff`` finds the fields that differ between the source and Infrahub. ``operations`` converts the differences to the
+plan's format. ``checks`` and ``templates`` report writes that Infrahub would refuse. ``preconditions`` finds the writes
+that must wait until another object gives up a link or a unique value. The modules ``links`` and ``unique`` track those
+links and values.
 """

@@ -1,11 +1,12 @@
-"""Checks of the drafted creates and updates, and warnings about them.
+"""Validates the planned creates and updates, and produces warnings about them.
 
-A failed check, such as a value that the schema forbids, goes to ``Problems`` and skips its row. Only a choice that a
-dropdown lacks can cost less.
+If a check fails, for example because the schema forbids a value, the error is added to ``Problems`` and the source row
+is skipped.
 
-People add choices to a source long before anybody updates Infrahub's schema, so a sync skips only that field where it
-can. The field's claim stays unchanged: a blank would clear the value, and an unstated value could be replaced by
-another source.
+An unknown dropdown choice is an exception, because people often add a choice to a source long before anybody updates
+Infrahub's schema. Where possible, a sync skips only the dropdown field and applies the rest of the row. The ledger
+keeps the source's previous value for that field. Treating the field as blank would clear the value in Infrahub, and
+treating it as missing data would let another source replace the value.
 """
 
 from __future__ import annotations
@@ -31,9 +32,9 @@ from producers.planner.problems import Problems
 
 
 def skip_missing_choices(context: PlanningContext, drafts: Sequence[Draft], problems: Problems) -> bool:
-    """Skip the values that a dropdown lacks and a sync's row can do without, and return whether there were any.
+    """Skip unknown dropdown choices where a sync's row can be written without them. Return whether any were skipped.
 
-    The drafts still have those values, so they must then be made again.
+    The drafts still contain the skipped values, so the caller must rebuild the drafts.
     """
     if not context.is_sync:
         return False
@@ -98,8 +99,8 @@ def _advise_on_choice(context: PlanningContext, draft: Draft, attribute: Attribu
     value = json.dumps(mask_value(attribute.name, draft.desired.values[attribute.name]), ensure_ascii=False)
     translation = escape_text(f"`values: {{{value}: CHOICE}}` in the field {attribute.name}")
     if attribute.enum:  # An extension cannot add to it.
-        return f"correct the source, or translate it with {translation} of the mapping"
-    return f"correct the source, translate it with {translation} of the mapping, or {context.sync.schema_advice}"
+        return f"correct the source, or translate the value with {translation} of the mapping"
+    return f"correct the source, translate the value with {translation} of the mapping, or {context.sync.schema_advice}"
 
 
 def check_collisions(
@@ -109,7 +110,7 @@ def check_collisions(
 
     A create is an upsert, so it would overwrite that object and report success. ``removed`` nodes free their keys.
     """
-    # Without this option, skipped rows stay in: they will be corrected, and one attempt must report everything (G11).
+    # Without this option, skipped rows are checked too, because one attempt must report every error (G11).
     if context.options.continue_on_error:
         drafts = [draft for draft in drafts if not problems.is_skipped(draft.record)]
     index = CollisionIndex(context.schema)
@@ -187,7 +188,7 @@ def warn_about_kind_order(mapping: CompiledMapping) -> list[str]:
 
 
 def warn_about_unwritten_names(mapping: CompiledMapping) -> list[str]:
-    """Return a warning for each field that an ``update_only`` entry maps in vain, because it is part of a name."""
+    """Return a warning for each mapped field that ``update_only`` never writes, because it is part of a name."""
     warnings = []
     for entry in mapping.entries:
         for field in entry.fields:

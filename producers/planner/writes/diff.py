@@ -1,11 +1,15 @@
-"""The diff: compare the desired objects with their nodes, and draft a write for each one that differs.
+"""Compares the desired objects with the objects in Infrahub, and drafts a write for each object that differs.
 
-This takes the resolved objects and gives a :class:`Diff`. If the source has the devices sw1, sw2 and sw3, and the
-destination has sw1, sw2 with another serial number, and sw4, then sw1 is unchanged, sw2 gets an update, sw3 gets a
-create, and sw4 gets a recorded delete.
+The result is a :class:`Diff`. Suppose that the source has the devices sw1, sw2 and sw3:
 
-diffsync does the comparison. It gets each value as text, so that 1, 1.0 and true differ, and each object and peer by
-its id, so that renaming a site is an update, and does not change its devices.
+* sw1 has the same values in Infrahub, so it is unchanged.
+* sw2 has a different serial number in Infrahub, so it gets an update.
+* sw3 does not exist in Infrahub, so it gets a create.
+* A fourth device, sw4, exists only in Infrahub. It gets a *recorded delete*, which is reported but not executed.
+
+The diffsync library performs the comparison. Values are compared as text, so 1, 1.0 and true are all different. Objects
+and their links are compared by id rather than by name. Renaming a site therefore updates the site, and does not change
+the site's devices.
 """
 
 from __future__ import annotations
@@ -57,8 +61,8 @@ class Diff:
 
     Attributes:
         objects: All desired objects, whether they differ or not.
-        drafts: A create or an update for each that differs.
-        unchanged: Those that equal their nodes.
+        drafts: A create or an update for each object that differs.
+        unchanged: The objects that equal their nodes.
         deletes: The nodes without a row that concern this source. Pruning may later execute some of these deletes.
     """
 
@@ -134,7 +138,7 @@ def _encode_observed(item: DesiredObject, node: NodeRecord) -> dict[str, str]:
         current = node.values.get(name)
         if is_blank(value):  # Any blank satisfies it, and so does a default or a profile's value.
             is_satisfied = is_blank(current) or name in node.inherited
-        elif name in item.row.ref.identity:  # A key is found by its spelling, so a new one must be written.
+        elif name in item.row.ref.identity:  # Keys are looked up by spelling, so a new spelling must be written.
             is_satisfied = False
         else:
             is_satisfied = same_instant(item.kind.attributes[name], value, current)
@@ -164,7 +168,7 @@ def _select_new_objects(context: PlanningContext, resolution: Resolution, proble
 def _find_same_name_node(
     context: PlanningContext, matches: Matches, unmatched: Set[NodeRecord], item: DesiredObject
 ) -> NodeRecord | None:
-    """Return the node because of which a row without a node must not be created, if there is one."""
+    """Return the node that blocks the create of an unmatched row, if there is one."""
     # A create is an upsert, so it would overwrite a node that has the row's name and keeps it. Matching leaves such a
     # node without a row when it cannot choose between nodes of the same name, for the object or for a parent.
     for node in context.destination.find(item.row.ref):
@@ -187,14 +191,14 @@ def _report_same_name_node(
         problems.skip(item.record, reason, because=parent)
         return
     error = PlanningError(
-        f"{item.row.label} has the name of {same_name_node.label}, but it or its parent matches several objects.",
+        f"{item.row.label} has the name of {same_name_node.label}, but the row or its parent matches several objects.",
         next_action="rename or delete the wrong object in Infrahub",
     )
     problems.block(item.record, error, "namesake")
 
 
 def _find_new_parent(resolution: Resolution, item: DesiredObject) -> SourceRecord | None:
-    """Return a parent that has no node either. If that one has a problem, the child counts as its dependent."""
+    """Return a parent that has no node either. If the parent has a problem, the child counts as its dependent."""
     for object_id in resolution.matches.get_ids(item.row.parents):
         parent = resolution.written.get(object_id)
         if parent is not None and parent.node is None:
@@ -224,7 +228,7 @@ def _list_created_fields(item: DesiredObject) -> list[str]:
 def _list_dropped_nodes(context: PlanningContext, matches: Matches) -> list[NodeRecord]:
     dropped = []
     for node in matches.unmatched:
-        # A recorded delete has only a name to go by, so there is none if that name now means another object.
+        # A recorded delete identifies its node only by name, so omit the delete if another object now has that name.
         if node.ref not in matches.refs and is_removable(context, matches, node) and not is_ignored(context, node):
             dropped.append(node)
     return dropped
@@ -237,7 +241,7 @@ def is_removable(context: PlanningContext, matches: Matches, node: NodeRecord) -
 
 
 def is_ignored(context: PlanningContext, node: NodeRecord) -> bool:
-    """Return whether a node without a row is no concern of this source."""
+    """Return whether this source should ignore a node that has no row."""
     if context.claims.is_used_by_others(node.id):
         return True
     return context.sync.ignore_unclaimed and context.claims.get_last_claimant(node.id) != context.source

@@ -1,11 +1,14 @@
-"""The links that a plan adds and removes, and what that does to their other ends.
+"""Describes the links that a plan adds and removes, and their effect on the linked objects.
 
-A link has two *ends*. If port p has an address, they are the port's ``addresses`` and the address's ``port``. A write
-sets its *own end*, and Infrahub changes the *peer's end* to match.
+A link has two *ends*. For a link between a port and an address, the ends are the port's ``addresses`` field and the
+address's ``port`` field. A write sets the field on one object, which is the write's *own end*. Infrahub then updates
+the field on the linked object, which is the *peer's end*.
 
-Suppose that the source now lists the address under port q instead of p. That makes two :class:`LinkChange` objects: p
-removes the address, and q adds it. Both change the address's ``port``, which has room for only one link, and a
-:class:`LimitedEnd` brings them together. This module only describes them. ``preconditions`` applies Infrahub's rules.
+Suppose that the source moves an address from port P to port Q. The move produces two :class:`LinkChange` objects: P
+removes the address, and Q adds it. Both changes affect the address's ``port`` field, which can hold only one link. A
+:class:`LimitedEnd` groups the changes that affect such a field.
+
+This module only describes the changes. ``preconditions`` checks them against Infrahub's rules.
 """
 
 from __future__ import annotations
@@ -47,13 +50,13 @@ class LinkChange:
 
 @dataclass(frozen=True, slots=True)
 class LimitedEnd:
-    """A peer's end that has room for a limited number of links, and that the writes of other objects change.
+    """A peer's end that allows a limited number of links, and that is changed by writes to other objects.
 
     Attributes:
         peer_id, relationship: The end, such as an address and its ``port``.
-        holders: The objects that are linked to it now, such as port p.
-        final_holders: Those that are linked to it after the plan, such as port q.
-        additions, removals: The changes by which other objects link to it or let go of it, by those objects.
+        holders: The objects that are linked to the end now, such as port P.
+        final_holders: The objects that are linked to the end after the plan, such as port Q.
+        additions, removals: The changes that add or remove a link to the end, by the id of the written object.
         peer_maps_end: Whether the address's row gives a value for this end.
         peer_has_write: Whether that row also leads to a write, which replaces the old links with the new ones at once.
     """
@@ -69,12 +72,12 @@ class LimitedEnd:
 
     @property
     def capacity(self) -> int:
-        """The number of links that it has room for."""
+        """The maximum number of links at this end."""
         return 1 if self.relationship.cardinality == "one" else self.relationship.max_count
 
 
 def has_limit(end: Relationship) -> bool:
-    """Return whether an end has room for only a limited number of links."""
+    """Return whether an end allows only a limited number of links."""
     return end.cardinality == "one" or end.max_count > 0
 
 
@@ -122,7 +125,7 @@ def iter_limited_ends(
     for change in changes:
         if has_limit(change.peer_end):
             groups[change.peer_end_id].append(change)
-    if not groups:  # Save the pass over the whole destination.
+    if not groups:  # Avoid scanning the whole destination.
         return
 
     holders = _find_holders(context, groups)

@@ -1,8 +1,11 @@
-"""The operations of a plan, in the plan's format.
+"""Builds the create, update and delete operations that are stored in a plan.
 
-:func:`build_operation` takes a desired object and the fields to write. For the device sw1 with a new serial number and
-a new site, it gives an update whose ``payload`` has the name and the serial number, and whose ``relationships`` name
-the site by its identity. Every operation starts in tier 0, and ``order`` gives it its final tier.
+:func:`build_operation` takes a desired object and the fields to write. Suppose that the device sw1 has a new serial
+number and a new site. The result is an update whose ``payload`` contains the device's name and serial number. The
+update's ``relationships`` refer to the site by its identity.
+
+An operation's *tier* is its level in the execution order. Every operation starts in tier 0, and the ``order`` package
+assigns the final tier.
 """
 
 from __future__ import annotations
@@ -87,7 +90,7 @@ def list_operation_dependencies(
 ) -> list[Dependency]:
     """Return the dependencies that follow from an order.
 
-    ``awaited`` has what the ``operations`` wait for, by their ids.
+    ``awaited`` maps the id of an operation to the ids of the operations that must come first.
     """
     targets: dict[str, TargetId] = {operation.operation_id: operation.target for operation in operations}
     dependencies = []

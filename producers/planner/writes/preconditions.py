@@ -1,16 +1,19 @@
-"""Preconditions: what must be released before each write (ADR 0007).
+"""Finds the writes that must wait until another object gives up a unique value or a link (ADR 0007).
 
-Infrahub checks every single write. It refuses one that takes a unique value from another object, or that links to a
-peer which has no room for another link. Such a write must wait for the update or the delete that releases it:
+Infrahub validates each write separately. It refuses a write that uses another object's unique value. It also refuses a
+link to an object that already has its maximum number of links. Such a write must wait for the update or delete that
+frees the value or the link:
 
-* If device a gets the serial number that b has now, a waits for the update that gives b another one.
-* If port q gets the address that port p has now, and an address has only one port, q waits for p to let go.
+* Device A gets the serial number that device B has now. The write to A waits until B has a different serial number.
+* Port Q gets the address that port P has now, and an address can have only one port. The write to Q waits until the
+  address is unlinked from P.
 
-:func:`find_preconditions` takes the diff and gives these waits, which ``graph`` turns into an order. If nothing in the
-plan releases what a write takes, its row gets an error now, instead of stopping the run later.
+:func:`find_preconditions` finds these dependencies, and ``graph`` uses them to order the writes. If nothing in the plan
+frees the value or the link, the source row gets an error during planning, instead of failing during the run.
 
-A *draft* is a planned create or update. An *end* is one object's side of a link. In the second example, q writes its
-*own end*, ``addresses``. The address is the *peer*, its ``port`` is the *peer's end*, and p is the *holder* of that.
+In this module, a *draft* is a planned create or update, and an *end* is one object's side of a link. In the second
+example, Q writes its *own end*, the field ``addresses``. The address is the *peer*, and its ``port`` field is the
+*peer's end*. P is the *holder* of the peer's end, because P is currently linked there.
 """
 
 from __future__ import annotations
@@ -38,7 +41,7 @@ from producers.planner.writes.unique import UniqueValues
 
 
 class AwaitedWrite(NamedTuple):
-    """A write that must come first, with the field of the waiting write that needs it."""
+    """A write that must come first, with the field of the waiting write that depends on it."""
 
     field: str
     draft: Draft
@@ -50,8 +53,8 @@ class Preconditions:
 
     Attributes:
         awaited_writes: The writes that must release something first.
-        awaited_deletes: The nodes that must be gone first, each with the field that needs it.
-        ends_to_unlink_early: The ends for whose old peers something waits, such as the ``addresses`` of port p.
+        awaited_deletes: The nodes that must be deleted first, each with the field that depends on the delete.
+        ends_to_unlink_early: The ends that must give up their old peers first, such as the ``addresses`` of port P.
         unique_values: Who has each unique value before and after the plan.
     """
 
@@ -62,7 +65,7 @@ class Preconditions:
 
 
 class _Wait(NamedTuple):
-    """That a field of a draft waits for another object's write or delete. A write may have to unlink an end for it."""
+    """A field's dependency on another object's write or delete. The other write may have to unlink an end."""
 
     draft: Draft
     field: str
@@ -102,7 +105,7 @@ def _list_ends_with_deleted_peers(drafts: Sequence[Draft], deleted_ids: Set[str]
     """Return the optional relationships that give up a deleted peer, because that delete waits for them.
 
     An address may move from a deleted interface to its replacement, which cannot exist before that delete. The address
-    must then let go first, and take its new peer later.
+    must then be unlinked first, and linked to the new interface later.
     """
     ends = []
     for draft in drafts:
@@ -128,7 +131,7 @@ class _Reporter:
             self._problems.add_error(draft.record, InvalidRowError(message, next_action=advice), f"{name} {subject}")
 
     def describe(self, object_id: ObjectId) -> str:
-        """Return the name of an object in an error about another one."""
+        """Return the name of an object for use in an error about a different object."""
         if item := self._objects.get(object_id):
             return _describe_with_current_name(item) if NODE_ID in item.row.ref.identity else item.row.peer_label
         node = self._nodes.get(object_id)
@@ -138,7 +141,7 @@ class _Reporter:
 def _describe_with_current_name(item: DesiredObject) -> str:
     """Return an object's label, with its present name if a document or a revert declares it.
 
-    Those name an object by its future key, or only by its id if another object has that key.
+    Documents and reverts name an object by its future key, or only by its id if another object has that key.
     """
     if item.record.origin and item.node is not None and item.node.ref is not None:
         return item.record.describe(item.node.ref)
@@ -149,7 +152,7 @@ def _describe_with_current_name(item: DesiredObject) -> str:
 
 
 def _check_links(context: PlanningContext, diff: Diff, deleted_ids: Set[str], problems: Problems) -> list[_Wait]:
-    """Check each added or removed link on its own, and then together those that share a peer's end."""
+    """Check each added or removed link separately, and then check the links that share a peer's end together."""
     reporter = _Reporter(context, diff, problems)
     changes: list[LinkChange] = []
     for draft in diff.drafts:
@@ -185,7 +188,7 @@ def _is_never_created(peer: DesiredObject, problems: Problems) -> bool:
 
 
 def _contradicts_peer(change: LinkChange, wanted_links: Mapping[End, Set[ObjectId]]) -> bool:
-    """Return whether the peer's own row disagrees, as when port q adds an address whose row names port p."""
+    """Return whether the peer's own row disagrees, as when port Q adds an address whose row names port P."""
     if change.peer_end_id not in wanted_links:
         return False
     is_wanted = change.object_id in wanted_links[change.peer_end_id]
@@ -195,7 +198,7 @@ def _contradicts_peer(change: LinkChange, wanted_links: Mapping[End, Set[ObjectI
 def _check_removals(end: LimitedEnd, deleted_ids: Set[str], reporter: _Reporter) -> list[_Wait]:
     """Check the writes that remove the only link of a mandatory end, such as a site that stops listing a device.
 
-    The device's own update must move it to another site first. Without one, the write can never be accepted.
+    The device's own update must move it to another site first. Without that update, the write can never be accepted.
     """
     if end.capacity != 1 or end.relationship.optional:
         return []
@@ -204,8 +207,8 @@ def _check_removals(end: LimitedEnd, deleted_ids: Set[str], reporter: _Reporter)
 
     peer, name = reporter.describe(end.peer_id), end.relationship.name
     if end.peer_id in deleted_ids:
-        # ``_check_links`` has let a site with an optional end wait for the delete, so this one is mandatory. Infrahub
-        # refuses the delete for as long as the link exists, and the write for as long as the device exists.
+        # ``_check_links`` has already handled sites whose end is optional, so this site's end is mandatory. Infrahub
+        # refuses the delete while the link exists, and refuses the write while the device exists.
         problem = f"{peer} can be neither deleted nor unlinked first, because both ends of the link are mandatory"
         advice = "keep the peer, or make one end of the relationship optional in the schema"
     else:
@@ -233,9 +236,9 @@ def _check_additions(end: LimitedEnd, deleted_ids: Set[str], reporter: _Reporter
 
 
 def _wait_for_capacity(end: LimitedEnd, addition: LinkChange, holder: ObjectId, deleted_ids: Set[str]) -> _Wait | None:
-    """Let port q wait for whatever takes the address from port p: the write of the address or of p, or p's delete."""
+    """Make port Q wait until the address leaves port P, through a write to the address or to P, or P's delete."""
     removal = end.removals.get(holder)
-    # If q has a limit too, the address's write may wait for room in q, which would be a cycle. So prefer p's write.
+    # If Q has a limit too, the address's write may wait for capacity in Q, which would be a cycle. Prefer P's write.
     prefers_removal = removal is not None and has_limit(addition.own_end)
     if end.peer_has_write and not prefers_removal:
         return _wait_for_peer(addition)
@@ -243,7 +246,7 @@ def _wait_for_capacity(end: LimitedEnd, addition: LinkChange, holder: ObjectId, 
         return _Wait(addition.draft, addition.own_end.name, holder, unlinked_end=(holder, removal.own_end.name))
     if holder in deleted_ids:
         return _Wait(addition.draft, addition.own_end.name, holder)
-    return None  # The address's row omits p but has no write, so the plan has nothing to wait for.
+    return None  # The address's row omits P but has no write, so the plan has nothing to wait for.
 
 
 def _report_full_end(end: LimitedEnd, reporter: _Reporter) -> None:
@@ -263,7 +266,7 @@ def _report_full_end(end: LimitedEnd, reporter: _Reporter) -> None:
 
 
 def _check_unique_values(draft: Draft, unique_values: UniqueValues, reporter: _Reporter) -> list[_Wait]:
-    """Let a draft wait for the objects that give up the unique values which it takes, or report one that stays."""
+    """Make a draft wait until its new unique values are released. Report an error if another object keeps one."""
     waits = []
     for value in unique_values.list_taken(draft):
         fields = value.constraint.fields
@@ -271,8 +274,8 @@ def _check_unique_values(draft: Draft, unique_values: UniqueValues, reporter: _R
         changed = [name for name in fields if name in draft.changed] or list(fields)
         other = next((holder for holder in unique_values.get_final_holders(value) if holder != draft.desired.id), None)
         if other is not None and draft.node is not None:  # For a create, ``check_collisions`` reports this.
-            problem = f"{', '.join(fields)} must be unique, and {reporter.describe(other)} has the same"
-            reporter.add_error(draft, changed[0], "is not unique", problem, "change the value of one of them")
+            problem = f"{', '.join(fields)} must be unique, and {reporter.describe(other)} has the same value"
+            reporter.add_error(draft, changed[0], "is not unique", problem, "change one object's value")
         for releaser_id in unique_values.list_releasers(value):
             # Any of the fields can be the one that waits. If two objects swap values, only a field that can be null
             # for a while breaks the cycle, so prefer that.

@@ -1,13 +1,16 @@
-"""What a plan must allow for when it creates an object from a template.
+"""Handles the side effects of creating an object from an Infrahub template.
 
-Infrahub copies a template once, while it creates an object: the template's values, and its *components*. If sw1 is
-created from a device template that has the interface template eth0, then sw1 gets an interface eth0. So:
+Infrahub copies a template's values and *components* only once, when it creates the object. For example, if sw1 is
+created from a device template with the interface template eth0, then sw1 gets an interface eth0. This has three
+consequences:
 
-* sw1 must not be created while a row of the template or of eth0 is skipped. Nothing could make up for it later.
-* The interface is not at the destination while the plan is made. What needs to see it waits for a *second pass*.
-* The plan has no operation for the interface, so the review gets a note.
+* sw1 must not be created while the source row of either template is being skipped. Infrahub would not copy the missing
+  parts later.
+* The interface does not exist yet during planning. Changes that need to look up the interface wait for a *second pass*,
+  which is another round of the sync.
+* No operation in the plan creates the interface, so a note tells the reviewer that Infrahub will create it.
 
-``template_order`` puts the create after the changes to its template.
+``template_order`` ensures that the changes to a template are applied before an object is created from it.
 """
 
 from __future__ import annotations
@@ -99,7 +102,8 @@ def explain_incomplete_copy(skipped: Row) -> str:
 def _list_duplicate_components(creates: Sequence[Draft], drafts: Sequence[Draft]) -> list[Draft]:
     """Return the new components that Infrahub may copy for ``creates``, and would then refuse as duplicates.
 
-    Most creates are upserts, which find the copy by its human-friendly id. These kinds have none that can be trusted.
+    Most creates are upserts, which find the copy by its human-friendly id. The returned components have no reliable
+    human-friendly id.
     """
     templated_ids = {draft.desired.id for draft in creates}
     duplicates = []
@@ -120,7 +124,7 @@ def _has_null_peer(draft: Draft) -> bool:
 def may_copy_unlisted(context: PlanningContext, drafts: Sequence[Draft], kinds: Iterable[str]) -> bool:
     """Return whether Infrahub may copy components that the source does not list, which takes a second pass.
 
-    ``kinds`` are those whose objects the source lists completely, so that the next pass finds such a copy unwanted.
+    ``kinds`` are the kinds that the source lists completely. The next pass treats an unlisted copy as unwanted.
     """
     templated_kinds = {draft.row.kind for draft in list_templated_creates(drafts)}
     return not context.schema.find_component_kinds(templated_kinds).isdisjoint(kinds)

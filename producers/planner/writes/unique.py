@@ -1,10 +1,11 @@
-"""Which object has each unique value, before and after a plan.
+"""Tracks which object has each unique value, before and after a plan.
 
-This takes the destination and the plan's writes and deletes, and gives a :class:`UniqueValues` index. Suppose that
-serial numbers are unique, device a changes its serial from 1 to 2, and device b from 2 to 3. The index then says that
-a *takes* the value 2, and that b *releases* it. ``preconditions`` concludes that a must wait for b.
+The :class:`UniqueValues` index is built from the destination's objects and the plan's writes and deletes. Suppose that
+serial numbers are unique. Device A changes its serial number from 1 to 2, and device B changes its serial number from 2
+to 3. The index records that device A *takes* the value 2, and that device B *releases* it. ``preconditions`` concludes
+that device B must be updated first.
 
-As in Infrahub, a null attribute counts as a value, so two nulls collide. A relationship without a peer does not.
+As in Infrahub, a null attribute counts as a value, so two nulls collide. Empty relationships never collide.
 """
 
 from __future__ import annotations
