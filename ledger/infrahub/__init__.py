@@ -1,5 +1,9 @@
-"""The Infrahub client.
+"""This package is the client that reads from and writes to Infrahub.
 
-A request goes from ``reader`` or ``destination`` through ``gateway`` (connection, lease check, retries, redaction).
-``responses`` decides what the response proves. infrahub-sdk sends mutations and downloads the schema.
+- ``reader`` reads objects, and ``destination`` writes the operations of a plan.
+- ``gateway`` sends the requests of both modules. It manages the connection, retries requests and removes secrets from
+  error messages. During a run, it also checks that this process still has the lease (the exclusive right to write).
+- ``responses`` classifies each response, for example as a confirmed write.
+
+infrahub-sdk is used only to send mutations and to download the schema.
 """

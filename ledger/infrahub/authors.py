@@ -1,9 +1,13 @@
-"""Who has edited a field in Infrahub, and when (ADR 0048).
+"""Find the author and the time of a manual edit in Infrahub (ADR 0048).
 
-Infrahub keeps the account and the time of the last change with each attribute and each link, until the next one. Say
-a sync has tagged a device ``red``, and Ada adds ``blue``. The author of that edit is on the link to ``blue``. If she
-removes ``red`` instead, no link is left to say so, and the edit has no author. The node's own metadata is no
-substitute, because edits of other fields, migrations and background tasks change it too.
+For each attribute and each link, Infrahub records the account and the time of the latest change. Suppose that a sync
+has tagged a device ``red``:
+
+- If Ada adds the tag ``blue``, the new link to ``blue`` names her as its author.
+- If she removes ``red`` instead, the link disappears together with its metadata, so the author is unknown.
+
+The metadata of the device itself cannot identify the author, because edits of other fields, migrations and background
+tasks also update that metadata.
 """
 
 from __future__ import annotations
@@ -26,7 +30,7 @@ from ledger.plan.describe import escape_name
 _log = structlog.get_logger(__name__)
 
 _METADATA = "updated_at updated_by { name { value } }"
-"""An account's name is unique. Its display label is free text, and could be the name of another."""
+"""Selects the account's name, which is unique. A display label is free text, and could imitate another account."""
 
 
 class EditedField(NamedTuple):
@@ -43,7 +47,7 @@ Authors = dict[tuple[str, str], EditAuthor]
 
 
 async def fetch_authors(gateway: InfrahubGateway, schema: DestinationSchema, edits: Iterable[EditedField]) -> Authors:
-    """Return the authors that Infrahub tells. A failed read is logged, because no decision depends on an author."""
+    """Return the authors that Infrahub reports. A failed read is only logged: no decision depends on an author."""
     groups: dict[tuple[str, str], list[EditedField]] = defaultdict(list)
     for edit in edits:
         if edit.added_peers or edit.name in schema.kinds[edit.kind].attributes:

@@ -1,4 +1,4 @@
-"""The branches of an Infrahub server, their Proposed Changes, and what the server tells about their merges."""
+"""Manage the branches and Proposed Changes of an Infrahub server, and look up the time and author of a merge."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ class ProposedChange:
 
     @property
     def has_ended(self) -> bool:
-        """Whether it is neither open nor being merged. A merge that fails opens it again."""
+        """Whether the Proposed Change is neither open nor being merged. A failed merge reopens it."""
         return self.state not in ("open", "merging")
 
 
@@ -106,7 +106,7 @@ class BranchClient:
     """Reads and changes branches and their Proposed Changes. A read that fails raises ``DestinationReadError``.
 
     Attributes:
-        before_write: Is awaited before each request that writes, and raises to prevent it.
+        before_write: A callback that is awaited before each write request. It can raise to prevent the write.
     """
 
     def __init__(self, gateway: InfrahubGateway) -> None:
@@ -115,9 +115,9 @@ class BranchClient:
         self._gateway = gateway
 
     async def read_deployment_id(self) -> str | None:
-        """Return the id of the database that has all these branches, or None if the server does not tell.
+        """Return the id of the server's database, or None if the server does not report an id.
 
-        Planners and writers ask this before they begin, so it also checks the version in the same response.
+        Planners and writers call this method first, so it also checks the server's version in the same response.
 
         Raises:
             ConfigurationError: The server is too old.
@@ -151,7 +151,7 @@ class BranchClient:
         return branch
 
     async def list_branches(self, ids: Collection[str] | None = None) -> list[Branch]:
-        """Return those of some branches that exist. Without ``ids``, return up to ``MAX_LISTED_BRANCHES``."""
+        """Return the existing branches with these ids. Without ``ids``, return up to ``MAX_LISTED_BRANCHES``."""
         return await self._fetch(_BY_IDS, {"ids": None if ids is None else sorted(ids)})
 
     async def is_merging(self) -> bool:
@@ -159,7 +159,10 @@ class BranchClient:
         return any(branch.status == "MERGING" for branch in await self.list_branches())
 
     async def create(self, name: str, description: str = "") -> None:
-        """Create a branch from the default branch. After an error it may exist, so call :meth:`find` first."""
+        """Create a branch from the default branch.
+
+        The branch may exist even after an error, so call :meth:`find` before trying again.
+        """
         await self._write(_CREATE, {"name": name, "description": description}, f"create branch '{name}'")
 
     async def delete(self, name: str) -> None:
@@ -184,7 +187,10 @@ class BranchClient:
         return changes
 
     async def propose(self, branch: str, name: str, description: str) -> None:
-        """Open a Proposed Change from a branch into this client's. After an error it may exist, so look first."""
+        """Open a Proposed Change from ``branch`` into this client's branch.
+
+        The Proposed Change may exist even after an error, so look for it before trying again.
+        """
         variables = {"branch": branch, "base": self.binding.branch, "name": name, "description": description}
         await self._write(_PROPOSE, variables, f"open a Proposed Change for branch '{branch}'")
 
@@ -214,13 +220,13 @@ class BranchClient:
         return None
 
     async def find_merge(self, name: str, since: str | None) -> Merge | None:
-        """Return the merge of the branch that had a name at a time, or None if Infrahub's events do not show one.
+        """Return the merge of the branch called ``name`` at the time ``since``, or None if no event shows a merge.
 
         None proves nothing: events arrive late, expire after a week by default, and need a service that can be down.
         """
         subject = f"the events of branch '{name}'"
         try:
-            # A merge after a deletion would be that of another branch with the same name.
+            # A merge after a deletion would belong to another branch with the same name.
             async with self._gateway.fetch(_FIRST_ENDING, {"name": name, "since": since}, subject) as data:
                 events = [edge["node"] for edge in data["InfrahubEvent"]["edges"]]
                 if not events or events[0]["event"] != "infrahub.branch.merged":
@@ -233,9 +239,10 @@ class BranchClient:
         return Merge(merged_at, await self._find_account(account_id), proposal_id)
 
     async def read_merge(self, branch: Branch) -> Merge | None:
-        """Return the merge of a branch with the status ``MERGED``, or None if the server does not tell.
+        """Return the merge of a branch with the status ``MERGED``, or None if the server does not report it.
 
-        Infrahub publishes the event only some time after it has set the status, which is a branch's last update.
+        Infrahub publishes the merge event with a delay. This method reads the branch's last update instead, which is
+        the update that set the status.
         """
         subject = f"the last update of branch '{branch.name}'"
         try:
@@ -251,7 +258,7 @@ class BranchClient:
             if change.state == "merging":
                 return Merge(merged_at, account, change.id)
         for change in changes:
-            # One that was merged before this branch began belongs to an earlier branch of the same name.
+            # A Proposed Change merged before this branch began belongs to an earlier branch with the same name.
             is_of_this_branch = change.updated_at is not None and change.updated_at > branched_from
             if change.state == "merged" and is_of_this_branch:
                 return Merge(merged_at, account, change.id)

@@ -1,12 +1,20 @@
-"""The objects that deletes would remove, and all links to and from them.
+"""Find all objects and links that a delete would remove from Infrahub.
 
-Infrahub has no preview of a delete. It follows every relationship with ``on_delete: cascade``, refuses if a mandatory
-link from outside remains, and drops optional links silently. It would leave an object's generator instances behind, so
-the writer deletes those, and they count as a part of the cascade.
+Infrahub cannot preview a delete, so this module reads the data that is needed to predict the result. Infrahub deletes
+an object as follows:
 
-A link usually has two ends, such as a device's ``rack`` and that rack's ``devices``. The end whose holder depends on
-the peer is a dependency, which messages call a reference. Deleting the rack takes something from the device, but
-deleting the device takes nothing from the rack.
+- It also deletes the linked objects in every relationship that has ``on_delete: cascade``. Together, the deleted
+  objects are called the *cascade*.
+- It refuses the delete if an object outside the cascade has a mandatory link to an object in the cascade.
+- It silently removes optional links to the deleted objects.
+
+Infrahub does not delete generator instances, which record that an Infrahub generator has run for an object.
+apply-ledger deletes these records itself, and counts them as part of the cascade.
+
+A link usually has two *ends*, such as a device's ``rack`` field and the rack's ``devices`` field. The device depends on
+the rack: if the rack is deleted, the device loses a value. The rack does not depend on the device, because ``devices``
+only lists the devices that point to the rack. An end such as ``rack`` is called a *dependency* in the code, and a
+*reference* in messages.
 """
 
 from __future__ import annotations
@@ -43,7 +51,7 @@ class Link(NamedTuple):
     peer: PeerPointer
 
     def list_ends(self, schema: DestinationSchema) -> list[Link]:
-        """Return this end and, unless the link is one-way, the peer's."""
+        """Return this end and, unless the link is one-way, the peer's end."""
         reverse = schema.find_reverse(schema.kinds[self.holder.kind].relationships[self.field], self.peer.kind)
         return [self, Link(self.peer, reverse.name, self.holder)] if reverse else [self]
 
@@ -54,7 +62,7 @@ class Link(NamedTuple):
 
 
 def is_dependent_end(end: Relationship, reverse: Relationship | None) -> bool:
-    """Return whether an end is a dependency, like a device's rack, and not only the reverse of one.
+    """Return whether an end is a dependency, like a device's rack, rather than the reverse of a dependency.
 
     If the schema does not tell the ends apart, both are dependencies.
     """
@@ -66,7 +74,7 @@ def is_dependent_end(end: Relationship, reverse: Relationship | None) -> bool:
 
 
 def _rank(end: Relationship) -> tuple[bool, ...]:
-    """Return the signs that users set this end rather than the other. The first sign that differs decides."""
+    """Return the indications that users set this end rather than the opposite end, strongest indication first."""
     is_writable = not end.read_only
     is_mandatory = not end.optional
     is_one = end.cardinality == "one"
@@ -84,7 +92,7 @@ class DeleteGraph:
 
     Attributes:
         objects: The objects as they were read. Changes to the graph affect only ``links``.
-        links: The ends that each object holds or is the peer of.
+        links: The link ends in which each object is the holder or the peer.
         labels: The names of the objects, and of those that refer to them.
         refused: Why no plan may delete an object, as the rest of a sentence about it.
     """
@@ -145,7 +153,7 @@ class DeleteGraph:
         return [root, *sorted(found - {root}, key=lambda node_id: (self.get_label(node_id), node_id))]
 
     def get_objects(self, node_ids: Iterable[str]) -> list[RemovedObject]:
-        """Return those of some objects that have been read, in the given order."""
+        """Return the objects with these ids in the given order, omitting objects that have not been read."""
         return [self.objects[node_id] for node_id in node_ids if node_id in self.objects]
 
     def omit_derived(self, cascade: Sequence[str]) -> list[str]:
@@ -252,9 +260,10 @@ def _collect_links(node: ObservedObject) -> dict[str, dict[str, str]]:
 
 
 def find_omissible_secrets(schema: DestinationSchema, item: RemovedObject) -> set[str]:
-    """Return the attributes whose values a delete may leave out, as it does those of passwords (ADR 0094).
+    """Return the attributes whose values may be omitted from a planned delete, like passwords (ADR 0094).
 
-    They are named like secrets, and a revert can create the object without them: they are optional and in no key.
+    These attributes are named like secrets. They are optional and not part of a key, so a revert can recreate the
+    object without them.
     """
     names = set()
     for name, value in item.values.items():

@@ -1,14 +1,18 @@
-"""A destination as the writer opens it for one run, and the writing of planned operations to it.
+"""Connect to Infrahub for one run, and write the operations of the plan.
 
-The *write surface* validates each operation, resolves its peers and sends one mutation.
-:mod:`ledger.infrahub.responses` then decides what the response proves. Only a delete can take further mutations, one
-for each generator instance of its objects.
+``InfrahubWriteSurface`` validates each operation, looks up the ids of the linked objects and sends one mutation.
+:mod:`ledger.infrahub.responses` then decides whether the response confirms the write. Only a delete can need additional
+mutations, which remove the records that Infrahub's generators keep about the deleted objects.
 
-Creates and updates use the same repeatable upsert, except for objects with no key or only a uniqueness constraint,
-which an upsert cannot match. Those are created with ``<Kind>Create`` and a client id derived from the destination, run
-and operation. If an earlier attempt succeeded, the server reports the id as in use, and reading it back confirms that
-the object exists exactly once. Overlapping attempts would create two nodes with the same id, so this module never
-resends a write, and the writer waits for the settle period before it retries.
+Most creates and updates are sent as an upsert, which is safe to repeat. However, an upsert cannot find an existing
+object that has no key, or whose only key is a uniqueness constraint. Such an object is created with ``<Kind>Create``,
+and apply-ledger chooses its id. This *client id* is derived from the destination, the run and the operation, so every
+attempt uses the same id. If an earlier attempt succeeded, the server reports that the id is in use. This module then
+reads the object back to confirm that it exists exactly once.
+
+Two attempts that overlap in time would create two objects with the same id. This module therefore never resends a
+write. Retries are left to the caller, which first gives Infrahub time to finish the earlier attempt (the settle
+period).
 """
 
 from __future__ import annotations
@@ -111,7 +115,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         _validate(operation, self._schema)
         kind = self._schema.kinds[operation.kind]
         if operation.cascade is not None:
-            # A new object may take the key of a deleted one. Remembering that one by id makes the cache drop its key.
+            # A new object may reuse a deleted object's key. Remembering the deleted object by id evicts that key.
             for item in operation.cascade:
                 peers.remember(item.kind, {NODE_ID: item.id}, item.id)
             await self._delete(operation, operation.cascade)
@@ -182,8 +186,8 @@ class InfrahubWriteSurface(PlannedWriteDestination):
 
     async def _delete(self, operation: PlannedOperation, cascade: Sequence[RemovedObject]) -> None:
         """Send a delete, and confirm that its whole cascade is gone (G6). A repeat is answered with not-found."""
-        # Instances go first. If the object then stays, its generator makes another, whereas an instance that has lost
-        # its object could not be found again.
+        # Delete the instances first. If the object's delete then fails, its generator creates a new instance. In the
+        # opposite order, a leftover instance could not be found again.
         instance_ids = await self._find_generator_instances(operation, cascade)
         nodes = [(GENERATOR_INSTANCE, node_id) for node_id in instance_ids] + [(operation.kind, operation.target)]
         has_written = False
@@ -203,7 +207,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         try:
             survivor = await self._find_survivor(cascade)
         except DestinationReadError as error:
-            reason = f"it was answered, but reading the objects back failed. {error.message}"
+            reason = f"the server responded, but the delete could not be verified. {error.message}"
             raise self._build_unknown_error(operation, exchange, ResponseCause.UNCONFIRMED, reason) from None
         if survivor is not None:
             reason = f"{self._format(survivor)} still exists"
@@ -323,16 +327,16 @@ def _validate(operation: PlannedOperation, schema: DestinationSchema) -> None:
 
 
 def _require_target(operation: PlannedOperation) -> None:
-    """Refuse a delete that is only recorded, and an update that does not know its object."""
+    """Refuse a delete that the plan only reports, and an update without a node id."""
     if operation.is_recorded_delete:
         raise ProvenUnwrittenError(
-            f"Operation {operation.operation_id} only records the delete of a {operation.kind}.",
+            f"Operation {operation.operation_id} only reports the delete of a {operation.kind}, and cannot be applied.",
             next_action="skip the operation, and delete the object by hand if needed",
         )
     if operation.created_by is not None and operation.destination_id is None:
         raise ProvenUnwrittenError(
             f"Update {operation.operation_id} changes a {operation.kind} that {operation.created_by} did not create.",
-            next_action="fix the problem of the create first",
+            next_action="fix the operation that creates the object first",
         )
     if operation.action == "update" and operation.destination_id is None:
         raise ProvenUnwrittenError(

@@ -1,7 +1,7 @@
-"""Errors of reads from and writes to Infrahub.
+"""Define the errors that are raised when reading from or writing to Infrahub fails.
 
-A failed write raises a ``ProvenUnwrittenError`` if it provably wrote nothing. Every other failed write raises an
-``OutcomeUnknownError``, whatever the server claims (G5).
+A failed write raises ``ProvenUnwrittenError`` if there is proof that nothing was written. Every other failed write
+raises ``OutcomeUnknownError``, because Infrahub can save a change and still return an error (G5).
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class OutcomeUnknownError(ApplyLedgerError):
 
     Attributes:
         sent: False if the request provably never left. The outcome is still unknown, but needs no settle period (G5).
-        rejected: True if Infrahub answered that it does not accept the write, which is no proof either (G5).
+        rejected: True if Infrahub responded that it refuses the write. The write may still have been saved (G5).
         is_sure_refusal: True if the response shows that the request has ended, so that it needs no settle period.
         http_status: The status of the response, if there was one.
         server_code: The error code in the response, if there was one.
@@ -70,7 +70,7 @@ class DestinationReadError(ApplyLedgerError):
     """The schema or objects of the destination could not be read."""
 
     cause: ResponseCause | None = None
-    """The meaning of the response, if Infrahub has turned the read away."""
+    """The meaning of the response, if Infrahub refused the read."""
 
     is_about_route: bool = False
     """Whether the read failed on its way to Infrahub or back, for example at a proxy."""
@@ -91,6 +91,6 @@ class IncompleteExtractionError(ApplyLedgerError):
 
 
 class WriteDeniedError(ApplyLedgerError):
-    """A sync leaves out a write for which Infrahub has said that the token lacks a permission."""
+    """A sync skips a write, because Infrahub has reported that the token lacks the required permission."""
 
     exit_code = ExitCode.STOPPED_MAYBE_WRITTEN

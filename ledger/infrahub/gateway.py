@@ -1,8 +1,10 @@
-"""Requests to one Infrahub branch, with their transport, retries and redaction.
+"""Send requests to one Infrahub branch, retry them when that is safe, and remove secrets from error messages.
 
-Each request holds one operation, with a constant document and all values in variables. Mutations and the schema go
-through infrahub-sdk, on top of :class:`Transport`. Queries do not, because importing the SDK would take a third of a
-pass that finds nothing to write.
+Each GraphQL request contains one operation. The GraphQL text is constant, and all values are passed as variables.
+
+Every request is sent through :class:`Transport`. Mutations and the schema download also use infrahub-sdk. Queries
+bypass the SDK, because it is slow to import: the import would account for a third of the time of a sync that has
+nothing to write.
 """
 
 from __future__ import annotations
@@ -183,7 +185,7 @@ class _SendTracker:
 
     async def trace(self, name: str, info: Mapping[str, Any]) -> None:
         self._traced = True
-        # A CONNECT only asks the proxy for a tunnel, and has no part of the request.
+        # A CONNECT only asks the proxy for a tunnel, and contains no part of the request.
         is_for_proxy = "request" in info and info["request"].method == b"CONNECT"
         if name.endswith(".send_request_headers.started") and not is_for_proxy:
             self._started = True
@@ -382,8 +384,8 @@ class InfrahubGateway:
     def redact(self, text: str, fields: Iterable[tuple[str, Any]] = ()) -> str:
         """Return a short excerpt of server text that is safe to store (G12).
 
-        ``fields`` are the values that it may quote, each with the name of its field. Their secrets and the token are
-        masked first, because truncation could leave a part that no longer matches.
+        ``fields`` has the (field name, value) pairs that the text may quote. Secret values and the token are masked
+        before truncation, because a truncated secret would no longer be recognized.
         """
         for secret in self.settings.secrets:
             text = text.replace(secret, MASK)

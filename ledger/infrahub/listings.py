@@ -1,17 +1,20 @@
-"""Bringing the listing of a kind up to date from its newest objects (ADR 0034).
+"""Update a cached listing of objects by reading only the most recently changed objects (ADR 0034).
 
-A *listing* has the update time of every object of a kind, by id. Suppose that it is ``{a: 1, b: 2, c: 3, d: 4}``, and
-that the overlap is two objects:
+A *listing* maps the id of every object of a kind to the object's update time. To update a listing, we read the newest
+objects until the response ends with several unchanged objects. Those unchanged objects are the *overlap*.
 
-=======================  =====  ======================================================================
-Newest objects           Count  Result
-=======================  =====  ======================================================================
-``a: 5, d: 4, c: 3``     4      a was edited. The overlap is as it was, so b need not be read.
-``e: 5, d: 4, c: 3``     4      e is new, but the count is the same. Some object was deleted.
-``a: 5, c: 3, b: 2``     4      d belongs between a and c. Its time went back, as it does in a restore.
-=======================  =====  ======================================================================
+Suppose that the cached listing is ``{A: 1, B: 2, C: 3, D: 4}``, and that the overlap must be two objects long. The
+table shows three possible responses, each with the server's total count of objects:
 
-Only the first listing can be patched. In the other cases, the whole kind is listed again.
+====================  =====  ==================================================================================
+Newest objects        Count  Conclusion
+====================  =====  ==================================================================================
+``A: 5, D: 4, C: 3``  4      A was edited. D and C are unchanged, so the older object B need not be read.
+``E: 5, D: 4, C: 3``  4      E is new, but the count has not grown, so another object was deleted.
+``A: 5, C: 3, B: 2``  4      D should appear before C. Its time has moved backwards, as after a backup restore.
+====================  =====  ==================================================================================
+
+The listing can be updated only in the first case. In the other cases, all objects of the kind are listed again.
 """
 
 from __future__ import annotations
@@ -50,14 +53,14 @@ class NewestObjects:
         return cls(queries.parse_count(data, kind), dict(zip(ids, times, strict=True)))
 
     def has_all_changes(self, listing: Listing, last_known_time: str) -> bool:
-        """Return whether these objects reach back beyond a time, and end with an overlap that a listing has too."""
+        """Return whether these objects go back beyond ``last_known_time``, and end with an unchanged overlap."""
         if len(self.times) >= self.count:
             return True
         overlap = list(self.times.items())[-OVERLAP:]
         for node_id, time in overlap:
             if time > last_known_time or time != listing.get(node_id):
                 return False
-        # Objects with the same time come in any order, so all that have the last known one must be here.
+        # Objects with equal times come in any order, so all objects with the last known time must be included.
         return len(overlap) == OVERLAP and min(self.times.values()) < last_known_time
 
     def patch(self, listing: Listing) -> dict[str, str | None] | None:

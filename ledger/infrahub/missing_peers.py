@@ -1,11 +1,13 @@
-"""Completing a read of several kinds, during which peers were created or deleted.
+"""Repair the dangling links that appear when objects are created or deleted while Infrahub is being read.
 
-Kinds are read one after another, so a device can point to a site that did not arrive. That site is asked for by id:
+Kinds are read one after another, so a device can point to a site that is missing from the results. This module requests
+the missing site by id:
 
-- If it exists, it was created after the sites were read, and is added.
-- Otherwise it was deleted after the device was read. The device is read again, and now has another site or is gone too.
+- If the site exists, it was created after the sites were read. The site is added to the results.
+- Otherwise, the site was deleted after the device was read. The device is read again, because it must have changed or
+  been deleted too.
 
-Either step can lead to further missing peers, so they repeat.
+A newly read object can have dangling links of its own, so these steps are repeated.
 """
 
 from __future__ import annotations

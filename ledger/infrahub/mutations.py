@@ -1,7 +1,7 @@
-"""GraphQL mutations for planned operations.
+"""Build the GraphQL mutations for the operations of a plan.
 
-Each kind has a constant document, and all values travel in variables. The server can therefore cache the parsed
-document, and a value cannot inject syntax.
+The text of a mutation is the same for all objects of a kind, and all values are passed as variables. The server can
+therefore cache the parsed mutation, and a value cannot inject GraphQL syntax.
 """
 
 from __future__ import annotations
@@ -115,7 +115,7 @@ def add_lineage(
 ) -> Mutation:
     """Return the mutation with a source and an owner on each value and each new link (ADR 0001).
 
-    Only the values of a new object are protected. A null gets no metadata, because it is not a value of its own.
+    Only the values of a new object are protected. A null gets no metadata, because it means that there is no value.
     """
     accounts = {"source": lineage.source, "owner": lineage.owner}
     metadata: dict[str, Any] = {role: account.id for role, account in accounts.items() if account is not None}

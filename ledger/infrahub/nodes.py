@@ -1,7 +1,8 @@
-"""Objects as they are read from Infrahub, batched reads of them, and their comparison with the values in a plan.
+"""Read objects from Infrahub in batches, and compare them with the values in a plan.
 
-Values have the form that plans and coverage reports use. A peer is ``{"peer_kind", "identity"}`` or, by node id,
-``{"destination_id"}``. Peers are compared by node id, so it does not matter which fields a source identifies them by.
+Values use the same format as in plan files. A linked object (a *peer*) is identified either by its key, as
+``{"peer_kind", "identity"}``, or by its node id, as ``{"destination_id"}``. Keys are resolved to node ids before peers
+are compared. Two sources can therefore identify the same peer by different fields.
 """
 
 from __future__ import annotations
@@ -84,8 +85,8 @@ class NodeReader(Protocol):
     ) -> list[ObservedObject]:
         """Return the objects that have one of the listed values in each filtered field.
 
-        The values for ``id`` and for a relationship are node ids. A password takes no values, and matches if it is set.
-        ``<relationship>__isnull`` takes none either, and matches if there is no peer.
+        The values for ``id`` and for a relationship are node ids. A password filter takes no values, and matches if the
+        password is set. ``<relationship>__isnull`` also takes no values, and matches if there is no peer.
 
         Raises:
             DestinationUnavailableError: A later attempt may succeed. All other errors are permanent.
@@ -143,7 +144,7 @@ def _has_blank_text(node: ObservedObject, name: str) -> bool:
 
 
 def is_unset(node: ObservedObject, name: str) -> bool:
-    """Return whether a field has no value or peer other than a default or that of a profile."""
+    """Return whether a field is empty, or only inherits a value or peers from a default or a profile."""
     if name in node.attributes:
         return node.attributes[name] is None or name in node.inherited
     return not get_pointers(node, name) or name in node.inherited
@@ -255,7 +256,7 @@ class NodeLookup:
     # Searching and comparing
 
     async def _search(self, kind: Kind, keys: Sequence[Mapping[str, Any]]) -> list[list[str]]:
-        """Return the ids for each of some keys that have the same fields.
+        """Return the matching node ids for each key. All keys must consist of the same fields.
 
         Filters match every combination of their values, so the destination returns more nodes than were asked for.
         These candidates are indexed by their own keys, and each wanted key is then looked up in that index.
@@ -326,7 +327,7 @@ class NodeLookup:
         return " ".join(sorted({peer.id for peer in get_pointers(node, name)}))
 
     def _select(self, name: str, fields: Iterable[str]) -> FieldSelection:
-        """Return the selection of the readable ones among some fields of the kind ``name``."""
+        """Return a selection of the given fields of the kind ``name``, without the unreadable fields."""
         kind = self._schema.kinds[name]
         readable = sorted(field for field in fields if is_readable(kind, field))
         attributes = tuple(field for field in readable if field in kind.attributes)

@@ -1,21 +1,25 @@
-"""Paging by offset while other clients create and delete objects.
+"""Page through Infrahub's objects without skipping any, even while other clients create and delete objects.
 
-Infrahub sorts pages by id, but cannot start one after a given id. A cursor therefore remembers the highest id that has
-arrived, and accepts a page only if it starts at or before that id. With the objects a to f, and three on a page:
+Infrahub sorts objects by id, but a page can only be requested by offset. A concurrent delete shifts the offsets, so the
+next page could skip an object. To detect this, consecutive pages overlap. A cursor remembers the highest id received so
+far, and accepts a page only if the page starts at or before that id.
 
-======  =========  ===================================================================================
-Offset  Page       Result
-======  =========  ===================================================================================
-0       a, b, c    All are new. Then somebody deletes a and b.
-2       e, f       It starts after c, so an object may lie in between. The cursor steps back.
-0       c, d, e    d and e are new.
-2       e, f       f is new. The page is not full, so it is the last.
-======  =========  ===================================================================================
+This example reads the objects A to F, with three objects per page:
 
-Every object that exists from the first request to the last arrives once. The others may or may not arrive.
+======  =======  =========================================================================================
+Offset  Page     Result
+======  =======  =========================================================================================
+0       A, B, C  All three objects are new. After this request, somebody deletes A and B.
+2       E, F     The page starts after C, so an object may have been skipped. The cursor lowers the offset.
+0       C, D, E  D and E are new.
+2       E, F     F is new. The page is not full, so it is the last page.
+======  =======  =========================================================================================
 
-Reading at a fixed time with ``at`` is not an alternative: it depends on the server's clock, and Infrahub returns
-current update times with the old values.
+Every object that exists throughout the read is returned exactly once. Objects that are created or deleted during the
+read may or may not be returned.
+
+Infrahub's ``at`` parameter reads the data as of a fixed time, but is unsuitable for two reasons. It depends on the
+server's clock, and it returns the old values together with the current update times.
 """
 
 from __future__ import annotations
@@ -27,7 +31,7 @@ from itertools import pairwise
 from ledger.infrahub.nodes import ObservedObject
 
 _MAX_RETRIES = 20
-"""The number of useless pages between two new objects. Steps back double, so this spans a million deletes."""
+"""The limit on retries without a new object. Each step back doubles, so this covers a million deletes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +47,7 @@ class PageCursor:
     """The position of one scan. Until it ``is_done``, fetch the page at ``offset`` and give it to :meth:`advance`.
 
     Args:
-        build_error: Returns the error to raise, for the reason why the pages cannot be trusted.
+        build_error: Takes the reason why the pages cannot be trusted, and returns the error to raise.
     """
 
     def __init__(self, build_error: Callable[[str], Exception]) -> None:
@@ -61,7 +65,7 @@ class PageCursor:
         self._require_ascending(ids)
         if page.count is not None and len(ids) != min(max(page.count - self.offset, 0), page.limit):
             # The server lists and counts in separate queries, and a write can come between them. So ask again.
-            self._record_retry(f"the server counts {page.count}, but lists {self.offset + len(ids)}")
+            self._record_retry(f"the server counts {page.count} objects, but lists {self.offset + len(ids)}")
             return []
 
         may_leave_gap = self.offset > 0 and (not ids or ids[0] > self._highest_id)
@@ -83,7 +87,7 @@ class PageCursor:
         elif ids[-1] <= self._previous_end:  # Known objects are normal after many creates, if the pages move on.
             self._record_retry(f"{ids[-1]} is listed twice")
         self._previous_end = ids[-1]
-        # Whoever deletes is likely to go on, so a wider overlap is kept, up to a tenth of a page.
+        # More deletes are likely to follow, so keep the wider overlap, up to a tenth of a page.
         self._overlap = min(self._overlap, max(page.limit // 10, 1))
         self.offset += page.limit - self._overlap
         return new_objects

@@ -1,10 +1,11 @@
-"""Resolution of the peers in a plan to Infrahub node ids.
+"""Look up the Infrahub node ids of the linked objects (peers) that a plan refers to.
 
-A resolver lasts for one apply. It caches the objects that the apply wrote and successful lookups, but never a miss.
-Identities are normalized first, so that ``10.0.0.1`` finds ``10.0.0.1/32``.
+A new resolver is created each time a plan is applied. The resolver caches the ids of the objects that were written or
+found. Failed lookups are never cached. Key values are normalized before a lookup, so that ``10.0.0.1`` finds
+``10.0.0.1/32``.
 
-Infrahub ignores a filter whose value is null and then matches every object. A lookup therefore never contains a null,
-and a returned object counts only if it has the requested values.
+Infrahub ignores a filter whose value is null, so such a filter would match every object. The resolver therefore never
+sends a null filter. It also checks that each returned object has the requested values.
 """
 
 from __future__ import annotations
@@ -89,7 +90,7 @@ class InfrahubPeerResolver:
             return [peer.kind]
         candidates = [kind for kind in kinds if _covers_key(self._schema.kinds[kind], peer.identity)]
         if not candidates:
-            raise peer.build_invalid_error(f"the identity does not cover the key of any kind of {peer.kind}")
+            raise peer.build_invalid_error(f"the reference has no complete key for any kind of {peer.kind}")
         return candidates
 
     async def _find_ids(self, kind: str, peer: _Peer) -> list[str]:
@@ -277,7 +278,8 @@ class _Peer:
 class _PeerCache:
     """Node ids by kind and normalized identity.
 
-    The identity of a child contains that of its parent, so its entry is dropped when that identity changes hands.
+    A child's identity contains its parent's identity. The child's entry is therefore dropped when the parent's identity
+    changes or passes to another node.
     """
 
     def __init__(self) -> None:
@@ -296,7 +298,7 @@ class _PeerCache:
             self._descendants.setdefault(ancestor, []).append(key)
 
     def replace(self, kind: str, identity: Identity, node_id: str) -> None:
-        """Give a node this identity, forgetting its earlier ones and the identity's earlier holder."""
+        """Give a node this identity. Forget the node's earlier identities, and any other node with this identity."""
         key = canonical_json_bytes([kind, identity])
         if self._ids.get(key) == node_id:
             return

@@ -1,15 +1,16 @@
-"""The permissions of an Infrahub account, and what they allow.
+"""Read the permissions of an Infrahub account, and decide whether they allow an action.
 
-An account with these object permissions may view devices everywhere, and update them only on other branches::
+Suppose that an account has these object permissions::
 
     *:*:view             ALLOW_ALL
     Dcim:*:update        ALLOW_OTHER
     Dcim:Cable:update    DENY
 
-The most specific permission decides, so it may not update cables at all.
+The account may view devices on every branch, and may update them on every branch except the default branch. It may not
+update cables on any branch, because the most specific permission takes precedence.
 
-Infrahub can report such results itself, but only for a branch that exists. The branch of a proposal does not exist
-yet, so this module repeats the rules of the server's ``PermissionResolver``.
+Infrahub can evaluate permissions itself, but only for an existing branch. We also need the answer for the branch of a
+future Proposed Change, so this module reimplements the rules of the server's ``PermissionResolver``.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""GraphQL queries for pages of objects and their protection, and parsers for their responses.
+"""Build the GraphQL queries that read objects and their ``is_protected`` flags, and parse the responses.
 
-A parser raises ``KeyError``, ``TypeError`` or ``ValueError`` if a requested field is missing or malformed, so that it
-is never mistaken for an empty one. Call it inside ``InfrahubGateway.fetch`` or ``parsing``.
+A parser raises ``KeyError``, ``TypeError`` or ``ValueError`` if a requested field is missing or malformed. Such a field
+is therefore never mistaken for an empty field. Call the parsers inside an ``InfrahubGateway.fetch`` or
+``InfrahubGateway.parsing`` block, which converts these exceptions to ``DestinationReadError``.
 """
 
 from __future__ import annotations
@@ -67,7 +68,8 @@ def build_id_count_query(kind: str) -> str:
 def build_find_query(kind: Kind, fields: FieldSelection, filters: Iterable[str]) -> str:
     """Return the query for a page of filtered objects. The values of the filters are in ``$v0``, ``$v1`` and so on.
 
-    :meth:`ledger.infrahub.nodes.NodeReader.find` describes the filters. Those without values skip their number.
+    :meth:`ledger.infrahub.nodes.NodeReader.find` describes the filters. A filter without values has no variable, but
+    still uses up a number.
     """
     variables = ["$offset: Int!", "$limit: Int!"]
     arguments = ["offset: $offset", "limit: $limit", _BY_ID]
@@ -124,7 +126,7 @@ def parse_times(page: Mapping[str, Any]) -> list[str]:
     """Return the update times of the objects that :func:`select_newest` has selected."""
     times = [edge["node_metadata"]["updated_at"] for edge in get_edges(page)]
     if not all(isinstance(time, str) and time.isascii() for time in times):
-        raise ValueError("not a time")  # Objects without one sort first, and would hide the newest.
+        raise ValueError("not a time")  # Objects without a time sort first, and would hide the newest.
     return times
 
 
@@ -233,7 +235,7 @@ class ProtectionQuery:
         return [item for item in protected if (item.node_id, item.field) not in owned]
 
     async def _fetch(self, values: Sequence[tuple[str, str]], properties: str) -> list[Protection]:
-        """Return the protected ones of some (node id, field) pairs. Fields of the same objects share a page."""
+        """Return the protected values among the (node id, field) pairs. Fields of the same objects share a page."""
         if not values:
             return []
         # A page's name is both its alias and the variable that holds its ids.

@@ -1,10 +1,12 @@
-"""Paginated reading of a branch that detects incomplete results.
+"""Read the objects of an Infrahub branch page by page, and detect incomplete results.
 
-A read yields every object that exists from its start to its end, or raises ``IncompleteExtractionError``. Objects that
-are created or deleted in the meantime may or may not be included. :mod:`ledger.infrahub.paging` shows how.
+The reader either yields every object that exists throughout the read, or raises ``IncompleteExtractionError``. Objects
+that are created or deleted during the read may or may not be included. :mod:`ledger.infrahub.paging` explains the
+algorithm.
 
-Peer lists are requested without a limit, so the server returns them whole. Their count costs a database query per
-object, and is checked only for the lists that a plan changes, together with their protection.
+Lists of linked objects, such as a device's tags, are not paginated: the server returns the whole list. Checking the
+length of such a list against the server's count costs one database query per object. The length is therefore checked
+only for the lists that a plan changes, in the request that reads their ``is_protected`` flags.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ _MIN_PAGE_SIZE = 2
 """A page must hold the last object of the previous page and at least one new object."""
 
 _MAX_SCANS = 3
-"""How often the pages of a kind are read while they add up to fewer objects than the server counts."""
+"""The maximum number of scans of a kind. A scan is repeated if it finds fewer objects than the server counts."""
 
 _TIMESTAMP_PAGE_FACTOR = 5
 """A page of timestamps holds this many times more objects, because each costs the server that much less."""
@@ -85,11 +87,11 @@ class InfrahubReader:
         return self._schema
 
     async def is_sandbox(self) -> bool:
-        """Return whether the server is that of ``make sandbox``."""
+        """Return whether the server was started by ``make sandbox``."""
         return await is_sandbox(self._gateway)
 
     async def start_watch(self) -> Watch:
-        """Return a new watch, to which this reader adds every kind before it reads it."""
+        """Start and return a new watch. The reader adds each kind to the watch before reading the kind."""
         self._watch = await Watch.start(self.branches, await self.schema())
         return self._watch
 
@@ -142,7 +144,7 @@ class InfrahubReader:
             yield observed
 
     async def read_by_id(self, kind: str, fields: FieldSelection, ids: Iterable[str]) -> AsyncIterator[ObservedObject]:
-        """Yield the objects with some ids, except the deleted ones. The errors are those of :meth:`read`."""
+        """Yield the objects with the given ids, omitting deleted objects. Raise the same errors as :meth:`read`."""
         for batch in iter_batches(sorted(ids), READ_BATCH_SIZE):
             found = await self.find(kind, fields, {"id": batch})
             found_ids = {observed.id for observed in found}
@@ -163,7 +165,8 @@ class InfrahubReader:
     async def patch_timestamps(self, kind: str, listing: Listing, revision: Revision) -> dict[str, str | None] | None:
         """Return what :meth:`read_timestamps` would, reading only the objects that have changed.
 
-        The result is at least as new as the watch's revision of the kind. If that is unchanged, nothing is read.
+        The result is at least as new as the watch's revision of the kind. If the revision is unchanged, nothing is
+        read.
 
         Args:
             kind: The kind, which is added to the watch.
@@ -178,7 +181,8 @@ class InfrahubReader:
         current = self.get_kind_revision(kind)
         if current is None or (current.schema_hash, current.branches) != (revision.schema_hash, revision.branches):
             return None
-        # They disagree if somebody wrote while the kind was listed. Undoing that write brings back the revision.
+        # The revision and the listing disagree if somebody wrote while the kind was being listed. Undoing that write
+        # restores the old revision, so equal revisions are not enough.
         if current.kinds[kind] == revision.kinds[kind] and revision.agrees_with(kind, listing):
             return dict(listing)
 
@@ -197,7 +201,7 @@ class InfrahubReader:
     async def refresh_timestamps(self, kind: str, listing: Listing, revision: Revision) -> dict[str, str | None] | None:
         """Return the result of :meth:`patch_timestamps` if it accounts for exactly the watch's revision of the kind.
 
-        It does not if somebody has written since that revision was read, or if a branch's number of links has changed.
+        Return None if somebody has written since that revision was read, or if a branch's number of links has changed.
         """
         patched = await self.patch_timestamps(kind, listing, revision)
         current = self.get_kind_revision(kind)
@@ -267,7 +271,7 @@ class InfrahubReader:
     async def read_protections(
         self, kind: str, fields: Mapping[str, Sequence[str]], *, exclude_owner: str | None
     ) -> list[Protection]:
-        """Return the protected values among ``fields`` (names by node id), except those of the owner with this id.
+        """Return the protected values among ``fields`` (names by node id), unless ``exclude_owner`` owns them.
 
         Raises:
             IncompleteExtractionError: A peer list does not match its count.
@@ -279,7 +283,7 @@ class InfrahubReader:
         return protections
 
     async def read_authors(self, edits: Sequence[EditedField]) -> Authors:
-        """Return who made some manual edits. An author that cannot be read is left out, and is no error."""
+        """Return the authors of manual edits. An author that cannot be read is omitted without an error."""
         return await fetch_authors(self._gateway, await self.schema(), edits)
 
     async def _fetch_newest(self, kind: str, limit: int) -> NewestObjects | None:
@@ -308,20 +312,21 @@ class InfrahubReader:
                     if observed.id not in seen:
                         seen.add(observed.id)
                         yield observed
-            if len(counts) > 1:  # Objects came or went, so no total says how many must have arrived.
+            if len(counts) > 1:  # Objects were created or deleted, so the expected total is unknown.
                 return
-            # A shortfall is either a create beside a delete, which another scan makes up for, or the server's fault.
+            # Objects are missing either because of a concurrent create and delete, or because of a server fault.
+            # Another scan fixes the first case.
             if count <= len(seen) < self._last_counts.get(kind, 0):
                 count = (await self.counts([kind]))[kind]
             if len(seen) >= count:
                 return
-        raise self._build_incomplete_error(kind, f"the server counts {count}, but lists {len(seen)}")
+        raise self._build_incomplete_error(kind, f"the server counts {count} objects, but lists {len(seen)}")
 
     async def _require_deleted(self, kind: str, ids: Sequence[str]) -> None:
         async with self._gateway.fetch(queries.build_id_count_query(kind), {"ids": ids}, f"the {kind} objects") as data:
             count = queries.parse_total(data, kind)
         if count:
-            raise self._build_incomplete_error(kind, f"the server counts {count} that it does not list")
+            raise self._build_incomplete_error(kind, f"the server counts {count} objects that it does not list")
 
     def _require_distinct_peers(self, observed: ObservedObject) -> None:
         for name, peers in observed.many.items():

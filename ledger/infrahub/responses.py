@@ -1,17 +1,23 @@
-"""The outcome of one HTTP request, and what it proves about a write (G5, G6).
+"""Classify Infrahub's responses, and decide whether a write was applied (G5, G6).
 
-Only ``CONFIRMED`` proves that an operation was applied. Only ``STALE_ID`` and ``ID_OF_OTHER_KIND`` prove that nothing
-was written. Both require a not-found error for the id of an update, a path on which Infrahub creates nothing. No other
-error is proof: Infrahub can commit a write and then return a "defunct connection" error with HTTP 200, a plain-text 500
-or a list of GraphQL errors. The other causes therefore differ only in their advice.
+Each response is assigned a ``ResponseCause``:
 
-A forward proxy changes none of this. If it does not open a tunnel, the request was never sent. With plain HTTP it gets
-the whole request, so no status that it returns proves anything: it may have passed the request on first.
+- Only ``CONFIRMED`` proves that the operation was applied.
+- Only ``STALE_ID`` and ``ID_OF_OTHER_KIND`` prove that nothing was written. Both mean that Infrahub did not find the
+  object to update, in which case Infrahub creates nothing.
+- All other causes leave the outcome unknown, and differ only in the advice for the user. Infrahub can commit a write
+  and still return an error, such as "defunct connection" with HTTP 200, a plain-text HTTP 500 or a list of GraphQL
+  errors.
 
-For a delete, neither ``ok`` nor an unknown id is proof. The write surface reads the objects back.
+The same rules apply behind a forward proxy. With HTTPS, if the proxy does not open a tunnel, the request was never
+sent. With plain HTTP, the proxy receives the whole request. An error status from the proxy then proves nothing, because
+the proxy may already have forwarded the request.
 
-The *recorded id* is the node id that the plan gives for an update or a delete. A *client id* is one that the writer
-chooses for a create, as ``destination.py`` explains.
+A response alone never proves that a delete succeeded, whether it says ``ok`` or "not found". ``destination.py`` queries
+the deleted objects afterwards to check that they are gone.
+
+The code distinguishes two kinds of node id. A *recorded id* is stored in the plan, and identifies the object to update
+or delete. A *client id* is chosen by apply-ledger for a new object, as ``destination.py`` explains.
 """
 
 from __future__ import annotations
@@ -95,7 +101,7 @@ class Exchange:
         body: The response body.
         detail: The limit that ended the request, if one did.
         diagnosis: What went wrong on the way, if there is no response or it may be a proxy's.
-        is_forwarded: Whether a proxy handled the request in the clear, and so could make up the response.
+        is_forwarded: Whether a proxy handled the request unencrypted, and so may have generated the response.
         earlier_sent: Whether an earlier attempt of the same call reached the server.
     """
 
@@ -134,8 +140,8 @@ class Exchange:
     def is_sure_refusal(self) -> bool:
         """Whether Infrahub has turned the request down, and so cannot still be working on it.
 
-        An error without a path precedes the mutation. Any other 4xx status can come from a proxy that gave up waiting.
-        Behind a forward proxy, every status can.
+        An error without a path occurs before the mutation runs. A 4xx status other than 401, 403 or 404 can come from a
+        proxy that gave up waiting. Behind a forward proxy, any status can come from the proxy.
         """
         if self.shed:
             return True
@@ -266,7 +272,7 @@ class ResponseCause(Enum):
         "a redirect, or a body that is not GraphQL",
         "check that the address is an Infrahub server and not a proxy or login page",
     )
-    PROXY_RESPONSE = ("an HTTP error that a forward proxy may have made up", "check the proxy")
+    PROXY_RESPONSE = ("an HTTP error that a forward proxy may have generated", "check the proxy")
     TOO_LARGE = ("a response above the size limit", "check the address, and that no object has oversized values")
     BUSY = ("HTTP 429, or a merge that locks the branch", "wait until the destination is less busy")
     SERVER_FAULT = ("HTTP 5xx, or an internal error", "check the server's log")
@@ -304,7 +310,8 @@ class ResponseCause(Enum):
 def suggest_next_action(cause: ResponseCause, diagnosis: Diagnosis | None = None) -> str:
     """Return the next step after an operation failed.
 
-    A diagnosis knows the setting at fault. After a lost response, the state of the object matters more.
+    The advice of a diagnosis is preferred, because it names the setting at fault. The exception is a lost response,
+    after which checking the object matters more.
     """
     advice = cause.advice if diagnosis is None or cause is ResponseCause.RESPONSE_LOST else diagnosis.advice
     step = "make a fresh plan" if cause.remedy is Remedy.REPLAN else "resume the run"

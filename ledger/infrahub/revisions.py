@@ -1,14 +1,19 @@
-"""Telling whether any object of some kinds has changed, without listing them (ADR 0034).
+"""Detect whether any object of a kind has changed in Infrahub, without listing all objects (ADR 0034).
 
-The revision of a kind is the number of its objects and their newest update times. A create or an edit adds a time, and
-a delete lowers the number. Infrahub moves no time for some changes, so a revision has further parts:
+The *revision* of a kind consists of the number of objects and the most recent update times. Creating or editing an
+object produces a new update time, and deleting an object lowers the number. Either change therefore alters the
+revision.
 
-- A merge stamps its objects with the time at which it began, and a rebase brings in old times. Both show in the list of
-  branches.
-- On a branch other than the default one, removing a link that was made there leaves no time. Links are counted there.
-- On the default branch, a new object does not move the times of its peers. Whoever reads a relationship must therefore
-  also watch the kinds of its peers.
-- A branch-agnostic attribute can be edited from another branch, which nothing shows. Its kind has no revision.
+Some changes do not produce a new update time, and need special handling:
+
+- A merge gives the merged objects the time at which the merge began, and a rebase brings in objects with old times. To
+  detect merges and rebases, a revision includes the state of the branches.
+- If a link was added on a non-default branch, removing the link on that branch records no time. On such a branch, a
+  revision therefore includes the number of links.
+- On the default branch, creating a device does not change the update time of the device's site. Code that reads a
+  relationship must therefore also track the revisions of the linked kinds.
+- A branch-agnostic attribute has one value for all branches, and an edit from another branch cannot be detected. A kind
+  with such an attribute has no revision.
 """
 
 from __future__ import annotations
@@ -55,7 +60,7 @@ class Revision(BaseModel):
         return is_same_branch and counts == other_counts and self.links == other.links
 
     def agrees_with(self, kind: str, times: Mapping[str, str | None]) -> bool:
-        """Return whether a listing of a kind's update times, by id, has this number of objects and these newest."""
+        """Return whether a listing (update times by id) has the same count and newest times as this revision."""
         count, newest = self.kinds[kind]
         newest_listed = heapq.nlargest(_NEWEST, filter(None, times.values()))
         return len(times) == count and newest_listed == sorted(newest, reverse=True)
@@ -115,7 +120,7 @@ class Watch:
         return self.revision.model_copy(update={"kinds": {name: self.revision.kinds[name]}, "links": links})
 
     def forget_kinds(self) -> None:
-        """Have the revision of each kind read again when that kind is next read."""
+        """Discard the revisions of all kinds, so that each revision is fetched again before the kind's next read."""
         if self.revision is not None:
             self.revision = self.revision.model_copy(update={"kinds": {}, "links": {}})
 

@@ -1,7 +1,8 @@
-"""An infrahub-sdk client that ignores the environment. No other module imports the SDK.
+"""Create an infrahub-sdk client that ignores environment variables.
 
-By default, the SDK reads every unset option from ``INFRAHUB_*`` variables, including retries, the branch, proxies and a
-recorder that writes tokens to files. This module therefore disables the environment as a source of options.
+By default, the SDK reads every unset option from an ``INFRAHUB_*`` variable. These variables could enable retries,
+select a branch or a proxy, or turn on a recorder that writes tokens to files. This module therefore configures the SDK
+only through explicit arguments. No other module creates an SDK client.
 """
 
 from __future__ import annotations

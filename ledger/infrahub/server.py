@@ -1,4 +1,4 @@
-"""What a server says about itself: the schemas of its branches, and its version.
+"""Fetch an Infrahub server's version and the schemas of its branches, and cache the schemas.
 
 A request that fails raises ``DestinationReadError``.
 """
@@ -105,7 +105,7 @@ async def check_schema_file(gateway: InfrahubGateway, content: Mapping[str, Any]
     if exchange.status == 422:
         raise ConfigurationError(
             format_sentence(f"Infrahub would refuse the schema extension: {gateway.describe(exchange)}"),
-            next_action="run init with --no-extension, which fits the schema as it is",
+            next_action="run init with --no-extension, which uses the existing schema unchanged",
         )
     if exchange.status in (200, 202):
         return True
@@ -138,7 +138,7 @@ async def read_version(gateway: InfrahubGateway) -> str:
 
 
 async def is_sandbox(gateway: InfrahubGateway) -> bool:
-    """Return whether the server is that of ``make sandbox``. This only serves advice, so it raises nothing."""
+    """Return whether the server was started by ``make sandbox``. This only affects advice, so errors are ignored."""
     try:
         info = await gateway.get("/api/info", "the version")
     except DestinationReadError:

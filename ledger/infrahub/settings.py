@@ -1,4 +1,4 @@
-"""The settings of a connection to Infrahub."""
+"""Define and validate the settings of a connection to Infrahub."""
 
 from __future__ import annotations
 

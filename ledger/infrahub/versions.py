@@ -1,4 +1,8 @@
-"""The versions of Infrahub that are supported. Those before 1.10 lack the error codes on which G5 and G6 rely."""
+"""Check that an Infrahub server runs a supported version.
+
+Versions before 1.10 are not supported. They lack the error codes that apply-ledger needs to determine the outcome of a
+write (G5, G6).
+"""
 
 from __future__ import annotations
 

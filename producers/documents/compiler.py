@@ -1,8 +1,10 @@
-"""Compilation of a document's operations into one desired state per object, without I/O (ADR 0031).
+"""Compile the operations of a document into one desired state per object, without any I/O (ADR 0031).
 
-The operations are applied in order to a ``Graph`` of the destination, so that each sees what the earlier ones leave. If
-one upserts the device sw1 and a later one sets its description, the result is one ``DeclaredObject`` with the fields of
-both. Errors are collected instead of being raised, so that one attempt reports all of them.
+The operations are applied in order to a ``Graph``, an in-memory model of Infrahub's objects. Each operation therefore
+sees the results of the earlier operations. Suppose that one operation upserts the device sw1, and a later operation
+sets the device's description. The result is a single ``DeclaredObject`` with the fields from both operations.
+
+Errors are collected instead of raised, so that the user sees all errors at once.
 """
 
 from __future__ import annotations
@@ -62,7 +64,7 @@ def compile_destroys(
 
 def _select_destroyed(resolver: Resolver, operation: DocumentOperation) -> tuple[Fields, list[str]]:
     """Return the filter of a destroy with peers as ids, and the nodes that it selects."""
-    if has_missing_peer(resolver, operation):  # This is no error, because an earlier run may have removed the peer.
+    if has_missing_peer(resolver, operation):  # Not an error: an earlier run may have removed the peer.
         return {}, []
     scope = resolve_scope(resolver, operation)
     in_scope = resolver.graph.find(operation.selector.kinds, scope)
@@ -79,7 +81,8 @@ def _select_destroyed(resolver: Resolver, operation: DocumentOperation) -> tuple
 class _DeferredLink(NamedTuple):
     """A relationship whose references did not resolve when its entry was applied, and may mean a later entry.
 
-    If the entry found its object by value, it did so without this relationship, which ``must_be_unchanged``.
+    ``must_be_unchanged`` is True if the entry was matched by value. That match ignored this relationship, so it is
+    valid only if the object already has the same peers.
     """
 
     operation: DocumentOperation
@@ -219,7 +222,10 @@ class WriteCompiler:
     def _apply_deferred_link(self, object_id: str, name: str, link: _DeferredLink) -> None:
         peers = self._resolver.resolve_peers(self.graph.declared[object_id].kind, name, link.entry.peers[name])
         if link.must_be_unchanged and set(peers) != set(self.graph.get(object_id, name)):
-            problem = f"it has the values of {self.graph.describe(object_id)}, and its {name} is needed for matching"
+            problem = (
+                f"the entry has the same values as {self.graph.describe(object_id)}, and its {name} is needed for "
+                "matching, but refers to an object that is not defined yet"
+            )
             raise CompileError(problem, "move the peer to an earlier operation")
         # What a later entry has declared at the other end of the link wins.
         self._set_fields(object_id, {name: peers}, overrides_peers=False)

@@ -1,8 +1,10 @@
-"""The components that Infrahub will copy from templates, so that a document can refer to them.
+"""Predict the components that Infrahub will copy from object templates, so that a document can refer to them.
 
-If a document creates the device sw1 from a template that has the interface eth0, a cable in the same document may end
-at ``[sw1, eth0]``. That *copy* is planned like an entry that gives only its key and its mandatory fields. Its create is
-an upsert, which finds the interface that Infrahub has just made.
+Suppose that a document creates the device sw1 from a template that has the interface eth0. A cable in the same document
+may connect to ``[sw1, eth0]``, although that interface does not exist yet. The predicted interface is called a *copy*.
+
+The plan includes an operation that creates the copy, with only its key and its mandatory fields. That operation is sent
+as an upsert. It therefore finds the interface that Infrahub has just created from the template, and adds no duplicate.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from producers.planner.match.declared import DeclaredObject, build_mapping
 
 
 def add_template_fields(schema: DestinationSchema, fields: dict[str, set[str]]) -> None:
-    """Add the fields from which the copies are known to ``fields``, which has the fields to read by kind.
+    """Add the fields that are needed to predict the copies to ``fields``, which lists the fields to read by kind.
 
     They are added only for the kinds of components that the document has, or that it can refer to.
     """
@@ -43,7 +45,7 @@ class TemplateCopies:
     object that gets a template, :meth:`add_copies` if a reference finds nothing, and :meth:`list_needed` at the end.
 
     Attributes:
-        implicit: The copies that no entry describes, by id. The compiler removes one when an entry matches it.
+        implicit: The copies that no entry describes, by id. The compiler removes a copy when an entry matches it.
     """
 
     def __init__(self, graph: Graph) -> None:
@@ -52,7 +54,7 @@ class TemplateCopies:
         self._pending: dict[str, set[str]] = {}  # The ids of the new objects whose copies are missing, by kind.
 
     def watch(self, object_id: str) -> None:
-        """Remember an object that has been given a template. Infrahub copies that only if the object is new."""
+        """Remember an object that has been given a template. Infrahub copies templates only for new objects."""
         if object_id not in self._graph.nodes:
             self._pending.setdefault(self._graph.get_kind(object_id).kind, set()).add(object_id)
 
@@ -94,7 +96,8 @@ class TemplateCopies:
     def _find_or_add_copy(self, kind: Kind, original: str, parent_field: str, parent_id: str) -> Iterable[str]:
         """Return the ids of the new objects that stand for the copy of the component template ``original``.
 
-        The copy is added only if it has a key that no object has yet. A node with that key is not new, so is left out.
+        The copy is added only if it has a key that no other object has. An existing node with that key is not returned,
+        because it is not new.
         """
         graph = self._graph
         fields = {name: graph.get(original, name) for name in sorted(_list_copied_fields(graph.schema, kind))}

@@ -1,4 +1,4 @@
-"""Conversion of the fields of a document to attribute values and references."""
+"""Parse the fields in a document into attribute values and references to other objects."""
 
 from __future__ import annotations
 

@@ -1,7 +1,9 @@
-"""The destination as the operations of a document leave it, one after the other.
+"""Model Infrahub's objects in memory while the operations of a document are applied one by one.
 
-If an operation puts the device sw1 in the site ams, the next one finds sw1 by that site, and finds it among the site's
-devices, although nothing has been written. Searches use indexes, so that a document may have many thousand entries.
+Suppose that an operation puts the device sw1 in the site ams. Nothing is written to Infrahub, but the next operation
+already sees the change: a search for the devices in ams finds sw1, and the site's ``devices`` field includes sw1.
+
+Searches use indexes, so they stay fast for documents with many thousands of objects.
 """
 
 from __future__ import annotations
@@ -32,8 +34,9 @@ _Index = dict[tuple[Hashable, ...], dict[str, None]]
 class Graph:
     """The destination's ``nodes``, overlaid with the objects that the document has ``declared`` so far.
 
-    Both are known by id. A field has its declared value, or else the one that Infrahub will have although the plan does
-    not write it: the *implied* other end of a declared link, a read-only value of a new object, or the node's value.
+    Both are indexed by id. A field has its declared value, if there is one. Otherwise, the field has the value that
+    Infrahub will hold without a write: the *implied* other end of a declared link, a read-only value of a new object,
+    or the node's current value.
     """
 
     def __init__(self, mapping: CompiledMapping, destination: DestinationSide) -> None:
@@ -124,7 +127,7 @@ class Graph:
                     yield from self.find([name], dict(zip(candidates, values, strict=True)))
 
     def iter_key_holders(self, object_id: str) -> Iterator[tuple[Sequence[str], str]]:
-        """Yield the fields of each complete key of an object, with each other object that has the same values."""
+        """Yield (key fields, other object) for each other object that shares a complete key with this object."""
         for constraint in list_constraints(self.schema, self.get_kind(object_id).kind):
             values = {name: self.get(object_id, name) for name in constraint.fields}
             if None in values.values():
@@ -145,7 +148,7 @@ class Graph:
     def update(self, object_id: str, fields: Fields, *, overrides_peers: bool = True) -> None:
         """Declare fields of an object, which :meth:`add` must have added, and update the other ends of its links.
 
-        If a peer has declared its end too, that changes only with ``overrides_peers``.
+        If a peer has declared its end too, that end changes only with ``overrides_peers``.
         """
         relationships = self.get_kind(object_id).relationships
         old_peers = {name: self._list_linked(object_id, name) for name in fields if name in relationships}
@@ -173,7 +176,7 @@ class Graph:
             with self._reindexing(peer):
                 self._implied_peers[peer, reverse.name] = tuple(ids)
             return
-        # Two declared peers at an end that takes one are a contradiction. Leave it for the planner to report.
+        # Two declared peers contradict a cardinality of one. Leave the contradiction for the planner to report.
         is_contradiction = len(ids) > 1 and reverse.cardinality == "one"
         if overrides_peer and not is_contradiction:
             self._declare(peer, {reverse.name: tuple(ids)})

@@ -1,8 +1,13 @@
-"""Matching: which object an entry of a document describes.
+"""Find the existing object that an entry in a document describes.
 
-The entry ``{"name": "sw1", "serial": "A1"}`` of an upsert is matched *by key* if its operation has a ``matchOn``, or
-its kind has a key such as ``name``. Otherwise it is matched *by value*: on its peers and on all attributes but lists
-and JSON. Either way, only the objects in the operation's ``scope`` count, which has its peers as ids.
+An *entry* lists the fields of one object, such as ``{"name": "sw1", "serial": "A1"}``. An upsert matches an entry in
+one of two ways:
+
+- The entry is matched *by key* if the operation lists fields in ``matchOn``, or if the kind has a key such as ``name``.
+- Otherwise, the entry is matched *by value*. This compares the linked objects and all attributes except lists and JSON.
+
+In both cases, the search is limited to the objects in the operation's scope. In the ``scope`` argument of these
+functions, references to other objects are already resolved to ids.
 """
 
 from __future__ import annotations
@@ -39,7 +44,7 @@ def find_match(
     ``siblings`` has the earlier entries of the same operation, by the id of their object.
 
     Raises:
-        CompileError: The entry fits several objects, or that of a sibling, or one of its references fails.
+        CompileError: The entry matches several objects or a sibling's object, or a reference cannot be resolved.
     """
     graph = resolver.graph
     if operation.target is not None:  # An update.
@@ -62,7 +67,7 @@ def find_match(
         return None
     [match] = found
     if match in siblings:
-        problem = f"{subject} makes it a duplicate of {siblings[match].label}"
+        problem = f"{subject} makes this entry a duplicate of {siblings[match].label}"
         raise CompileError(problem, "remove one of them, or add a field that differs to matchOn")
     return match
 
@@ -71,7 +76,7 @@ def _resolve_required_fields(resolver: Resolver, operation: DocumentOperation, e
     """Return what a match must have, however it is found: the scope and, for an address, the entry's namespace."""
     for name in operation.selector.peers:
         if set(resolver.resolve_field(entry, name)) != set(scope[name]):
-            raise CompileError(f"its {name} contradicts the scope", "move it to an operation of its own")
+            raise CompileError(f"its {name} contradicts the scope", "move the entry to a separate operation")
     has_explicit_key = isinstance(operation.match_on, tuple)
     if has_namespace(resolver.graph.schema.kinds[entry.kind]) and not has_explicit_key:
         # The same address can exist in several namespaces.
@@ -110,7 +115,7 @@ class UnmatchedEntry(NamedTuple):
 
 
 def explain_taken_key(graph: Graph, object_id: str, unmatched: UnmatchedEntry) -> tuple[str, str] | None:
-    """Return the problem and the next step for a new object whose key another object has, if the graph has that one."""
+    """Return the problem and the next step if another object in the graph has a new object's key, or else None."""
     for key, holder in graph.iter_key_holders(object_id):
         fields = " and ".join(key)
         verb = "already exists" if holder in graph.nodes else "is also declared"
@@ -125,13 +130,13 @@ def _explain_mismatch(graph: Graph, unmatched: UnmatchedEntry, holder: str, key:
     operation, entry, scope = unmatched
     kind = graph.get_kind(holder)
     if kind.kind != entry.kind:
-        return "is of another kind", "destroy that object"
+        return "is of a different kind", "destroy that object"
     if operation.action == "create":
-        return "a create never matches an object", "use upsert"
+        return "a create never matches an existing object", "use upsert"
     for name, wanted in scope.items():
         if to_comparable(kind, name, graph.get(holder, name)) != to_comparable(kind, name, wanted):
             return f"its {name} puts it outside the scope", "widen the scope"
     advice = f"set matchOn to [{', '.join(key)}]"
     if match_key := operation.get_match_key(kind):
-        return f"the entry is matched on {' and '.join(match_key)}, which it does not share", advice
-    return "the entry is matched by value, and differs from it", advice
+        return f"the entry is matched on {' and '.join(match_key)}, where the two differ", advice
+    return "the entry is matched by value, and the values differ", advice

@@ -1,4 +1,4 @@
-"""A document that has been parsed and checked against the destination's schema, and the report of its errors."""
+"""Define the types that represent a parsed document, and the report that collects its errors and warnings."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Location(NamedTuple):
 
 
 class ParseError(ValueError):
-    """A problem and its next step, which a ``Report`` gives a location."""
+    """A problem and its next step. ``Report`` adds the location."""
 
     def __init__(self, problem: str, advice: str) -> None:
         super().__init__(problem)
@@ -160,8 +160,8 @@ class Selector:
 class DocumentOperation:
     """One operation of a document.
 
-    A client id in ``selector``, ``target`` or a match key belongs to an earlier operation. Any other may belong to any
-    entry of the document. A destroy has no client ids, because it runs first.
+    A client id in ``selector``, ``target`` or a match key must be defined by an earlier operation. Other client ids may
+    refer to any entry of the document. A destroy cannot use client ids, because destroys run first.
 
     Attributes:
         number: The position in the document, counted from 1.

@@ -1,7 +1,10 @@
-"""Conversion of the object files of ``infrahubctl object load`` to upserts.
+"""Convert object files, the input format of ``infrahubctl object load``, to upsert operations.
 
-The SDK parses the envelope and expands ranges. It resolves nesting only while it writes, so that is done here, in the
-same order. The SDK is imported on first use, because that is slow.
+infrahub-sdk parses the outer structure of a file, and expands ranges such as ``eth[1-4]``. The SDK can resolve nested
+objects only while writing them to Infrahub. This module therefore flattens nested objects itself, in the same order as
+the SDK.
+
+The SDK is slow to import, so it is imported on first use.
 """
 
 from __future__ import annotations
@@ -63,7 +66,7 @@ class ObjectFileConverter:
             for key in unknown_keys:
                 if "data" not in block:  # infrahubctl would silently load nothing.
                     require_name(key, _BLOCK_KEYS, "key")
-                self._report.warn(block.locate(key), f"The key {key!r} is ignored, because it is outside data.")
+                self._report.warn(block.locate(key), f"The key {key!r} is ignored, because it is not under 'data'.")
             bodies: Any = [block["data"]] if isinstance(block.get("data"), LocatedTable) else block.get("data")
             spec = _validate(InfrahubObjectFileData, {**block, "kind": kind, "data": bodies})
             for key in block.get("parameters", ()):
@@ -113,7 +116,7 @@ class ObjectFileConverter:
             return {relationship.name: None}
         is_many = relationship.cardinality == "many"
         items = value if is_many and isinstance(value, list) else [value]
-        # The last nested block replaces this. Without any, the relationship's own peer kind decides.
+        # The last nested block overrides this value. Without nested blocks, the relationship's peer kind is used.
         parent_link = self._find_parent_link(relationship, relationship.peer)
         peers: list[Any] = []
         for item in items:
@@ -146,7 +149,7 @@ class ObjectFileConverter:
         return require_name(default, allowed, f"kind of {relationship.name}")
 
     def _find_parent_link(self, relationship: Relationship, kind: str) -> Relationship | None:
-        """Return the other end of a relationship if, through it, a nested object of ``kind`` needs its parent."""
+        """Return the reverse relationship if a nested object of ``kind`` requires its parent through that end."""
         end = self._schema.find_reverse(relationship, kind)
         if end is None:
             return None

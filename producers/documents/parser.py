@@ -1,4 +1,7 @@
-"""The checks of a document that need only the destination's schema. All errors are reported together (G11)."""
+"""Parse the operations of a document, and validate them against Infrahub's schema.
+
+This step does not read any objects from Infrahub. All errors are reported together (G11).
+"""
 
 from __future__ import annotations
 
@@ -88,7 +91,7 @@ class _ClientIds:
         self._uses: list[_Use] = []
 
     def define(self, entries: LocatedTable, operation_number: int) -> None:
-        """Record the client ids of an operation. Those of invalid entries count, to avoid follow-up errors."""
+        """Record the client ids of an operation. Invalid entries are included, to avoid follow-up errors."""
         for name in entries:
             first = self._operation_numbers.setdefault(name, operation_number)
             if first != operation_number:
@@ -110,7 +113,10 @@ class _ClientIds:
             if not isinstance(peer, ClientId):
                 continue
             if operation.action == "destroy":
-                raise ParseError(f"A destroy runs first, so it cannot use {peer}", "use a human-friendly id")
+                raise ParseError(
+                    f"A destroy runs before all other operations, so it cannot refer to {peer}",
+                    "use a human-friendly id",
+                )
             self._uses.append(_Use(peer, location, entry, kind, before=operation.number if for_matching else None))
 
     def check_uses(self) -> None:
@@ -209,7 +215,9 @@ class _Parser:
         noun = _name_selector(operation)
         is_scope = operation.action != "destroy"
         if not isinstance(table, LocatedTable) or (is_scope and not table):
-            raise ParseError(f"The {noun} must map fields to values", "add a field, or omit it to select every object")
+            raise ParseError(
+                f"The {noun} must map fields to values", f"add a field, or omit the {noun} to select every object"
+            )
         if "@type" in table:  # It comes first, because it decides which fields exist.
             with self.report.catch(table.locate("@type")):
                 if is_scope and self.schema.node(operation.kind):
@@ -253,7 +261,10 @@ class _Parser:
     def _parse_entries(self, operation: DocumentOperation, table: LocatedTable) -> None:
         value = table.get("value")
         if not isinstance(value, LocatedTable) or (not value and operation.action != "reconcile"):
-            raise ParseError("The value is missing, empty or not a mapping", "add a mapping; only reconcile accepts {}")
+            raise ParseError(
+                "The value is missing, empty or not a mapping",
+                "add a mapping; only a reconcile operation accepts the empty mapping {}",
+            )
         if operation.action == "update":
             self._parse_target(operation, table)
             self._add_entry(operation, table.location, None, value)
@@ -268,7 +279,9 @@ class _Parser:
     def _add_entry(self, operation: DocumentOperation, location: Location, client_id: str | None, body: Any) -> None:
         has_invalid_id = client_id is not None and (client_id == "" or client_id.startswith("#"))
         if has_invalid_id or not isinstance(body, LocatedTable):
-            raise ParseError("An entry must map a client id, without #, to fields", 'write "sw1": {"name": "sw1"}')
+            raise ParseError(
+                "An entry must consist of a client id without # and a mapping of fields", 'write "sw1": {"name": "sw1"}'
+            )
         kind = self._choose_kind(operation, body)
         entry = Entry(location, client_id, kind, dict(operation.selector.values), dict(operation.selector.peers))
         operation.entries.append(entry)
@@ -316,7 +329,7 @@ class _Parser:
         )
 
     def _check_kinds_have_keys(self, operation: DocumentOperation, *, has_entries: bool) -> None:
-        """Report the kinds that have no key to match on. A reconcile deletes, so it must ask for a match by value."""
+        """Report the kinds that have no key to match on. A reconcile deletes, so matching by value must be explicit."""
         if operation.match_on is not None:
             return
         entry_kinds = tuple(dict.fromkeys(entry.kind for entry in operation.entries))
@@ -374,7 +387,7 @@ def _require_selectable(operation: DocumentOperation, kind: Kind, name: str, val
         raise ParseError(problem, "select on a field that is set")
     field = kind.attributes.get(name) or kind.relationships[name]
     if field.read_only and operation.action != "destroy":
-        raise ParseError(f"Field {name!r} of the scope is read-only", "scope on a field that entries can set")
+        raise ParseError(f"Field {name!r} of the scope is read-only", "use a writable field in the scope")
 
 
 def _may_omit(operation: DocumentOperation, kind: Kind, name: str) -> bool:

@@ -1,8 +1,10 @@
-"""The entry point for a document: observe the destination, compile the operations, and save their plan.
+"""Make the plan for a document: read Infrahub's objects, compile the document's operations, and save the result.
 
-Destroys run first, wherever they stand, and the other operations do not see what they remove. A document can therefore
-destroy the device sw1 and create another of that name. The deletes of a reconcile run last, apart from that of a cable
-whose port another cable takes.
+``destroy`` operations run first, regardless of their position in the document. The other operations do not see the
+destroyed objects. A document can therefore destroy the device sw1 and create a new device with the same name.
+
+A ``reconcile`` operation deletes the objects in its scope that the document does not list. These deletes run last, with
+one exception: an old cable is deleted first if another cable needs its port.
 """
 
 from __future__ import annotations
@@ -94,7 +96,7 @@ async def _plan(run: PlanningRun, document: Document, tenant_relationship: str |
     )
 
     if replaced := omitted.keys() & find_replaced_cables(last_deletes.graph, objects):
-        # A port has room for one cable, so the old one must go before the writes, like a destroyed object.
+        # A port can have only one cable, so the old cable is deleted before the writes, like a destroyed object.
         compiler.deletes.move_to(destroyed, replaced)
         first_deletes = await read_deletes(run, observed, destroyed.list_origins(), destroyed.explain_kept)
         remaining = await assume_deleted(run, observed, first_deletes)
@@ -119,7 +121,7 @@ def _finish_plan(
     earlier: Sequence[Finding],
     plan: DeclaredPlan,
 ) -> ComputedPlan:
-    """Return the plan with a document's claims. Refuse it if it has findings, or if there are ``earlier`` ones."""
+    """Return the plan with the document's claims. Raise if the plan has findings, or if ``earlier`` is not empty."""
     computed = plan.computed
     findings = [*earlier, *_locate_findings(plan, compiler)]
     findings += computed.problems.list_blocks()  # A sync would go on without these objects.
@@ -164,7 +166,7 @@ async def _select_destroyed(
 
 
 def _locate_findings(plan: DeclaredPlan, compiler: WriteCompiler) -> list[Finding]:
-    """Return the findings of a plan as the author of a document needs them."""
+    """Return the plan's findings, reworded to name the entries of the document that caused them."""
     located = {}
     for object_id, row in plan.rows.items():
         for finding in plan.get_errors(object_id):
@@ -175,7 +177,7 @@ def _locate_findings(plan: DeclaredPlan, compiler: WriteCompiler) -> list[Findin
                 problem, next_action = explanation
                 message = f"{row.record.label}: {problem}."
                 located[finding] = Finding(code=finding.code, message=message, next_action=next_action)
-            # The planner's own errors name their entry. Those of validation do not, and they advise on a mapping.
+            # The planner's errors name their entry. Validation errors do not, and their advice assumes a mapping.
             elif finding.code != InvalidRowError.code:
                 located[finding] = _add_label(finding, row.label)
     return [located.get(finding, finding) for finding in plan.computed.findings]

@@ -1,4 +1,7 @@
-"""Reading of NDJSON and YAML files into values that know their lines. Errors never quote the text (G12)."""
+"""Read NDJSON and YAML documents, and record the line numbers of their values for error messages.
+
+Error messages never quote a line of the file, because the line may contain a secret (G12).
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ class Unquoted(str):
 
 
 class LocatedTable(dict[str, Any]):
-    """A mapping with its location, and the lines of its keys if they differ."""
+    """A mapping that knows its location and, where they differ from that location, the lines of its keys."""
 
     __slots__ = ("lines", "location")
 
@@ -116,7 +119,7 @@ def _is_ndjson(name: str, text: str) -> bool:
 
 
 class _Reader:
-    """Base class of the readers of one file. ``location`` is that of the mapping being built."""
+    """Base class of the readers of one file. ``location`` is the position of the mapping being built."""
 
     def __init__(self, name: str, text: str, report: Report) -> None:
         self.text = text

@@ -1,7 +1,13 @@
-"""Resolution of a document's references to the ids of objects in its graph.
+"""Resolve the references in a document to object ids.
 
-The ``site`` of a device can be written as ``"#ams"``, a client id, as ``ams``, a human-friendly id, or as a node id.
-Each resolves to the site's node id or, if the document creates the site, to the id that the compiler has given it.
+A device can refer to its ``site`` in three ways:
+
+- ``"#ams"`` is a *client id*, a name that is defined elsewhere in the same document.
+- ``ams`` is the site's human-friendly id in Infrahub.
+- A UUID is the site's node id in Infrahub.
+
+If the site exists, each form resolves to the site's node id. If the document creates the site, the reference resolves
+to a temporary id that the compiler has assigned.
 """
 
 from __future__ import annotations
@@ -48,7 +54,9 @@ class UndeclaredEntryError(CompileError):
     """A client id has no object yet, because its entry comes later or has an error of its own."""
 
     def __init__(self, reference: ClientId) -> None:
-        super().__init__(f"{reference} is needed for matching", "move it to an earlier operation")
+        super().__init__(
+            f"{reference} is needed for matching, but is not defined yet", "move that entry to an earlier operation"
+        )
 
 
 class Resolver:
@@ -80,7 +88,7 @@ class Resolver:
         return tuple(dict.fromkeys(self.resolve(kinds, name, reference) for reference in references))
 
     def resolve(self, kinds: Collection[str], name: str, reference: Reference) -> str:
-        """Return the id of the object of some kinds that a reference in the field ``name`` means."""
+        """Resolve a reference in the field ``name``, and return the id of the object, which has one of ``kinds``."""
         found = self.find(kinds, reference)
         require_unambiguous(self.graph, found, f"{name} {reference}", "use a #id or the node id")
         if not found:

@@ -1,9 +1,12 @@
-"""Scopes, and the deletes that must stay within them. Here, the filter of a destroy counts as its scope.
+"""Ensure that an operation in a document deletes only objects within its scope.
 
-A reconcile of devices with the scope ``{"tenant": "acme"}`` deletes those of acme's devices that no entry matches. Each
-is a *root*, and its interfaces, which Infrahub deletes along with it, are *members* of its cascade. If one of those
-interfaces belongs to another tenant, it is outside the scope and blocks the delete. One that has no tenant of its own
-belongs to its device, and goes with it.
+A *scope* is a filter, such as ``{"tenant": "acme"}``. With this scope, a ``reconcile`` operation on devices deletes
+every acme device that the document does not list. This module treats the filter of a ``destroy`` operation as a scope
+too.
+
+When a device is deleted, Infrahub also deletes its interfaces. The code calls the device the *root* of this cascade,
+and the interfaces its *members*. An interface that belongs to another tenant is outside the scope, so the device cannot
+be deleted. An interface without a tenant counts as part of the device, and is deleted with the device.
 """
 
 from __future__ import annotations
@@ -40,7 +43,7 @@ def _list_peer_kinds(graph: Graph, operation: DocumentOperation, name: str) -> s
 
 
 class ScopedDeletes:
-    """The roots that operations have selected, each with the first such operation and its scope."""
+    """The roots that are selected for deletion, each with the first operation that selected it and the scope."""
 
     def __init__(self, graph: Graph) -> None:
         self._graph = graph
@@ -77,7 +80,7 @@ class ScopedDeletes:
                 peers = member.links.get(name, {})
                 # A link to the root, such as "parent", is what makes this object a member.
                 is_outside = bool(peers) and root not in peers and set(peers) != set(wanted)
-            elif name not in member.values and PROFILES_FIELD in member.links:  # A cascade has only own values.
+            elif name not in member.values and PROFILES_FIELD in member.links:  # Cascades omit inherited values.
                 return f"may be outside the scope, because a profile can give it another {name}"
             else:
                 value = to_comparable(kind, name, member.values.get(name))

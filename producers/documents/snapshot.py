@@ -1,13 +1,16 @@
-"""Snapshots: the objects of a destination as a document of upserts.
+"""Export Infrahub's objects as a *snapshot*: a document with one upsert operation per object.
 
-The device sw1 in the site ams becomes one line, here shortened::
+For example, the device sw1 in the site ams becomes this line (shortened and wrapped here)::
 
     {"@type": "upsert", "object": "DcimDevice", "matchOn": ["name"],
      "value": {"DcimDevice-sw1-3f2a9c01de": {"name": "sw1", "site": "#LocationSite-ams-77b0e1c4aa"}}}
 
-A snapshot depends only on content. Client ids are derived from match keys, and node ids never appear. If sites are not
-among the *chosen* kinds, the device refers to ams by its human-friendly id. A peer that has none gets an entry with
-only its match key.
+The same data always produces the same snapshot. Node ids never appear, and a label such as
+``DcimDevice-sw1-3f2a9c01de`` is derived from the values of the ``matchOn`` fields.
+
+The user can choose which kinds to export. If sites are not exported, the device refers to ams by the site's
+human-friendly id. If the site has no human-friendly id, the snapshot includes a minimal upsert for the site, with only
+the ``matchOn`` fields.
 """
 
 from __future__ import annotations
@@ -79,7 +82,7 @@ _Tables = Mapping[str, _Table]
 
 
 class _TableReader:
-    """Reads the chosen kinds and, of every kind that they lead to, as much as is needed to refer to its objects."""
+    """Reads the chosen kinds in full. For linked kinds, it reads only the fields that references need."""
 
     def __init__(self, reader: InfrahubReader, schema: DestinationSchema, chosen: Set[str]) -> None:
         self._reader = reader
@@ -144,7 +147,7 @@ def _rank(kind: Kind, end: Relationship) -> tuple[bool, ...]:
     key = find_default_key(kind)
     is_writable = not end.read_only and end.kind != "Group"
     is_required = end.name in key or not end.optional
-    is_recognised_by_peers = not key  # As a cable is by its ends.
+    is_recognised_by_peers = not key  # For example, a cable is identified by its ends.
     return is_writable, is_required, is_recognised_by_peers, end.cardinality == "one", end.kind == "Attribute"
 
 
@@ -163,7 +166,7 @@ def _select_fields(schema: DestinationSchema, kind: Kind, needed: Set[str]) -> F
 
 
 def _iter_peers(node: ObservedObject, fields: Iterable[str]) -> Iterator[PeerPointer]:
-    """Yield the peers in those of the fields that are relationships."""
+    """Yield the node's peers in the given fields. Attributes are ignored."""
     for name in fields:
         yield from node.many.get(name, ())
         peer = node.one.get(name)
@@ -185,7 +188,8 @@ def _get_node(tables: _Tables, pointer: PeerPointer) -> ObservedObject:
 def _choose_keys(tables: _Tables) -> dict[str, Sequence[str]]:
     """Return the fields of each object's ``matchOn``, by node id. An object without any is matched by value.
 
-    They are the key of its kind. If that does not identify the object, its peers are added, and then its attributes.
+    The default is the key of the object's kind. If that key is not unique, the object's relationships are added, and
+    then its attributes.
     """
     key_graph = _KeyGraph(tables)
     keys: dict[str, Sequence[str]] = {}
@@ -234,7 +238,7 @@ class _KeyGraph:
             self._peer_kinds[name] = _list_peer_kinds(table.nodes.values(), find_default_key(table.kind))
 
     def add_links(self, table: _Table, fields: Iterable[str]) -> list[str]:
-        """Add to a kind's keys those of some fields that have peers and close no cycle, and return them."""
+        """Add to a kind's key each of ``fields`` that has peers and creates no cycle. Return the added fields."""
         added = []
         for field in fields:
             peer_kinds = _list_peer_kinds(table.nodes.values(), [field])
@@ -290,7 +294,7 @@ def _collect_entries(tables: _Tables, keys: Mapping[str, Sequence[str]]) -> dict
 
 
 def _find_friendly_id(tables: _Tables, node: ObservedObject) -> list[str]:
-    """Return the parts of an object's human-friendly id, or nothing if one is missing."""
+    """Return the parts of an object's human-friendly id, or nothing if a part is missing."""
     parts = []
     for path in tables[node.kind].kind.human_friendly_id:
         holder = node
@@ -331,11 +335,11 @@ def _name_entries(tables: _Tables, entries: Mapping[str, _Entry]) -> dict[str, _
 
     try:
         order = list(TopologicalSorter(key_entries).static_order())
-    except CycleError as exc:  # The keys that the schema defines can form one.
+    except CycleError as exc:  # The keys that the schema defines can form a cycle.
         cycle = " and ".join(sorted({f"{entries[node_id].node.kind} {node_id}" for node_id in exc.args[1]}))
         raise InvalidRowError(
-            f"No document can describe {cycle}, because the links in the keys form a cycle.",
-            next_action="change one of those links, or use --kind to leave out these kinds and those that link to them",
+            f"Cannot export {cycle}, because the keys of these objects refer to each other in a cycle.",
+            next_action="change one of the links, or use --kind to omit these kinds and the kinds that link to them",
         ) from exc
 
     names: dict[str, _Name] = {}
@@ -394,7 +398,7 @@ def _list_losses(tables: _Tables, names: Iterable[_Name]) -> list[str]:
             if item.is_secret or item.traits.is_from_pool:
                 losses.append(f"{kind}.{field} ({'a password' if item.is_secret else 'allocated from a pool'})")
         if _list_peer_kinds(table.nodes.values(), [TEMPLATE_FIELD]):
-            losses.append(f"{kind}.{TEMPLATE_FIELD} (the link only; values and components are included)")
+            losses.append(f"{kind}.{TEMPLATE_FIELD} (only the link is lost; values and components are included)")
     for name, count in sorted(Counter(names).items()):
         if count > 1:
             losses.append(f"{count - 1:,} of the {count:,} indistinguishable objects #{name.client_id}")

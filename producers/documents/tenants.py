@@ -1,7 +1,11 @@
-"""Tenant isolation: an object of a tenant may refer only to objects of that tenant, or to shared ones.
+"""Check that a document links a tenant's objects only to shared objects or to objects of the same tenant.
 
-A device of the tenant acme may be in a site of acme, but not in one of another tenant or of none. It may have any tag,
-because tags have no tenant relationship. A reference that crossed tenants before the document is not its error.
+For example, a device of the tenant acme may be in a site that belongs to acme. The device may not be in another
+tenant's site, or in a site without a tenant. The device may have any tag: tags have no tenant relationship, so they
+count as shared.
+
+Only the links that the document declares or affects are reported. Other links between tenants that already exist in
+Infrahub are ignored.
 """
 
 from __future__ import annotations
@@ -36,7 +40,7 @@ def find_tenant_links(schema: DestinationSchema, tenant: str, written: Collectio
             for peer in kinds.keys() & schema.concrete_kinds(link.peer):
                 if (name in written or peer in written) and not _is_mirror(schema, link, peer):
                     links.setdefault(name, set()).add(link.name)
-                    links.setdefault(peer, set())  # check_tenants takes a kind that is not listed as shared.
+                    links.setdefault(peer, set())  # check_tenants treats an unlisted kind as shared.
     return links
 
 
@@ -89,7 +93,7 @@ def _build_error(graph: Graph, holder: str, name: str, peer: str, tenant: str) -
     involved = (holder, peer, *graph.get(holder, tenant), *graph.get(peer, tenant))
     origin = next((graph.declared[end].origin for end in involved if end in graph.declared), "The document")
     return InvalidDocumentError(
-        f"{origin}: {graph.describe(holder)} refers in {name} to {graph.describe(peer)}, which is outside its tenant: "
-        f"it belongs to {describe_tenants(peer)}, not to {describe_tenants(holder)}.",
+        f"{origin}: the field {name} of {graph.describe(holder)} refers to {graph.describe(peer)}, which is outside "
+        f"its tenant: the linked object belongs to {describe_tenants(peer)}, not to {describe_tenants(holder)}.",
         next_action="put both objects in the same tenant, or give each tenant its own copy",
     )

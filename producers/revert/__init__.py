@@ -1,14 +1,16 @@
-"""A revert is the plan that undoes a run. It skips whatever has changed since, and says so.
+"""This package plans a *revert*, which undoes an earlier run.
 
-Suppose that a run created the site ams, and moved the device sw1 there from lon. These modules take turns:
+A revert skips anything that has changed since the run, and reports what it has skipped.
 
-============  =======================================================================================================
-``changes``   reads from the ledger what the run did: ams was created, and sw1 has gained ams and lost lon.
-``deletes``   decides that ams can be deleted, because nobody has edited or used it since.
-``inverse``   decides that sw1 returns to lon, because it is still in ams.
-``claims``    gives the source its earlier claim on sw1.
-``report``    lists what is skipped.
-============  =======================================================================================================
+Suppose that a run created the site ams, and moved the device sw1 from the site lon to ams. The revert is planned in
+these steps:
 
-``planning`` calls them, ``model`` has the types that they share, and ``ownership`` tells who owned what, and when.
+1. ``changes`` reads the run's changes from the ledger: ams was created, and sw1 moved from lon to ams.
+2. ``deletes`` decides that ams can be deleted, because nobody has edited or used the site since the run.
+3. ``inverse`` decides to move sw1 back to lon, because sw1 is still in ams.
+4. ``claims`` restores the ledger's record of the values that the source supplied for sw1 before the run.
+5. ``report`` lists the changes that cannot be undone.
+
+``planning`` runs these steps, and ``model`` defines their shared types. ``ownership`` looks up the past and present
+owners of each field.
 """

@@ -1,11 +1,13 @@
-"""Reading of what a run changed, from its stored plan and its outcomes.
+"""Reconstruct the changes that a run made, from the stored plan and the recorded outcome of each operation.
 
-A plan names peers by key: "set the site of sw1 to ams". Its coverage report has the previous values: "it was lon". The
-result is by node id instead, because keys may have changed since: sw1's node has gained a link to the node of ams, and
-has lost one to the node of lon.
+A plan identifies linked objects by key, as in "set the site of sw1 to ams". The plan's coverage report, which has one
+line per object, stores the previous value: "the site was lon". These objects may have been renamed since the run, so
+this module translates the keys to node ids. The result says that sw1 gained a link to one node id, and lost a link to
+another node id.
 
-The plan and the ledger have *recorded* ids. If an earlier revert has created an object again, its current id is
-another. Every ``PeerPointer`` here has the current one.
+The node ids in the plan and the ledger are called *recorded* ids. If an object was deleted and an earlier revert
+recreated it, the object's *current* id differs from its recorded id. Every ``PeerPointer`` in this module contains the
+current id.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ from producers.revert.ownership import OwnershipHistory
 async def read_changes(
     run: StoredRun, history: OwnershipHistory, reader: NodeReader, schema: DestinationSchema
 ) -> RunChanges:
-    """Return the effects of a run. The destination decides whether an operation with an unknown outcome had any."""
+    """Return the effects of a run. For operations with an unknown outcome, the destination is checked."""
     lines = run.ledger.plans.iter_plan_lines(run.manifest.plan_checksum)
     planned = [run.renames.translate_operation(PlannedOperation.model_validate_json(line)) async for line in lines]
     attempted = [item for item in planned if item.operation_id in run.applied or item.operation_id in run.in_doubt]
@@ -126,7 +128,7 @@ async def _read_known_ids(
     lookup: NodeLookup,
     schema: DestinationSchema,
 ) -> dict[bytes, str]:
-    """Return the current id of the node that a key meant to the run, by object key, where the ledger knows it."""
+    """Return the current node id for each object key that the run used, as far as the ledger knows the node."""
     # The peers that the run linked to, if they still exist.
     linked: dict[bytes, PeerPointer] = {}
     for row in await run.ledger.history.list_written_links(run.binding_id, run.manifest.run_id):
@@ -157,7 +159,7 @@ def _get_recorded_id(run: StoredRun, operation: PlannedOperation) -> str | None:
 
 
 class _WrittenField(NamedTuple):
-    """A value that an operation sent, and the one that it replaced, with the recorded ids of that one's peers."""
+    """A value that an operation sent, the previous value, and the recorded ids of the previous peers."""
 
     name: str
     value: Any
@@ -166,7 +168,7 @@ class _WrittenField(NamedTuple):
 
 
 def _list_updated_fields(run: StoredRun, operation: PlannedOperation, line: CoverageLine) -> list[_WrittenField]:
-    """Return the fields of an update that had another value when it was planned, and still when the run began."""
+    """Return the fields whose values differed from the update, both at planning time and when the run began."""
     unchanged = run.unchanged_fields.get(operation.operation_id, ())
     fields = []
     for name, value in operation.field_values.items():
@@ -204,7 +206,7 @@ class _WriteCollector:
             return
         node = self._history.get_current_node(operation.kind, recorded_id)
         self._changes.identities[node] = operation.identity
-        # A create is an upsert, so one that hit a known node did not create it.
+        # A create is an upsert, so it created nothing if it matched a known node.
         if operation.action == "create" and not self._history.was_known(recorded_id):
             self._changes.created.add(node)
 
@@ -263,8 +265,8 @@ class _WriteCollector:
     async def _find_peer_ids(self, peers: Sequence[Mapping[str, Any]]) -> list[str]:
         """Return the current id of the node that each key meant. Peers that cannot be found are left out.
 
-        A known id comes first, because a peer may have been renamed since, and another may have its key. Next is the
-        node that has the key now, and then the last one that had it according to the ledger.
+        A known id is preferred, because the peer may have been renamed and another node may have taken its key. The
+        second choice is the node that has the key now. The last choice is the last node with that key in the ledger.
         """
         await self._lookup.resolve(peers)
         peer_ids = []
@@ -279,7 +281,7 @@ class _WriteCollector:
         return [self._history.get_current_id(peer_id) for peer_id in peer_ids]
 
     async def _build_pointers(self, peer_ids: Set[str], peers: Sequence[Mapping[str, Any]]) -> list[PeerPointer]:
-        """Add the kinds to the ids of some of ``peers``. The plan does not say which id is which peer."""
+        """Return a pointer with the kind for each id. The plan does not record which of ``peers`` has which id."""
         kinds = sorted({kind for peer in peers for kind in self._schema.concrete_kinds(peer["peer_kind"])})
         if len(kinds) <= 1:
             return [PeerPointer(kind, peer_id) for kind in kinds for peer_id in peer_ids]

@@ -1,10 +1,17 @@
-"""The claims of a revert, which undo what a run did to ownership.
+"""Undo the changes that a run made to the ownership of values.
 
-If the run began to claim the description of sw1, the revert releases it. If the run took the description from another
-source, the revert gives it back. What the source has claimed in later runs stays, and so does the claim on an object
-that the revert cannot write.
+The ledger records the values that each source supplies for an object. This record is the source's *claim*. A revert
+adjusts the claims as follows:
 
-If the run overwrote or deleted a manual edit, the revert restores the earlier baseline too, so it is an edit again.
+- If the source first supplied the description of sw1 in the reverted run, the source releases ownership of the
+  description.
+- If the run took over the description from another source, that other source becomes the owner again.
+- Changes that later runs made to the claim are kept.
+- If the revert cannot write an object, the claim on that object stays unchanged.
+
+The ledger also records each field's *baseline*, the value that apply-ledger last wrote or confirmed. A value that
+differs from the baseline is a manual edit. If the run overwrote or deleted a manual edit, the revert restores the
+earlier baseline too. The restored value is then recognized as a manual edit again.
 """
 
 from __future__ import annotations
@@ -161,8 +168,8 @@ def _find_values_to_protect(
 ) -> dict[str, Claim]:
     """Return the supplied values that the run has replaced, deleted or claimed again, by their source.
 
-    What the revert brings back may be in no claim any more, because its row has gone since or its peer gets a new id.
-    It then counts as released. ``claim`` is what the revert claims itself.
+    A restored value may no longer be in any claim, because its row has disappeared or its peer gets a new id. Such a
+    value counts as released. ``claim`` is the revert's own claim.
     """
     before, after, _ = history.get_versions(node)
     by_source = {}

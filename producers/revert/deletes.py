@@ -1,7 +1,8 @@
-"""Which of the objects that a run created its revert deletes, and when.
+"""Decide which objects a revert deletes, and whether each delete comes before or after the revert's other writes.
 
-If the run created the device sw1, the revert deletes it, together with the interfaces that Infrahub copied from its
-template. But sw1 stays if somebody has edited it or added an interface, or if another source or object now uses it.
+If the reverted run created the device sw1, the revert deletes sw1. It also deletes the interfaces that Infrahub copied
+from the device's template. However, sw1 is kept if somebody has edited the device or added an interface. The device is
+also kept if another source or another object now uses it.
 """
 
 from __future__ import annotations
@@ -90,7 +91,7 @@ def find_blocked_deletes(context: RevertContext, created: CreatedObjects) -> dic
 def find_last_deletes(created: CreatedObjects, deletable: Set[str], writes: Sequence[DeclaredObject]) -> set[str]:
     """Return the ids of the deletable objects whose deletes would be blocked before the revert's ``writes``.
 
-    The others go first, because a restored object may need their key or their place at a peer.
+    The other objects are deleted first, because a restored object may need their key or their place at a peer.
     """
     graph = created.graph.copy()
     # A delete empties the references to its object. That is a visible intermediate state, even if a write then fills
@@ -121,7 +122,8 @@ def _list_rewritten_references(graph: DeleteGraph, deletable: Set[str], writes: 
     return references
 
 
-# Telling an edit from what the run wrote and what Infrahub filled in. ``templates`` are those of the object's kind.
+# Distinguishing manual edits from values that the run wrote or Infrahub filled in. In these functions, ``templates``
+# has the templates for the object's kind.
 
 
 def _find_edits(
@@ -152,7 +154,7 @@ def _list_added_values(context: RevertContext, item: RemovedObject, templates: S
     # Infrahub copies the defaults of a template as if they were values.
     filled = {name: attribute.default for name, attribute in kind.attributes.items()} | kind.derive_values(item.values)
     added = [name for name, value in item.values.items() if name not in written and value != filled[name]]
-    # A component does not record its template, so take the one that explains most.
+    # A component does not record its template, so take the template that explains the most values.
     unexplained = [[name for name in added if not _is_from_template(item, name, template)] for template in templates]
     return min(unexplained, key=len, default=added)
 
@@ -171,7 +173,7 @@ def _list_gained_links(context: RevertContext, node: PeerPointer, current: set[L
 
 
 def _list_foreign_links(context: RevertContext, links: set[Link]) -> list[Link]:
-    """Return the links that the run did not add, apart from those that rendering an artifact leaves."""
+    """Return the links that the run did not add, except the links that Infrahub adds when it renders an artifact."""
     return [link for link in links - context.links.added_ends if not is_query_membership(link.field, link.peer.kind)]
 
 
@@ -180,7 +182,7 @@ def _list_lost_links(context: RevertContext, node: PeerPointer, current: set[Lin
     lost = []
     for relationship in context.links.get_relationships(node):
         for link in relationship.links - current:
-            # An earlier revert that stopped before its deletes has cleared the peer's reference. That is no edit.
+            # An earlier revert that stopped before its deletes has cleared the peer's reference. It is not an edit.
             if link.peer.id in context.nodes and not _is_reference_at_other_end(context.schema, link):
                 lost.append(link)
     return lost

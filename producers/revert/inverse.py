@@ -1,9 +1,12 @@
-"""The writes that undo a run: a three-way merge of what it found, what it left and what the destination has now.
+"""Compute the writes that undo a run.
 
-Suppose that a run changed the description of sw1 from "a" to "b", and moved it from the site lon to ams. If somebody
-has since set the description to "c", the revert moves sw1 back to lon, and reports the description as a conflict.
+This is a three-way merge of the values before the run, the values after the run and the current values in Infrahub.
+Suppose that a run changed the description of sw1 from "a" to "b", and moved sw1 from the site lon to ams. Later,
+somebody set the description to "c". The revert moves sw1 back to lon, but keeps the description and reports it as a
+conflict.
 
-A *claimant* is another source whose claim keeps the revert from changing a field. ``model`` has the terms for links.
+Another source that supplies a field can also prevent the revert from changing that field. The code calls such a source
+a *claimant*. The module ``model`` defines the terms that describe links.
 """
 
 from __future__ import annotations
@@ -23,7 +26,7 @@ from producers.revert.model import ChangedRelationship, Note, RevertConflict, Re
 class Inverse:
     """The objects that a revert writes, and what it skips. An object that it creates again has its old id.
 
-    ``left_alone`` has the cables and ports that stay connected as the run left them, and so keep its claims.
+    ``left_alone`` has the cables and ports that stay connected as the run left them, and so keep the run's claims.
     """
 
     objects: dict[PeerPointer, DeclaredObject] = field(default_factory=dict)
@@ -40,7 +43,7 @@ def compute_inverse(context: RevertContext, undeletable: Set[PeerPointer]) -> In
     """Return the writes that undo a run. ``undeletable`` has the objects that it created and that must stay."""
     inverse = Inverse()
     recreated = _recreate_deleted_objects(context, inverse)
-    # To give such a cable its former port would make three ends, and its former name would then be wrong too.
+    # Restoring the former port of such a cable would give the cable three ends. Its former name would be wrong too.
     occupied_cables = _find_occupied_cables(context, undeletable)
     for cable in sorted(occupied_cables):
         inverse.left_alone.add(cable)
@@ -151,7 +154,7 @@ class _LinkMerge:
             self._freeze(link for link in written if link.is_dependency(self._context.schema))
 
     def freeze_links_to_undeletable(self, relationship: ChangedRelationship, undeletable: Set[PeerPointer]) -> None:
-        """Let a created object that must stay keep the older ones that it lists, as a cable keeps its far port."""
+        """Keep the links from an undeletable new object to older objects, such as a cable's link to its far port."""
         returns_to_previous_peer = relationship.is_single and bool(relationship.dropped)
         if returns_to_previous_peer:  # That is a move, which does not depend on the delete.
             return
@@ -160,7 +163,7 @@ class _LinkMerge:
                 self._freeze([link])
 
     def freeze_ends_of(self, relationship: ChangedRelationship, cables: Set[PeerPointer]) -> None:
-        """Neither plug a port back into one of some cables, nor take it off."""
+        """Leave a port's link to any of ``cables`` as it is now, whether connected or disconnected."""
         if any(link.peer in cables for link in relationship.links):
             self._freeze(relationship.links)
             self._inverse.left_alone.add(relationship.holder)
@@ -190,7 +193,10 @@ class _LinkMerge:
             self._freeze_as_conflict(relationship, claimants.keys(), min(claimants.values()))
 
     def freeze_rest_of_singles(self, relationships: Sequence[ChangedRelationship]) -> None:
-        """Undo no single end in part: if an address must stay with port b, it cannot return to port a."""
+        """Freeze all links of a partly frozen single end.
+
+        For example, if an address must stay on the port eth1, it cannot also return to eth0.
+        """
         singles = [relationship for relationship in relationships if relationship.is_single]
         while True:  # Freezing one end may freeze a part of another, so repeat until none is left.
             partly_frozen = [relationship for relationship in singles if self._is_partly_frozen(relationship)]
@@ -221,12 +227,12 @@ class _LinkMerge:
 
 
 def _needs_previous_peer(context: RevertContext, relationship: ChangedRelationship) -> bool:
-    """Return whether a relationship is a single end that is not back to how the run found it."""
+    """Return whether a relationship is a single end whose current peer differs from its peer before the run."""
     return relationship.is_single and context.get_peers(relationship) != relationship.previous_peers
 
 
 def _find_link_claimants(context: RevertContext, relationship: ChangedRelationship) -> dict[Link, str]:
-    """Return a claimant for each link that the run added, that still exists, and that has one at either end."""
+    """Return a claimant for each link that the run added, if the link still exists and either end is claimed."""
     current = context.get_peers(relationship)
     claimants = {}
     for link in relationship.added:
@@ -235,12 +241,12 @@ def _find_link_claimants(context: RevertContext, relationship: ChangedRelationsh
         sources: set[str] = set()
         for node, name, peer in link.list_ends(context.schema):
             owned = context.history.get(node)
-            # Only a single end has an owner. If the link has replaced another, that owner alone decides whether it may
-            # be changed back, and ``freeze_edited_or_claimed_single`` asks for it.
+            # Only a single end has an owner. If the link has replaced another link, only that owner can prevent the
+            # revert. ``freeze_edited_or_claimed_single`` checks the owner.
             if relationship.dropped and name in owned.owners:
                 continue
             sources.update(owned.list_linking_sources(name, peer.id, include_unstated=False))
-        # An unstated link on a single end may be replaced, which is decided there too.
+        # An unstated link on a single end may be replaced, which the same method decides.
         ends = [(context.history.get(node), name, peer.id) for node, name, peer in link.list_ends(context.schema)]
         has_single_end = any(name in owned.get_baseline().links for owned, name, _ in ends)
         blocking_source = find_source_blocking_unlink(context.history.source, ends)

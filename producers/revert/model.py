@@ -1,10 +1,14 @@
-"""The types that the steps of a revert share.
+"""Define the types that are shared by the steps of planning a revert.
 
-A link has two *ends*, such as a device's ``site`` and that site's ``devices``, and a ``Link`` is one of them. Its
-*holder* is the object that has the field. An end is a *reference* if its holder depends on the peer, as the device does
-on the site (``Link.is_dependency``), and it is *single* if its cardinality is one.
+The package uses these terms for links:
 
-All node ids are current: an object that an earlier revert has created again has its new id.
+- A link has two *ends*, such as a device's ``site`` field and the site's ``devices`` field. A ``Link`` represents one
+  end.
+- The *holder* of an end is the object that has the field. The *peer* is the object that the field points to.
+- An end is a *reference* if the holder depends on the peer, as a device depends on its site (``Link.is_dependency``).
+- An end is *single* if it can have only one peer.
+
+All node ids are current. If an earlier revert has recreated a deleted object, these types use the object's new id.
 """
 
 from __future__ import annotations
@@ -67,7 +71,7 @@ class RevertConflict(NamedTuple):
 def build_conflict(
     node: PeerPointer, name: str, wanted: Any, current: Any, claimant: str | None = None
 ) -> RevertConflict:
-    """Return that a field keeps its ``current`` value. ``claimant`` is the other source, if that is the reason."""
+    """Return a conflict for a field that keeps its ``current`` value. ``claimant`` is the blocking source, if any."""
     detail = FieldConflict(field=name, value=wanted, owner=claimant or "", owner_value=current, status="changed")
     return RevertConflict(node, detail)
 
@@ -92,11 +96,11 @@ class RunChanges:
     """The effects of a run.
 
     Attributes:
-        identities: The objects that it created, updated or deleted, each with its identity in the plan.
-        created, removed: Those that it created, and those that it deleted.
-        values: The attributes that it wrote, by node and name.
-        added_as_written, dropped_as_written: The links that it changed, each by the end that the plan has.
-        notes: What the ledger does not know well enough to restore it.
+        identities: The objects that the run created, updated or deleted, each with its identity in the plan.
+        created, removed: The objects that the run created, and the objects that it deleted.
+        values: The attributes that the run wrote, by node and name.
+        added_as_written, dropped_as_written: The changed links, each represented by the end that the plan names.
+        notes: The changes that cannot be undone, because information is missing.
     """
 
     identities: dict[PeerPointer, Identity] = field(default_factory=dict)
@@ -215,12 +219,12 @@ class RevertContext:
         return same_value(attribute, normal_form(attribute, value, kind=node.kind), current.values[name])
 
     def is_edited(self, node: PeerPointer, name: str) -> bool:
-        """Return whether an attribute that the run wrote has another value now."""
+        """Return whether an attribute that the run wrote has a different value now."""
         written = self.changes.values[node][name].written
         return not any(self.has_value(node, name, value) for value in written)
 
     def get_peers(self, relationship: ChangedRelationship) -> set[PeerPointer]:
-        """Return the peers that a relationship has now. That of a deleted object has none."""
+        """Return the current peers of a relationship, or an empty set if the holder has been deleted."""
         holder = self.nodes.get(relationship.holder.id)
         return set() if holder is None else set(holder.get_pointers(relationship.field))
 

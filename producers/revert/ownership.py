@@ -1,7 +1,9 @@
-"""Who owned an object before a run, after it and now.
+"""Look up the owners of an object's fields at three times: before a run, after the run and now.
 
-A revert asks two things of this history. May it write the previous description of sw1, or does another source claim
-that field by now? And if the run took the description from another source, does that source get it back?
+A revert uses this history for two decisions. Suppose that the run changed the description of sw1:
+
+- The revert must decide whether it may restore the previous description, because another source may own the field now.
+- If the run took over the field from another source, the revert must decide whether to return ownership to that source.
 """
 
 from __future__ import annotations
@@ -22,7 +24,10 @@ from ledger.store.ledger import Ledger
 from ledger.store.ownership import RunOwnership
 
 RunOwnershipReader = Callable[[Collection[str]], Awaitable[RunOwnership]]
-"""Reads the ownership around the run, with the schema's kinds: of some nodes, and of all whose ownership it changed."""
+"""Reads the ownership before and after the run, using the current schema's kind names.
+
+The result covers the given nodes, and all nodes whose ownership the run changed.
+"""
 
 
 class Versions(NamedTuple):
@@ -35,7 +40,7 @@ class Versions(NamedTuple):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class TransferredObjects(Mapping[str, ObjectOwnership]):
-    """Earlier ownership by node id, with the names that its sources have after some transfers."""
+    """Earlier ownership by node id, with the sources renamed according to later transfers."""
 
     recorded: Mapping[str, ObjectOwnership]
     history: TransferHistory
@@ -88,7 +93,7 @@ class OwnershipHistory:
     async def load(
         cls, ledger: Ledger, binding_id: int, source: str, read_run: RunOwnershipReader, schema: DestinationSchema
     ) -> Self:
-        """Read the present ownership. Call :meth:`fetch_versions` for the nodes that the run wrote next."""
+        """Read the present ownership. Afterwards, call :meth:`fetch_versions` for the nodes that the run wrote."""
         await ledger.ownership.wait_until_current(binding_id)
         recreated_ids = await ledger.history.list_restored_node_ids(binding_id)
         recorded = await ledger.ownership.read(binding_id, recreated_ids)
@@ -122,7 +127,7 @@ class OwnershipHistory:
         return self.now.get_without_blanks(node.id) or ObjectOwnership(kind=node.kind)
 
     def get_current_id(self, node_id: str) -> str:
-        """Return the id of a node, or that of the node with which a revert has replaced it."""
+        """Return a node's current id, which differs from ``node_id`` if a revert has recreated the node."""
         return self._new_ids.get(node_id, node_id)
 
     def get_current_node(self, kind: str, recorded_id: str) -> PeerPointer:
@@ -174,7 +179,7 @@ class OwnershipHistory:
         owners = {}
         for name, old_owner in versions.before.owners.items():
             new_owner = versions.after.owners.get(name)
-            if new_owner is None and old_owner == self.source:  # A rival gets a vacated field only with its next run.
+            if new_owner is None and old_owner == self.source:  # Others take over only in their next run.
                 new_owner = versions.now.owners.get(name)
             if new_owner is None or new_owner == old_owner or _has_changed_since(versions, name, new_owner):
                 continue
@@ -188,7 +193,7 @@ class OwnershipHistory:
 
 
 def _has_changed_since(versions: Versions, name: str, owner: str) -> bool:
-    """Return whether a field has another owner now, or another value than ``owner`` claimed after the run."""
+    """Return whether ``owner`` has lost the field, or the value differs from the owner's claim after the run."""
     claim = versions.after.claims.get(owner)
     if claim is None or versions.now.owners.get(name) != owner:
         return True

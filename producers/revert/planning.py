@@ -1,6 +1,7 @@
-"""The entry point for a revert: read what a run did and what the destination has now, and save the inverse plan.
+"""Make the plan that reverts a run: read the run's changes, compare them with Infrahub, and save the inverse changes.
 
-The docstring of this package follows an example through the steps. The operations are planned like a document's.
+The docstring of :mod:`producers.revert` explains the steps with an example. The inverse changes are turned into
+operations by the same planner that handles declarative documents.
 """
 
 from __future__ import annotations
@@ -108,7 +109,7 @@ def _check_kinds(changes: RunChanges, history: OwnershipHistory, schema: Destina
     if unknown and len(unknown) == len(counts):
         raise UsageError(
             f"The run cannot be reverted, because the schema no longer has {', '.join(unknown)}.",
-            next_action="see what it changed with `apply-ledger show RUN`, and correct the source instead",
+            next_action="see what the run changed with `apply-ledger show RUN`, and correct the source instead",
         )
     return [
         f"The schema no longer has the kind {kind}, so the revert leaves out {format_count(counts[kind], 'object')}."
@@ -119,7 +120,7 @@ def _check_kinds(changes: RunChanges, history: OwnershipHistory, schema: Destina
 def _select_fields(
     changes: RunChanges, links: ChangedLinks, history: OwnershipHistory, schema: DestinationSchema
 ) -> dict[str, set[str]]:
-    """Return the fields that the run changed, by kind. A kind without any is read to learn which nodes exist."""
+    """Return the fields that the run changed, by kind. A kind with no fields is read to learn which nodes exist."""
     fields: dict[str, set[str]] = defaultdict(set)
     for node in {*changes.identities, *links.relationships, *history.list_changed()}:
         kind = schema.node(node.kind)
@@ -154,5 +155,7 @@ async def _divide_deletes(
 def _require_first_deletes(first: WantedDeletes, plan: DeclaredPlan) -> None:
     # The writes were planned as if these nodes were gone, so their deletes cannot be skipped like other things.
     if not first.removed_ids <= collect_removed(plan.computed.operations).keys():
-        message = "The revert must delete an object before its writes, but something is in the way."
-        raise PlanRefusedError(message, findings=plan.computed.findings, next_action="correct them and plan again")
+        message = "The revert must delete an object before it can make its other changes, but that delete is blocked."
+        raise PlanRefusedError(
+            message, findings=plan.computed.findings, next_action="correct the listed problems and plan again"
+        )

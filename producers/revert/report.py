@@ -1,8 +1,13 @@
-"""The report of what a revert skips.
+"""Report the changes that a revert cannot undo.
 
-Each object concerned gets the reasons on its line of the coverage report: "description has changed since the run", "it
-cannot be deleted: it is claimed by netbox" or "not restorable: the password key was not stored". What is not restorable
-is also a warning. A blocked delete gives no other reason, because its object stays as it is.
+A plan includes a *coverage report*, which has one line per object. This module adds three kinds of reasons to those
+lines:
+
+- A field was edited later: "description has changed since the run".
+- Another source or object prevents a delete: "it cannot be deleted: it is claimed by netbox".
+- Data cannot be restored: "not restorable: the password key was not stored". This reason is also shown as a warning.
+
+If an object cannot be deleted, no further reasons are listed, because the whole object stays unchanged.
 """
 
 from __future__ import annotations
@@ -62,7 +67,7 @@ def add_omissions(
     computed = plan.computed
     lines: dict[str, CoverageLine] = {}  # By node id or, for a create, by operation id.
     for line in computed.coverage:
-        # The line of a skipped create has neither id. It advises on a source's rows, so its notes replace it.
+        # A skipped create has neither id. Its line gives advice about source rows, so the notes replace that line.
         key = line.destination_id or line.operation_id
         if key:
             lines[key] = line
@@ -103,8 +108,8 @@ def _add_disposition(line: CoverageLine, *, is_restorable: bool) -> CoverageLine
 def _build_line(context: RevertContext, observed: PlanningContext, node: PeerPointer, number: int) -> CoverageLine:
     """Return the line of an object that the plan does not write.
 
-    The lines of one mapping entry must differ in identity, but a deleted object and the one that has taken its key do
-    not. Each such line therefore gets an entry of its own, numbered after the real ones.
+    The lines of one mapping entry must have different identities. However, a deleted object has the same identity as an
+    object that has taken its key. Each line therefore gets its own entry, numbered after the real entries.
     """
     return CoverageLine(
         kind=node.kind,

@@ -1,18 +1,27 @@
-"""The built-in sources, and plug-ins found through the entry-point group ``apply_ledger.sources``.
+"""This package contains the built-in sources, and loads source plug-ins.
 
-A plug-in is a class or function that takes ``settings`` and ``base_directory`` and returns a :class:`Source`.
-``source.name`` in the configuration selects it. These attributes are optional:
+A plug-in is a class or function that takes ``settings`` and ``base_directory`` and returns a :class:`Source`. Plug-ins
+are registered in the entry-point group ``apply_ledger.sources``. A configuration selects a plug-in with
+``source.name``.
 
-- ``KNOWN_SETTINGS`` on the plug-in lists the settings that it reads. Any other setting is then an error.
-- ``location`` on the source shows reviewers where the data came from. It must not contain credentials.
-- ``effective_settings`` on the source includes the settings from the environment, so that pruning notices changes.
-- ``VERIFIES_READS = True`` declares that ``rows`` detects missing rows itself, so ``count`` only drives progress.
-- ``YIELDS_TEXT = True`` has text read like CSV cells: with commas for a list.
-- ``incomplete_read`` on the source says, after the last read, why rows may be missing. Deletes are then held.
-- ``list_endpoints()`` returns the names of all endpoints, so that ``doctor`` can report those that are not mapped.
-- ``read_revision(endpoints)``, if the plug-in is a class, returns a text that changes whenever the rows of those
-  endpoints may have changed, or None if it cannot tell. It lets a pass without changes skip the read, so it must be
-  cheap. It is called on an instance of its own, before the rows are read.
+A plug-in can list its settings in the attribute ``KNOWN_SETTINGS``. Any other setting is then an error.
+
+The returned source can have these optional attributes and methods:
+
+- ``location`` tells reviewers where the data came from. It must not contain credentials.
+- ``effective_settings`` contains the settings in use, including values from environment variables. It lets the planner
+  notice changed settings before deleting objects that seem to have left the source.
+- ``VERIFIES_READS = True`` declares that ``rows()`` detects an incomplete read itself. ``count()`` is then used only to
+  display progress.
+- ``YIELDS_TEXT = True`` tells the planner to parse strings like CSV cells. For example, commas separate the items of a
+  list.
+- ``incomplete_read`` is a message that explains why rows may be missing. If it is set after the last read, deletes wait
+  for approval.
+- ``list_endpoints()`` returns the names of all endpoints, so that the ``doctor`` command can report unmapped endpoints.
+- ``read_revision(endpoints)`` returns a string that changes whenever the rows of those endpoints may have changed. It
+  returns None if the source cannot tell. A sync uses the string to avoid reading unchanged data, so the method must be
+  fast. The method is used only if the plug-in is a class. It is called on a separate instance, before the rows are
+  read.
 - ``close()`` is called after the last read.
 
 The adapters of infrahub-sync are not plug-ins. :mod:`producers.sources.bridge` runs them.
@@ -57,7 +66,7 @@ BUILT_IN_SOURCES = {
     "xlsx": "files:XlsxSource",
     "yaml": "files:JsonSource",
 }
-"""The ``module:class`` of each source in this package. A sync imports only its own."""
+"""The ``module:class`` of each source in this package. A sync imports only the source that it uses."""
 
 _log = structlog.get_logger()
 
@@ -145,7 +154,7 @@ def open_source(
         _require_known(name, settings, known, overridden)
     elif overridden and warn is not None:
         given = ", ".join(sorted(overridden))
-        warn(f"the source {name} does not say which settings it knows: whether {given} has an effect was not checked")
+        warn(f"the source {name} does not list its supported settings, so the override of {given} was not checked")
     optional = {"context": context or SourceContext(), "overridden": overridden}
     accepted = {key: value for key, value in optional.items() if key in inspect.signature(factory).parameters}
     create = partial(factory, settings=settings, base_directory=base_directory, **accepted)
@@ -163,7 +172,7 @@ class _PluginSource:
             self._source = create()
 
     def __getattr__(self, name: str) -> Any:
-        with self._guard(f"give its {name}"):
+        with self._guard(f"provide its attribute {name}"):
             return getattr(self._source, name, None)  # The other attributes are optional.
 
     def count(self, endpoint: str) -> int | None:

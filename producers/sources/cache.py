@@ -1,17 +1,21 @@
-"""Incremental reads of NetBox and Nautobot (ADR 0034).
+"""Read NetBox and Nautobot incrementally, using a cache of rows and the server's change log (ADR 0034).
 
-The change log names the objects that have changed. Their rows are fetched again, with the rows in which they are
-nested, and all other rows come from a file that the previous read left. An endpoint is read in full if
-``side_effects`` says that this is not enough, or if the result does not have as many rows as the server counts.
-NetBox is asked to count only the endpoints that have a filter, or that one of the changes can affect. If
-NetBox's permissions have changed since the previous read, every endpoint is counted.
+The change log lists the objects that have changed since the previous read. Their rows are fetched again, and so is
+every row that embeds a changed object. For example, renaming a site also refreshes the site's devices. All other rows
+come from the cache file.
 
-The file holds rows, not differences, and is replaced together with its cursor. So a plan that fails or is never
-applied loses nothing. The cursor is read before the rows, so a change in between is at worst fetched twice.
+An endpoint is read in full if the changes may have unlogged effects, which the module ``side_effects`` lists. An
+endpoint is also read in full if the resulting number of rows differs from the server's count. To save requests, NetBox
+is asked for a count only if the endpoint has a filter or may be affected by a logged change. If NetBox's permissions
+have changed since the previous read, every endpoint is counted.
 
-The cursor is the time of the newest log entry and the number of entries before it. An entry that is committed late
-changes that number, which forces a full read. Rereading an overlap instead would require a limit on the duration of the
-source's transactions.
+The cache file stores the rows together with a *cursor*, which marks a position in the change log. Every read returns
+all rows, not just the changed rows, so no change is lost if a plan fails or is never applied. The cursor is read before
+the rows. If a row changes between those two steps, the next read simply fetches the row again.
+
+The cursor consists of the time of the newest log entry and the number of entries up to that time. A slow transaction
+can later add an entry with an older time. That entry changes the number, which forces a full read. Rereading the last
+few minutes of the log instead would be safe only if the source's transactions had a time limit.
 """
 
 from __future__ import annotations
@@ -43,7 +47,7 @@ _MIN_ENTRY_LIMIT = 1000  # Up to this many entries, the log is used however few 
 
 
 class LostColumn(BaseModel):
-    """A column with values that the mapping does not deliver. The cached rows lack it, so the cache keeps this instead.
+    """A column whose values the mapping does not sync. It is recorded here because the cached rows omit the column.
 
     Attributes:
         entry: The position of the entry in the mapping.
@@ -63,10 +67,10 @@ class _Cache(CacheFile):
     """What one read saw.
 
     Attributes:
-        fingerprints: Those of the settings and the mapping. They reveal no credential.
+        fingerprints: The fingerprints of the settings and the mapping. They reveal no credential.
         permissions: The hash of the view permissions, or an empty string if they were unknown.
         rows: The rows as JSON, by endpoint and id.
-        lost_columns: Those that the reads have noticed since each endpoint was last read in full.
+        lost_columns: The lost columns that were noticed since each endpoint was last read in full.
     """
 
     FILE_NAME = "source-cache.json.gz"
@@ -81,14 +85,14 @@ class _Cache(CacheFile):
 class CachingSource:
     """One read of a source: call :meth:`open`, then :meth:`count` and :meth:`rows` by endpoint, then :meth:`save`.
 
-    ``custom_fields`` has those to keep, by endpoint. ``on_row`` is shown each row that the server sends, with the
-    fields that the cache does not keep.
+    ``custom_fields`` has the custom fields to keep, by endpoint. ``on_row`` is called with each row that the server
+    sends, including the fields that the cache does not keep.
 
     Attributes:
         mode: ``incremental`` if :meth:`open` found a usable cache, and the log says what has changed since.
         cursor: The end of the log before the rows were read, or None if the log cannot be used.
         expiry: When the cache that :meth:`save` has written stops being usable.
-        earlier_lost_columns: What the previous read has saved, except for the endpoints that this one has read in full.
+        earlier_lost_columns: The lost columns from the previous read, except for endpoints that are now read in full.
         fetched_rows: The first few rows that an incremental read has fetched, with all fields that the server sent, by
             endpoint and id. They save the author lookup a request.
     """
@@ -169,7 +173,7 @@ class CachingSource:
 
     def save(self, lost_columns: Iterable[LostColumn] = ()) -> None:
         """Replace the cache file with what was read, or raise ``ApplyLedgerError``."""
-        if self._current is None:  # A later read must not go back to rows that are older than those of this one.
+        if self._current is None:  # Remove the old cache, so that a later read cannot return outdated rows.
             path = self._policy.directory / _Cache.FILE_NAME
             with translate_write_errors(path):
                 path.unlink(missing_ok=True)
@@ -244,7 +248,7 @@ class CachingSource:
         if not filters or not cached:
             return
         sample = json.loads(next(iter(cached.values())))
-        is_indirect = not filters <= sample.keys()  # As a filter on the site of an interface's device is.
+        is_indirect = not filters <= sample.keys()  # For example, interfaces filtered by their device's site.
         own_type = self._source.get_type(endpoint)
         has_other_changes = any(normalize_type(name) != own_type for name in self._changes)
         if (is_indirect and has_other_changes) or side_effects.has_tree(self._changes):

@@ -1,8 +1,11 @@
-"""The change log of NetBox and Nautobot, read from a cursor.
+"""Read the new entries in the change log of NetBox or Nautobot.
 
-An entry gets its time when it is written, but becomes visible when its transaction commits. So it can appear behind a
-cursor, and asking for the later entries would miss it. A cursor therefore also counts the entries before it. If that
-number changes, an entry has arrived late or has been removed, and the log no longer says what has changed.
+A *cursor* marks the time up to which the log has been read. The time alone is not enough, because an entry gets its
+timestamp when it is written, but becomes visible only when its transaction commits. A slow transaction can therefore
+add an entry that is older than the cursor. A request for newer entries would miss that entry.
+
+To detect this, the cursor also stores the number of earlier entries. If that number changes, an entry has arrived late
+or has been removed, and the source must be read in full.
 """
 
 from __future__ import annotations
@@ -126,7 +129,7 @@ NAUTOBOT_LOG = LogApi(
 
 
 class ChangeLog:
-    """The log of one server. The methods for a cache raise ``FullReadRequiredError`` if it cannot give the answer."""
+    """The change log of one server. The methods that the cache uses raise ``FullReadRequiredError`` on failure."""
 
     def __init__(self, api: LogApi, client: RestClient, settings: RestSettings) -> None:
         self._api = api
@@ -198,7 +201,7 @@ class ChangeLog:
                 found = list_versions(self._read_latest(batch, min(starts_by_id[row_id] for row_id in batch)))
             except (ApplyLedgerError, ValueError, OverflowError, RecursionError) as exc:
                 reason = exc.message if isinstance(exc, ApplyLedgerError) else "it has an unknown format"
-                _log.info("the change log names no further authors", reason=reason)
+                _log.info("the remaining authors cannot be read from the change log", reason=reason)
                 return
             edited = {}
             for row, versions in found.items():
@@ -207,7 +210,7 @@ class ChangeLog:
             yield edited
 
     def _read_latest(self, ids: Sequence[str], start: datetime) -> list[LogEntry]:
-        """Read newest first. An entry that arrives meanwhile makes a page repeat one, but never skip one."""
+        """Read entries, newest first. A concurrent new entry can cause a duplicate, but never a gap."""
         params = {**self._api.edit_params, "changed_object_id": ids, "limit": self._settings.page_size}
         if self._api.has_old_values:
             params[self._api.since] = start.isoformat()
@@ -233,7 +236,7 @@ class ChangeLog:
             is_supported = tuple(map(int, version.split("."))) >= self._api.min_version
         if not is_supported:
             raise FullReadRequiredError("this version of the server does not log all changes")
-        if not page.results:  # It would stay empty if the user's permission hid all entries.
+        if not page.results:  # The log would stay empty if the user's permission hid all entries.
             raise FullReadRequiredError("the change log is empty")
         return LogCursor(time=page.results[0].time, total=page.count, version=version)
 

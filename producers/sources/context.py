@@ -1,4 +1,4 @@
-"""Settings and context of the built-in sources."""
+"""Define the common settings of the built-in sources, and give the sources access to the environment and mapping."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SETTING_PLACE = "the source's {}"
 """How the advice of a connection error refers to a setting."""
 
 RowObserver = Callable[[str, Mapping[str, Any]], None]
-"""A function that is shown each row that is read, after the name of its endpoint."""
+"""A callback that receives the endpoint's name and the row, for each row that is read."""
 
 _FIELD_NAME = re.compile(r"(?<!custom_fields\.)\b\w+")
 
@@ -102,10 +102,10 @@ class SourceContext:
     """The environment, mapping entries and connections that built-in sources use besides their settings.
 
     Attributes:
-        credentials: Those of the destinations and the ledger, which must not reach an adapter's process.
+        credentials: The credentials of the destinations and the ledger, which must not reach an adapter's process.
         heartbeat: Called regularly while an adapter runs. It shows progress, and raises if the plan was cancelled.
         further_fields: By endpoint, the fields that NetBox must send although the mapping does not read them.
-        only_file: The only file of its directory whose endpoints a file source lists. By default, it lists all.
+        only_file: If set, a file source lists the endpoints of this file only, instead of the whole directory.
     """
 
     environ: Mapping[str, str] = field(default_factory=dict, repr=False)
@@ -154,7 +154,7 @@ class SourceContext:
 
 
 def find_entry_paths(entry: EntryTable) -> set[ColumnPath]:
-    """Return the paths that an entry names, each as it leads from a row of the endpoint."""
+    """Return the paths that an entry names, relative to a row of the endpoint."""
     paths = set(map(split_path, list_written_paths(entry))).union(*map(find_transform_paths, entry.transforms))
     paths.add(())  # The nested list itself, if there is one.
     return {resolve_path(entry, path) for path in paths} - {()}

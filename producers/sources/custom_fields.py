@@ -1,15 +1,19 @@
-"""The custom fields that a mapping reads from NetBox or Nautobot. The cache keeps no others (ADR 0094).
+"""Keep the values of unused custom fields out of the NetBox and Nautobot cache (ADR 0094).
 
-Neither server can send only some custom fields, and Nautobot also sends those of every nested peer. If the mapping has
-``custom_fields.cost_center``, a row is pruned like this::
+Custom fields may contain secrets, so the cache stores only the custom fields that the mapping reads. The servers cannot
+send a subset of a row's custom fields, and Nautobot also sends the custom fields of every nested object. The unused
+values are therefore cleared here. If the mapping reads ``custom_fields.cost_center``, the first row below is cached as
+the second::
 
     {"custom_fields": {"cost_center": "CC-7", "ilo_pw": "ab"}, "rack": {"url": ..., "custom_fields": {"pin": "12"}}}
     {"custom_fields": {"cost_center": "CC-7", "ilo_pw": null}, "rack": {"url": ..., "custom_fields": {"pin": null}}}
 
-The names stay, because a path reads null from an empty object. If the server stopped sending ``cost_center``, the sync
-would then clear its field.
+The unused fields are set to null instead of being removed, so that ``custom_fields`` does not become empty. A mapping
+reads any key of an empty object as null. If the server stopped sending ``cost_center``, an empty object would therefore
+make the sync clear the cost center in Infrahub.
 
-If in doubt, a value is kept. To drop one that is read would write a wrong value.
+If it is unclear whether the mapping reads a value, the value is kept. Clearing a value that is in use would make the
+sync write wrong data.
 """
 
 from __future__ import annotations
@@ -52,8 +56,8 @@ class CustomFieldSelection:
     """The custom fields to keep in the rows of one endpoint.
 
     Attributes:
-        names: Those that the mapping names, in a row or in any of its peers.
-        whole_paths: The values that it takes as a whole, with all the custom fields in them.
+        names: The custom fields that the mapping names, in a row or in any of its peers.
+        whole_paths: The values that the mapping uses as a whole, with all the custom fields in them.
     """
 
     names: set[str] = field(default_factory=set)

@@ -1,4 +1,4 @@
-"""The HTTP client of the REST sources: authentication, retries and errors."""
+"""Send the HTTP requests of the REST sources, and handle authentication, retries and errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A source that reads another Infrahub instance or branch."""
+"""Read another Infrahub instance or branch as a source."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ class InfrahubSource:
         key = (peer.kind, paths)
         if key not in self._peers:
             self._peers[key] = {row["id"]: row for row in self._read(self._get_kind(peer.kind), paths)}
-        if peer.id not in self._peers[key]:  # It was created since its kind was read, or deleted before.
+        if peer.id not in self._peers[key]:  # The peer is newer than the read of its kind, or has been deleted.
             row = self._read_row(self._get_kind(peer.kind), peer.id, paths)
             if row is None:
                 raise _DeletedPeerError
@@ -173,9 +173,9 @@ def _group_by_field(paths: _Paths) -> dict[str, _Paths]:
 
 
 def _find_indirect_paths(schema: DestinationSchema, kind: Kind, entry: EntryTable) -> set[tuple[str, ...]]:
-    """Return the paths that an entry may read without spelling them, such as ``tags.name`` in a loop over ``tags``.
+    """Return the paths that an entry may read implicitly, such as ``tags.name`` in a loop over ``tags``.
 
-    Any peer that a transform mentions may be the one in which a key is looked up. A needless path only costs time.
+    A key may be looked up in any peer that a transform mentions. An unnecessary path only costs time.
     """
     keys = count_indirect_keys(entry)
     paths: set[tuple[str, ...]] = set()

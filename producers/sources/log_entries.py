@@ -1,16 +1,21 @@
-"""What the change log of NetBox or Nautobot says: the versions of a row, and who has made each.
+"""Reconstruct the earlier versions of a row, and their authors, from the change log of NetBox or Nautobot.
 
-NetBox stores an object before and after each change. Nautobot stores only the result, so its oldest entry does not
-show what was changed. Neither has the row in the form that a mapping reads::
+NetBox logs the state of an object before and after each change. Nautobot logs only the state after the change, so an
+entry must be compared with the previous entry. For an object's oldest Nautobot entry, the changed fields are therefore
+unknown.
+
+A mapping expects rows in the format of the REST API, but both logs use a different format. This module restores an
+earlier version by combining the logged values with the current row::
 
     in NetBox's log  {"status": "planned", "site": 7, "position": "4.0"}
     in the API now   {"status": {"value": "active", "label": "Active"}, "site": {"id": 7, "name": "ams"}, "position": 5}
     restored         {"status": {"value": "planned"}, "site": {"id": 7, "name": "ams"}, "position": 4.0}
 
-Reading what neither of them has, such as the label of the old status, is an error. It must not pass for an empty value.
+Some values, such as the label of the old status, appear in neither the log nor the current row. Reading such a value
+raises an error, so that an unknown value is not mistaken for an empty value.
 
-The versions have columns that are not mapped, and values that were taken back. Either may be a secret, so they are
-never saved or logged.
+Earlier versions include unmapped columns, and values that have since been removed. Both may contain secrets, so the
+versions are never saved or logged.
 """
 
 from __future__ import annotations
@@ -60,7 +65,7 @@ class RowEdit(NamedTuple):
 
 
 class RowVersion(NamedTuple):
-    """The logged columns of a row, and the edit that has left it so. That is None if the log does not have it."""
+    """The logged columns of a row, and the edit that produced them. ``edit`` is None if the edit was not logged."""
 
     columns: dict[str, Any]
     edit: RowEdit | None
@@ -104,7 +109,7 @@ class PartialObject(Mapping[str, Any]):
 
 @dataclass(frozen=True, slots=True)
 class _Opaque:
-    """Stands for a column of which the log shows when it has changed, but not its value."""
+    """A placeholder for a column whose changes appear in the log, but whose value does not."""
 
     inputs: Any
 
@@ -117,7 +122,7 @@ class ValueFilter(NamedTuple):
     is_negated: bool
 
     def matches(self, columns: Mapping[str, Any]) -> bool:
-        """Return whether logged columns pass, going by the ids, names and values that the log has."""
+        """Return whether the logged columns match the filter, judging by the ids, names and values in the log."""
         value = columns.get(self.column)
         spellings = set()
         for item in value if isinstance(value, list) else [value]:
@@ -148,7 +153,8 @@ class LogEntry(BaseModel):
         """The object after the change."""
         if self.object_data_v2 is None:
             return self.postchange_data or {}
-        # This is Nautobot's row. What it shows of other objects changes without an entry of its own.
+        # This is Nautobot's row. Omit the fields that are computed from other objects, because their changes are not
+        # logged.
         stored = {}
         for name, value in self.object_data_v2.items():
             if not side_effects.is_computed(name):
@@ -168,7 +174,7 @@ def list_versions(entries: Iterable[LogEntry]) -> dict[RowKey, list[RowVersion]]
                 versions.append(RowVersion(before, None))
         edit = RowEdit(entry.user_name, entry.time.astimezone(UTC), entry.message or "", entry.action, entry.request_id)
         after = _convert_fields(entry.result)
-        if not after:  # Nothing shows what this entry has changed, or the next one.
+        if not after:  # The changes of this entry and of the next entry cannot be determined.
             versions.clear()
         if after or entry.action == "delete":
             versions.append(RowVersion(after, edit))
@@ -214,8 +220,8 @@ def restore_row(columns: Mapping[str, Any], latest: Mapping[str, Any], current: 
     """Return a version of a row as the API would have shown it.
 
     Args:
-        columns: Those of the version.
-        latest: Those of the newest version in the log.
+        columns: The logged columns of the version to restore.
+        latest: The logged columns of the newest version in the log.
         current: The row as the API shows it now. The columns that the log lacks are taken from here.
     """
     row = dict(current)

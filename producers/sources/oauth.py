@@ -1,7 +1,8 @@
-"""OAuth 2 client credentials (RFC 6749, section 4.4) for the REST sources.
+"""Authenticate the REST sources with OAuth 2 client credentials (RFC 6749, section 4.4).
 
-Authlib builds the token request and judges expiry. Its own httpx client is not used, because it is moving to another
-HTTP library, and would not take our route. Authlib is slow to import, so only a source that uses OAuth imports it.
+Authlib builds the token request and checks whether a token has expired. We do not use Authlib's httpx client, because
+Authlib is moving to another HTTP library, and its client would not use our proxy and TLS settings. Authlib is slow to
+import, so it is imported only when a source uses OAuth.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""The object types of NetBox-style rows and references.
+"""Identify and compare the object types of rows from NetBox and similar APIs.
 
-Ids are unique only within a type, and a generic relation such as ``scope`` can point to several types. A type is
-spelt as an endpoint (``dcim.sites``) or as a content type (``dcim.site``).
+An id alone does not identify an object. Ids are unique only within a type, and a field such as ``scope`` can point to
+objects of several types. The same type can be written as an endpoint (``dcim.sites``) or as a content type
+(``dcim.site``).
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ _IRREGULAR_TYPES = {"virtualization.vminterface": "virtualization.interfaces"}
 
 
 def normalize_endpoint(mapping: str) -> str:
-    """Return what the spellings of an endpoint share: ``dcim/device_types?status=active`` is ``dcim.device-types``."""
+    """Return an endpoint's canonical name: ``dcim/device_types?status=active`` becomes ``dcim.device-types``."""
     resource = mapping.partition("?")[0].strip("/").removesuffix(".csv")
     return resource.replace("/", ".").replace("_", "-")
 

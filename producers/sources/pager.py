@@ -1,17 +1,19 @@
-"""Reading all pages of a REST endpoint without losing a row, because a lost row would look deleted.
+"""Read all pages of a REST endpoint without skipping a row, because a skipped row would look deleted.
 
-A read yields every row that exists from its start to its end, or raises ``IncompleteExtractionError``. Rows that are
-created or deleted in the meantime may or may not be included. If a device on page 1 is deleted while page 2 is being
-requested, for example, another device moves to page 1, and plain offsets would skip it.
+Simple paging by offset can skip rows. Suppose that a device on page 1 is deleted just before page 2 is requested. The
+first device of page 2 then moves to page 1, and is never returned.
 
-A source uses the first of these reads that its API allows:
+The functions here either yield every row that exists throughout the read, or raise ``IncompleteExtractionError``. Rows
+that are created or deleted during the read may or may not be included.
 
-:func:`read_by_id`
-    Asks for the ids above the last one, as NetBox allows. Concurrent changes cannot shift the pages.
-:func:`read_by_offset`
-    Overlaps the pages by one row, and so notices a shift. It needs offsets, row ids and a total.
-:func:`read_in_sequence`
-    Follows links, cursors or page numbers. It can only check afterwards that the counts agree.
+There are three strategies. A source uses the first strategy that its API supports:
+
+1. :func:`read_by_id` requests the rows whose ids are greater than the last id received. Concurrent changes cannot shift
+   these pages. NetBox supports this strategy.
+2. :func:`read_by_offset` overlaps consecutive pages by one row, in order to detect shifted rows. The API must provide
+   offsets, row ids and a total count.
+3. :func:`read_in_sequence` follows links, cursors or page numbers. It can only check afterwards that the number of rows
+   or pages matches the server's count.
 """
 
 from __future__ import annotations
@@ -109,7 +111,7 @@ def _scan_offsets(endpoint: PagedEndpoint) -> Iterator[tuple[list[Row], int]]:
             # A page of known rows is normal after a step back or an insertion, but only as long as the scan moves and
             # rows remain. Otherwise the server probably ignores the offset.
             break
-    raise endpoint.build_incomplete_error("its pages do not continue each other")
+    raise endpoint.build_incomplete_error("consecutive pages do not line up")
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +152,7 @@ class _Progress:
 def read_in_sequence(endpoint: PagedEndpoint, first: SourcePage, on_doubt: Callable[[], None]) -> Iterator[Row]:
     """Yield the rows of a first page and of all that follow it, requiring the total to stay the same.
 
-    ``on_doubt`` is called at the end if the API has shown neither that rows are missing nor that none are.
+    ``on_doubt`` is called at the end if the responses do not show whether the read is complete.
     """
     counts_only_its_page = first.hints.promises_more and first.hints.total == len(first.rows)
     total = None if counts_only_its_page else first.hints.trusted_total
@@ -166,7 +168,8 @@ def read_in_sequence(endpoint: PagedEndpoint, first: SourcePage, on_doubt: Calla
                 break  # Some APIs answer a request beyond the last page with an error.
             _require_end(endpoint, progress)
     except SourceUnreadableError:
-        # If the request only tested a total that may well be right, its failure leaves the read doubtful.
+        # If the first page's total was reached, the failed request only checked for further rows. The read then counts
+        # as possibly incomplete, rather than as failed.
         if progress.rows != first.hints.total or progress.last.hints.promises_more:
             raise
 
@@ -189,7 +192,9 @@ def _require_end(endpoint: PagedEndpoint, progress: _Progress) -> None:
         return
     with suppress(SourceUnreadableError):  # An error shows that the pages end somewhere.
         if endpoint.fetch(PageRequest({param: _FAR_POSITION})).rows:
-            raise endpoint.build_incomplete_error(f"its pages never end, because it sends rows for any {param}")
+            raise endpoint.build_incomplete_error(
+                f"its pages never end, because the server sends rows for any value of {param}"
+            )
 
 
 def _follow_pages(endpoint: PagedEndpoint, first: SourcePage) -> Iterator[SourcePage]:

@@ -1,9 +1,10 @@
-"""Fetching one page of a REST endpoint, and finding the request for the next one.
+"""Fetch one page of a REST endpoint, and build the request for the next page.
 
-With ``cursor_param: after``, for example, the response ``{"results": [...], "next_cursor": "abc"}`` gives a page whose
-next request has the query ``after=abc``. Whether all pages together are complete is for ``pager`` to decide.
+Suppose that a source has the setting ``cursor_param: after``, and receives the response
+``{"results": [...], "next_cursor": "abc"}``. The next page is then requested with the query ``after=abc``.
 
-``tests/sources/test_paging.py`` has examples of the APIs that the special cases here serve.
+The module ``pager`` combines the pages and checks that no rows are missing. Many APIs need special handling, and
+``tests/sources/test_paging.py`` has examples of them.
 """
 
 from __future__ import annotations
@@ -124,7 +125,7 @@ class PagedEndpoint:
             or self._use_link(response.url.path, hints)
             or self._use_stated_offset(len(rows), hints)
         )
-        # Taking a page that announces more rows for the last one would make those rows look deleted.
+        # If a page that announces more rows were treated as the last page, those rows would look deleted.
         if next_request is None and _announces_more(request, len(rows), hints):
             reason = "the response announces more rows, but has no link to them"
             raise self.client.build_error(self.path, reason, _PAGING_ADVICE)
@@ -140,7 +141,7 @@ class PagedEndpoint:
     def _split_body(self, body: Any) -> tuple[Any, dict[str, Any]]:
         """Return what should be the rows of a response, and its other values, which may say how it pages.
 
-        For rows at ``data.items``, the total at ``data.total`` is among those values both there and as ``total``.
+        If the rows are at ``data.items``, a total at ``data.total`` is returned both at that path and as ``total``.
         """
         if not isinstance(body, dict):
             return body, {}
@@ -155,7 +156,7 @@ class PagedEndpoint:
         envelope: dict[str, Any] = {}
         for section in sections:
             envelope |= {name: value for name, value in section.items() if name not in (rows_key, *self.keys)}
-        if outer_keys:  # It can have the name of the rows, as in data.data.
+        if outer_keys:  # The outer key can equal the key of the rows, as in data.data.
             envelope[outer_keys[0]] = sections[1]
         return sections[-1][rows_key], envelope
 

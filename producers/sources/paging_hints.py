@@ -1,10 +1,11 @@
-"""What a response of an unknown API says about the rows that it does not contain.
+"""Extract pagination information from the response of an arbitrary REST API.
 
-The body ``{"results": [...], "meta": {"totalCount": 7, "next_cursor": "abc"}}``, for example, gives a total of 7, the
-promise of another page, and "abc" as the way to it.
+Take the body ``{"results": [...], "meta": {"totalCount": 7, "next_cursor": "abc"}}`` as an example. It shows that there
+are 7 rows in total, that another page follows, and that the cursor of the next page is "abc".
 
-APIs name these things in many ways, so keys are compared by pattern, without case and punctuation. A name that no
-pattern knows is safe: the read then has no evidence that it is complete, and its deletes are held.
+APIs use many different names for these keys, so the keys are matched against patterns, ignoring case and punctuation.
+If an API uses names that are not recognized, the read cannot be proven complete. As a precaution, deletes then wait for
+approval.
 """
 
 from __future__ import annotations
@@ -42,12 +43,12 @@ class PagingHints:
 
     Attributes:
         total: The number that the response gives for the rows in all pages.
-        trusted_total: The same, unless it may only count this page: a ``count`` of 3 beside 3 rows proves nothing.
+        trusted_total: ``total``, or None if it may count only this page, like a ``count`` of 3 next to 3 rows.
         page_count: The number of pages.
         page_number: The number of this page. It is read only if the source has a ``page_param``.
         offset: The position of the page's first row.
         promises_more: Whether the response says that another page follows.
-        marks_end: Whether it says that none does. Many responses say neither.
+        marks_end: Whether the response says that this is the last page. Many responses say neither.
         next: The link to the next page, or its cursor or number.
         cursor: A position to continue from. Unlike ``next``, the last page may have one too.
     """
@@ -83,7 +84,7 @@ def parse_hints(
     if settings.cursor_param and not successors and not any(cursors):
         successors = cursors  # The user says that the API has cursors, so an empty one marks the last page.
     # Go by a flag if there is one, because some APIs name a next page even after the last.
-    # "Not truncated" may be about this page alone, so it does not outweigh a next one.
+    # "Not truncated" may be about this page alone, so it does not override a reference to a next page.
     truncated = [value for value in _select(values, _TRUNCATED) if isinstance(value, bool)]
     signs_of_more = [*(_list_flags(values) or successors), *truncated]
 
@@ -143,7 +144,8 @@ def _flatten(section: Mapping[str, Any], depth: int = 0) -> Iterator[tuple[str, 
 def _find_next_link(links: Iterable[Any], *, key: str) -> dict[str, Any]:
     """Return the link to the next page under ``key``, which ``_NEXT`` must match, or nothing if the links do not say.
 
-    Only links to other pages show, by having no next one, that this page is the last. A link to ``self`` does not.
+    A page is known to be the last if it links to other pages, but not to a next page. A link to ``self`` proves
+    nothing.
     """
     by_relation = {}
     for link in links:

@@ -1,14 +1,16 @@
-"""The constraints in NetBox's permissions, which can hide or reveal a row that nobody has edited.
+"""Find the NetBox object types whose view permissions have constraints.
 
-Suppose that a token may view only the interfaces at the site ams::
+A constraint can hide or reveal a row that nobody has edited. Suppose that a token may view only the interfaces at the
+site ams::
 
     {"object_types": ["dcim.interface"], "actions": ["view"], "constraints": {"device__site__slug": "ams"}}
 
-Moving a device to ams then adds rows to ``dcim/interfaces``, although the change log names only the device. An
-incremental read detects such rows by counting the endpoint. If we know which types have a constraint, the endpoints of
-all other types need no count.
+Moving a device to ams then adds rows to ``dcim/interfaces``, although the change log mentions only the device. An
+incremental read detects the new rows by asking NetBox for the endpoint's row count. This extra request is unnecessary
+for types without a constraint.
 
-We do not work out which permissions apply to the token's user. Another user's constraint only costs an extra count.
+This module considers the permissions of all users, not just the token's user. At worst, another user's constraint
+causes an unnecessary count request.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The REST sources: NetBox, Nautobot, Peering Manager and generic JSON APIs."""
+"""Read rows from the REST APIs of NetBox, Nautobot and Peering Manager, and from generic JSON APIs."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class RestSource:
         self._settings = RestSettings.resolve({**self.PRESET, **settings}, context.environ, overridden)
         self._client_settings = self._settings.resolve_paths(base_directory)
         self._client = RestClient(self._client_settings, context.environ)
-        self._single_pages: dict[str, SourcePage] = {}  # By endpoint: an only page, which count() keeps for rows().
+        self._single_pages: dict[str, SourcePage] = {}  # Single-page endpoints, which count() keeps for rows().
         self.incomplete_read: str | None = None
         self.location = self._client.base_url
         self.effective_settings = self._settings.model_dump(exclude_defaults=True) | {"url": self.location}
@@ -68,7 +68,7 @@ class RestSource:
         self._client.close()
 
     def count(self, endpoint: str) -> int | None:
-        """Return the number of rows, if the first page tells it."""
+        """Return the number of rows, if the first page reports it."""
         page = self._open_endpoint(endpoint, {}).fetch(FIRST_PAGE)
         if page.next_request is not None:
             return page.hints.total
@@ -196,7 +196,7 @@ class LoggedSource(_DjangoSource, ABC):
         return self._read_rows(endpoint, {})
 
     def fetch_rows(self, endpoint: str, ids: Collection[str]) -> Iterator[Row]:
-        """Yield those of the rows with the given ids that exist and pass the endpoint's filters."""
+        """Yield the rows with the given ids, omitting rows that do not exist or do not match the endpoint's filters."""
         ordered = sorted(ids)
         for start in range(0, len(ordered), self.IDS_PER_REQUEST):
             yield from self._read_rows(endpoint, {"id": ordered[start : start + self.IDS_PER_REQUEST]})
@@ -234,7 +234,7 @@ class LoggedSource(_DjangoSource, ABC):
         return fields
 
     def list_value_filters(self, endpoint: str) -> list[ValueFilter]:
-        """Return those of the server's filters on an endpoint that ask for certain values, or exclude them."""
+        """Return the endpoint's query filters that select or exclude specific values."""
         params = self._client.get_configured_params(self._build_path(endpoint))
         fields = self.find_filtered_fields(endpoint)
         filters = []
@@ -305,12 +305,12 @@ class NautobotSource(LoggedSource):
     _OPT_IN_FIELDS = frozenset({"computed_fields", "config_context", "relationships"})
     _JSON_FIELDS = _OPT_IN_FIELDS | {"custom_fields", "local_config_context_data"}
     _DEPTHS_WITHOUT_MAPPING: ClassVar[Mapping[str, int]] = {"dcim.cables": 2, "dcim.racks": 2}
-    """``init`` makes up names from the devices at the ends of a cable, and from the site around a rack's room."""
+    """``init`` builds names from the devices at the ends of a cable, and from the site that contains a rack's room."""
 
     _major_version: int | None = None
 
     def needs_count(self, endpoint: str, changed_types: Collection[str]) -> bool:  # noqa: ARG002
-        """Return True, because Nautobot creates some rows without an entry, such as a new device's interfaces."""
+        """Return True, because Nautobot creates some rows without logging them, such as a new device's ports."""
         return True
 
     def _read_rows(self, endpoint: str, filters: Mapping[str, Any]) -> Iterator[Row]:
@@ -353,7 +353,7 @@ def _count_expansions(path: tuple[str, ...]) -> int:
 
 
 def _can_overlap_pages(first: SourcePage, second: PageRequest, offset_param: str) -> bool:
-    """Return whether an API pages by offset, has ids and a total, and sends enough rows for one to be an overlap."""
+    """Return whether an API pages by offset, has ids and a total, and sends enough rows for pages to overlap."""
     size = len(first.rows)
     # Some APIs call an opaque cursor "offset", so check its value. From a link, it is a list of one text.
     is_offset = second.query.get(offset_param) in (size, [str(size)])

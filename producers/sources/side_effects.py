@@ -1,8 +1,11 @@
-"""What the change logs of NetBox and Nautobot leave out.
+"""List the side effects that the change logs of NetBox and Nautobot do not record.
 
-An entry names one object. That usually changes the object's own row, and the rows in which it is nested as a peer.
-The tables here list the exceptions, as found in NetBox 4.7 and Nautobot 3.2. An effect that is listed needlessly only
-costs time. One that is missing leaves a value out of date until the next full read.
+Each log entry names one changed object. Usually, the change affects only that object's row and the rows that embed the
+object. The tables in this module list the exceptions, as found in NetBox 4.7 and Nautobot 3.2. For example, moving a
+rack also changes the site of the rack's devices.
+
+Listing too many side effects only makes incremental reads slower. Omitting a side effect leaves a cached value out of
+date until the next full read.
 """
 
 from __future__ import annotations

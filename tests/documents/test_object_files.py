@@ -45,7 +45,7 @@ def test_values_are_read_as_infrahubctl_reads_them() -> None:
 
 def test_stray_key_is_ignored_with_a_warning() -> None:
     document = parse(HEADER, "  data: [{name: h}]", "  note: a")
-    assert document.warnings == ["doc:7: The key 'note' is ignored, because it is outside data."]
+    assert document.warnings == ["doc:7: The key 'note' is ignored, because it is not under 'data'."]
 
 
 def test_metadata_is_dropped_with_a_warning() -> None:

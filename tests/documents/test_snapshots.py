@@ -151,7 +151,7 @@ async def test_snapshot_names_objects_whose_keys_form_a_cycle(pipeline: Pipeline
     first = pipeline.add("LabTeam", name="a", owner=pipeline.add("LabPerson", name="founder"))
     second = pipeline.add("LabTeam", name="b", owner=first)
     pipeline.sandbox.store.update(first, {"owner": second}, branch=pipeline.branch)
-    with pytest.raises(InvalidRowError, match="form a cycle") as caught:
+    with pytest.raises(InvalidRowError, match="refer to each other in a cycle") as caught:
         await snapshot(pipeline, "LabTeam")
     assert first in caught.value.message
     assert second in caught.value.message

@@ -21,7 +21,7 @@ async def test_reference_cannot_leave_its_tenant(lab: DocumentLab, tenant: str |
     (message,) = await lab.refuse(
         TENANTS, upsert("Site", s={"tenant": tenant}), upsert("Host", a={"tenant": "#red", "site": "#s"})
     )
-    assert message.startswith("lab.ndjson:3, operation 3: the new LabHost (plan reference #a)")
+    assert message.startswith("lab.ndjson:3, operation 3: the field site of the new LabHost (plan reference #a)")
     assert "(plan reference #s), which is outside its tenant" in message
 
 

@@ -95,7 +95,7 @@ async def test_match_by_value_is_refused_if_a_later_peer_differs(lab: DocumentLa
     ("operation", "reason", "advice"),
     [
         (upsert("Host", "a", scope={"note": "green"}), "its note puts it outside the scope", "widen the scope"),
-        (create("Host", "a"), "a create never matches an object", "use upsert"),
+        (create("Host", "a"), "a create never matches an existing object", "use upsert"),
         (upsert("Host", on=["serial"], a={"serial": "1"}), "the entry is matched on serial", "set matchOn to [name]"),
     ],
 )

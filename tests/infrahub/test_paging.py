@@ -126,7 +126,7 @@ async def test_unreliable_server_fails_the_read(lie: str, is_busy: bool) -> None
 
 
 async def test_full_pages_that_add_up_to_less_than_the_count_fail_the_read() -> None:
-    with pytest.raises(IncompleteExtractionError, match="counts 60, but lists 59"):
+    with pytest.raises(IncompleteExtractionError, match="counts 60 objects, but lists 59"):
         await assert_read_is_complete(BusyServer(select=hide_from_first_page))
 
 

@@ -103,7 +103,7 @@ async def test_pages_with_fewer_objects_than_the_counts_around_them_fail_the_rea
         server.enqueue(graphql({"data": {"LabSite": build_count(2)}}), page("LabSite", ["a"], count=1))
     async with lab_reader(server) as reader:
         await reader.counts(["LabSite"])
-        with pytest.raises(IncompleteExtractionError, match="counts 2, but lists 1"):
+        with pytest.raises(IncompleteExtractionError, match="counts 2 objects, but lists 1"):
             await reader.read_timestamps("LabSite")
 
 

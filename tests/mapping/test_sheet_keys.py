@@ -242,7 +242,7 @@ async def test_markers_must_be_a_list_of_texts(tmp_path: Path, markers: Any) -> 
     loaded = write_config(
         tmp_path, {"sheet": []}, [entry("BuiltinTag", "sheet", ["name"], mapped("name"))], source=source
     )
-    with pytest.raises(ConfigurationError, match="'na_values' is not a list of texts"):
+    with pytest.raises(ConfigurationError, match="'na_values' is not a list of strings"):
         await plan(loaded, FakeDestination(), tmp_path)
 
 

@@ -208,7 +208,7 @@ def test_override_warns_if_source_declares_no_settings(
     open_source("silent", settings={"dir": "x"}, base_directory=Path(), overridden=["dir"], warn=warnings.append)
     (warning,) = warnings
     assert "silent" in warning
-    assert "dir has an effect" in warning
+    assert "the override of dir was not checked" in warning
 
 
 def test_jsonl_source_reports_location(tmp_path: Path) -> None:

@@ -1,10 +1,11 @@
-"""The bridge to infrahub-sync's adapters, and to custom ones that were written for it.
+"""Use an infrahub-sync adapter, either built-in or custom, as a source.
 
-An adapter runs in a child process, because infrahub-sync's dependencies conflict with ours. It applies the filters,
-transforms and field mappings itself, so this source has one endpoint for each kind, whose rows are finished objects.
+The adapter runs in a child process, because infrahub-sync's dependencies conflict with ours. The adapter applies the
+filters, transforms and field mappings itself. This source therefore has one endpoint per Infrahub kind, and the rows
+are already mapped to Infrahub's fields.
 
-Some adapters silently drop a row, or turn a missing peer into null. A read is therefore never known to be complete,
-and null leaves a field alone.
+Some adapters silently omit rows, so every read is treated as possibly incomplete. Some adapters also return null when
+they cannot find a linked object, so a null leaves the field in Infrahub unchanged.
 """
 
 from __future__ import annotations
@@ -97,7 +98,7 @@ class AdapterSource:
         return len(self._objects[endpoint])
 
     def rows(self, endpoint: str) -> Iterator[_Row]:
-        """Yield the objects of a kind. The id of each is the adapter's name for it."""
+        """Yield the objects of a kind. Each row's id is the adapter's unique name for the object."""
         objects = self._objects[endpoint]
         fields = set().union(*objects)
         relationships = self._schema.kinds[endpoint].relationships
@@ -164,7 +165,7 @@ class AdapterSource:
         )
 
     def _build_request(self) -> dict[str, Any]:
-        """Return what the runner needs. Of the destination, it learns only the shape of the mapped kinds."""
+        """Return the runner's request. It describes the mapped kinds, but not how to access the destination."""
         config = self._config
         document = {
             **config.model_dump(include={"name", "order", "schema_mapping"}),
@@ -190,7 +191,7 @@ class AdapterSource:
     def _build_error(self, reason: str, *, is_import_error: bool) -> SourceUnreadableError:
         advice = "check the adapter and its settings; `apply-ledger --verbose` shows its output and the traceback"
         if is_import_error:
-            advice = f"check the adapter's name, and install infrahub-sync 2.0 and what it imports for {self._python}"
+            advice = f"check the adapter's name, and install infrahub-sync 2.0 and its dependencies for {self._python}"
         reason = " ".join(redact_secrets(reason, self._secrets).split()).rstrip(".")
         return SourceUnreadableError(
             f"The adapter of the source {self._config.source.name!r} failed: {reason}.", next_action=advice
@@ -217,7 +218,7 @@ def _parse_timeout(setting: object) -> float:
 
 
 def _build_references(peers: Any, loaded: Set[str]) -> Any:
-    """Refer to loaded objects by id, because the adapter's name for one need not be in normal form."""
+    """Refer to loaded objects by id, because the adapter's name for an object need not be in normal form."""
     if isinstance(peers, list):
         return [_build_references(peer, loaded) for peer in peers]
     return {"id": peers} if isinstance(peers, str) and peers in loaded else peers
@@ -244,7 +245,10 @@ def _is_own_variable(name: str) -> bool:
 
 
 def _holds_credential(text: str, credentials: Set[str]) -> bool:
-    """Return whether a text contains a credential. A short one must be a whole word, or ``test`` would match paths."""
+    """Return whether a text contains a credential.
+
+    A short credential must appear as a whole word. Otherwise, a token such as ``test`` would match file paths.
+    """
     words = re.split(r"[\s\"]+", text)
     return any(secret in (text if len(secret) >= _UNMISTAKABLE_LENGTH else words) for secret in credentials)
 

@@ -1,9 +1,13 @@
-"""The program that runs an infrahub-sync adapter. It reads one JSON request on stdin and writes one JSON reply.
+"""Run an infrahub-sync adapter in a separate process.
 
-It runs in the user's interpreter, which has infrahub-sync and may be Python 3.10. It must not import apply-ledger.
+This script is executed by the user's Python interpreter, in which infrahub-sync is installed. The script must work on
+Python 3.10, and must not import apply-ledger.
 
-The request has ``config``, an infrahub-sync configuration, and ``models``, which describes each kind. The reply has
-either ``objects``, the rows of each kind, or ``error``. Everything that the adapter prints goes to stderr.
+The script reads one JSON request from stdin. In the request, ``config`` is an infrahub-sync configuration, and
+``models`` describes the fields of each kind.
+
+The script writes one JSON reply to stdout. On success, ``objects`` contains the rows of each kind. On failure,
+``error`` contains the reason. Everything that the adapter prints is redirected to stderr.
 """
 
 from __future__ import annotations

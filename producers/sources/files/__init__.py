@@ -1,4 +1,7 @@
-"""The sources that read a directory of files (ADR 0057). Errors never quote a value, which may be a secret (G12)."""
+"""This package contains the sources that read a directory of files (ADR 0057).
+
+Error messages never quote a value from a file, because the value may be a secret (G12).
+"""
 
 from producers.sources.files.csv_source import CsvSource
 from producers.sources.files.directory import FileSource

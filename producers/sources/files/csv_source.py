@@ -1,4 +1,4 @@
-"""The source ``csv``."""
+"""Read rows from CSV files for the ``csv`` source."""
 
 from __future__ import annotations
 
@@ -80,7 +80,9 @@ class CsvSource(FileSource):
                 yield from table.read_rows(self._settings.delimiter or table.detect_delimiter())
         except UnicodeError as exc:
             if marked_encoding:
-                raise build_file_error(path.name, "the text does not fit its byte order mark") from exc
+                raise build_file_error(
+                    path.name, "the text is not in the encoding that its byte order mark declares"
+                ) from exc
             raise SourceUnreadableError(
                 f"Cannot read {path.name}: the text is not {encoding}.",
                 next_action="name its encoding in the source's settings, such as 'encoding: cp1252' for Excel on "
@@ -133,13 +135,13 @@ class _CsvFile:
             raise errors[0]
 
     def _find_row_error(self, header: Line, line: Line, delimiter: str) -> SourceUnreadableError | None:
-        """Return why the cells of a row cannot be trusted. This quotes none, because any may be a shifted secret."""
+        """Return an error if a row's cells cannot be trusted. No cell is quoted, because any cell may be a secret."""
         text_lines = _LINE_BREAK.split(delimiter.join(line.cells))
         if _look_like_rows(text_lines, delimiter, width=len(header.cells)):
             first_number = line.number - len(text_lines) + 1
             return build_file_error(
                 self._format_place(first_number, line.sheet_row),
-                f"a quote is not closed until line {line.number}, so one cell holds what look like further rows",
+                f"a quote is not closed until line {line.number}, so one cell appears to contain several rows",
                 f"close the quote, or put a space after each {delimiter!r} in that cell",
             )
         if len(line.cells) > len(header.cells):
@@ -161,7 +163,8 @@ class _CsvFile:
         try:
             header = find_header(lines, self._mapped, self._name)
         except SourceUnreadableError:
-            # If it splits most lines, it must win and fail. Another delimiter would take a title for the only column.
+            # A delimiter that splits most lines must be chosen, so that the read reports the header error. With another
+            # delimiter, a title would be mistaken for the header of a single column.
             split_lines = [line for line in lines if len(line.cells) > 1]
             return False, len(split_lines) > len(lines) / 2, 1
         width = len(header.cells)
@@ -198,8 +201,8 @@ def _describe_widths(header: Line, line: Line) -> str:
 def _look_like_rows(text_lines: Sequence[str], delimiter: str, *, width: int) -> bool:
     """Return whether a row has several lines of text, each with enough delimiters to be a row of its own.
 
-    A quote that somebody forgot to close ends at the next one, as in ``19"``, and that is valid CSV. A cell with
-    several lines of prose differs in having few delimiters, or a space after them.
+    An unclosed quote ends at the next quote character, as in ``19"``, and the result is valid CSV. In contrast, a cell
+    with several lines of prose has few delimiters, or has a space after each delimiter.
     """
     filled_lines = [text for text in text_lines if text.strip()]
     if width == 1 or len(filled_lines) == 1:

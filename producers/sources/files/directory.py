@@ -1,4 +1,4 @@
-"""What the file sources share: finding an endpoint's files inside the directory, and their encoding."""
+"""Provide the base class of the file sources, with helpers that locate files and detect their encoding."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class FileSource(ABC):
         markers = settings.get(MARKERS_SETTING, [])
         if not isinstance(markers, list) or not all(type(marker) in (str, int, float) for marker in markers):
             advice = "write a list such as [N/A, TBD] in the file, and quote words such as 'null' and 'no'"
-            raise build_setting_error(MARKERS_SETTING, "is not a list of texts", advice)
+            raise build_setting_error(MARKERS_SETTING, "is not a list of strings", advice)
         directory = settings.get("directory")
         if not isinstance(directory, str) or not directory:
             raise ConfigurationError(
@@ -96,11 +96,11 @@ class FileSource(ABC):
         return [path.stem for path in list_folder(self._directory) if get_suffix(path) in self.SUFFIXES]
 
     def read_revision(self, endpoints: Sequence[str]) -> str:
-        """Return a hash of the endpoints' files. Their times would miss an edit, or count a repeated export."""
+        """Return a hash of the endpoints' files. Modification times could miss an edit, or change without an edit."""
         revision = hashlib.sha256()
         for endpoint in endpoints:
             for path in self._list_files(endpoint):
-                revision.update(os.fsencode(path.relative_to(self._directory)))  # The name may be that of a host.
+                revision.update(os.fsencode(path.relative_to(self._directory)))  # The name may identify a host.
                 try:
                     with path.open("rb") as file:
                         revision.update(hashlib.file_digest(file, "sha256").digest())
@@ -151,7 +151,7 @@ class FileSource(ABC):
             )
 
     def _require_inside(self, path: Path, endpoint: str) -> None:
-        # Links are followed first, so that whoever delivers the files cannot have another file of this host read.
+        # Resolve symbolic links first, so that the supplier of the files cannot make us read other files on this host.
         target = Path(os.path.realpath(path))
         if not target.is_relative_to(self._directory):
             raise ConfigurationError(

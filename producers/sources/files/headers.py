@@ -1,6 +1,6 @@
-"""Find the header of a CSV file or a sheet, and build rows from the cells below it.
+"""Find the header of a CSV file or a spreadsheet, and build rows from the cells below the header.
 
-The header of this table is in line 4::
+The header is not always the first line. In this file, the header is line 4::
 
     Asset register,,,
     Exported:,2026-03-01,,
@@ -8,9 +8,11 @@ The header of this table is in line 4::
     Hostname,Serial,Site,Owner
     sw1,FOC1001,Amsterdam,Network
 
-Lines 1 and 2 are *titles*, because they fill few cells. A header with unnamed columns fills few cells too, so the line
-below the titles must prove to be no data. It does if it has columns that the mapping reads. Without a mapping, it must
-stand out from the rows below it.
+Lines 1 and 2 are treated as *titles*, because few of their cells are filled. However, a real header with many unnamed
+columns also looks like a title, and the first data row could then be mistaken for the header.
+
+The line below the titles is therefore accepted as the header only with further evidence. Either the line contains
+column names that the mapping reads, or its cells look clearly different from the values below them.
 """
 
 from __future__ import annotations
@@ -81,7 +83,10 @@ def _count_mapped(line: Line, mapped: Set[str]) -> int:
 
 
 def _measure_width(lines: Sequence[Line]) -> int:
-    """Return the most texts in a line. One with stray delimiters does not count: its neighbours have fewer cells."""
+    """Return the largest number of filled cells in a line.
+
+    A line with stray delimiters has more cells than its neighbours, and is ignored.
+    """
     regular: list[Line] = []
     for line, following in pairwise(lines):
         if len(line.cells) == len(following.cells) > 1:
@@ -112,7 +117,10 @@ def _has_names(line: Line) -> bool:
 
 
 def _stands_out(header: Line, title: Line, rows: Sequence[Line]) -> bool:
-    """Return whether a line has names: none is like a value below it, as ``sw1`` is like ``fw20``."""
+    """Return whether a line looks like column names.
+
+    No name may resemble a value below it, in the way that ``sw1`` resembles ``fw20``.
+    """
     with_digits = [text for text in header.texts if _DIGITS.search(text)]
     if not _has_names(header) or len(with_digits) >= len(header.texts) / 2:
         return False
@@ -145,7 +153,7 @@ def parse_header(header: Line, name: str) -> list[list[str]]:
     names = [cell.strip() for cell in header.cells]
     for number, column in enumerate(names, start=1):
         if counts[column] > 1:
-            problem = f"line {header.number} has the name of column {number} more than once"
+            problem = f"the name of column {number} appears in line {header.number} more than once"
             raise build_file_error(name, problem, "give each column a name of its own")
     return [_split_column(column, names) for column in names]
 
@@ -172,7 +180,10 @@ def build_row(header: Sequence[Sequence[str]], cells: Sequence[str | None]) -> F
 
 
 def _collapse_empty_objects(row: dict[str, Any]) -> str | dict[str, Any] | None:
-    """Remove a row's unknown cells, and return it. Without any text, it is one cell, which is empty or unknown."""
+    """Remove a row's unknown cells, and return the row.
+
+    A row without any text collapses to a single value: None if a cell was unknown, and otherwise an empty string.
+    """
     has_unknown = False
     for name, value in list(row.items()):
         if isinstance(value, dict):

@@ -1,4 +1,8 @@
-"""The sources ``json``, which also reads YAML and folders with a file for each host, and ``jsonl``."""
+"""Read rows from JSON, YAML and JSON Lines files.
+
+The ``json`` source reads both JSON and YAML. A table can be a single file, or a folder with one file per host. The
+``jsonl`` source reads JSON Lines.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +41,7 @@ class JsonSource(FileSource):
     SUFFIXES = (".json", *YAML_SUFFIXES)
 
     def list_endpoints(self) -> list[str]:
-        """Return the names of the files and of the folders of hosts. ``.`` replaces files that are hosts themselves."""
+        """Return the names of the table files and host folders. If the files describe hosts, ``.`` stands for them."""
         if self._only_file:
             return super().list_endpoints()
         contents = dict(self._iter_readable(self._directory))
@@ -83,7 +87,7 @@ class JsonSource(FileSource):
         return paths
 
     def _read_hosts(self, endpoint: str) -> list[Mapping[str, Any]]:
-        """Return a row for each file. A broken file has one too, because its host would otherwise look deleted."""
+        """Return a row for each file, even for a broken file, whose host would otherwise look deleted."""
         folder = f"the folder {(self._directory / endpoint).name}"
         results = {}
         unreadable: dict[str, UnreadableRow] = {}
@@ -110,12 +114,12 @@ class JsonSource(FileSource):
     def _parse_host_file(self, path: Path) -> Any:
         content = parse_file(path)
         has_suffix = get_suffix(path) in self.SUFFIXES
-        if not has_suffix and not isinstance(content, dict | list | None):  # Any note is a text in YAML.
+        if not has_suffix and not isinstance(content, dict | list | None):  # Plain text is valid YAML.
             raise build_file_error(path.name, "it has no object", "correct it, or move it out of the folder")
         return content
 
     def _has_hosts(self, folder: Path, *, accepts_lists: bool) -> bool:
-        """Return whether a subfolder is worth listing. Beside tables, one with lists is usually their archive."""
+        """Return whether a subfolder is an endpoint. Next to table files, a folder of lists is usually an archive."""
         for path, content in self._iter_readable(folder):
             if isinstance(content, dict) and not _is_configuration(path, content):
                 return True
@@ -198,6 +202,6 @@ def _read_lines(path: Path) -> Iterator[bytes]:
             with path.open("rb") as file:
                 yield from file
     except UnicodeError:
-        raise build_file_error(path.name, "the text does not fit its byte order mark") from None
+        raise build_file_error(path.name, "the text is not in the encoding that its byte order mark declares") from None
     except OSError as exc:
         raise build_os_error(path, exc) from exc

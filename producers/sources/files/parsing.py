@@ -1,7 +1,8 @@
-"""Strict parsing of JSON and YAML into the same plain values.
+"""Parse JSON and YAML strictly, so that both formats produce the same plain Python values.
 
-YAML 1.1 guesses types: ``0410`` is 264, ``17.10`` is 17.1 and ``no`` is false. Here, an unquoted value is a number only
-if that number prints the same again. Apart from null, true and false, everything else is text, and so is every key.
+YAML 1.1 guesses the types of unquoted values: ``0410`` becomes 264, ``17.10`` becomes 17.1 and ``no`` becomes false.
+This parser treats an unquoted value as a number only if converting the number back to a string gives the original text.
+It also recognizes null, true and false. All other values, and all keys, remain strings.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _OTHER_TAGS = {f"tag:yaml.org,2002:{name}" for name in ("null", "bool", "int", "
 _MERGE_KEY = "<<"
 _MAX_DEPTH = 100
 _MAX_ALIAS_GROWTH = 50
-"""How many times its size a file may have with its aliases written out, beyond ``_FREE_CHARACTERS``."""
+"""The factor by which expanding aliases may enlarge a file, in addition to ``_FREE_CHARACTERS``."""
 _FREE_CHARACTERS = 1_000_000
 
 
@@ -113,7 +114,7 @@ class _Decimal(float):
 
 
 class _YamlReader:
-    """Builds values from PyYAML's events. Its own fast loader has no limits, and crashes on deep nesting."""
+    """Builds values from PyYAML's events. PyYAML's fast loader has no limits, and crashes on deep nesting."""
 
     def __init__(self, text: str, name: str) -> None:
         self._name = name
@@ -177,7 +178,7 @@ class _YamlReader:
         merged = members.pop(_MERGE_KEY, [])
         for defaults in merged if isinstance(merged, list) else [merged]:
             if not isinstance(defaults, dict):
-                raise self._build_error(start, "a merge of something that is not an object")
+                raise self._build_error(start, "a merge key (<<) whose value is not an object")
             for name, value in defaults.items():
                 members.setdefault(name, value)
         return members

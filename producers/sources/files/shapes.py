@@ -1,15 +1,17 @@
 """Find the rows in the content of a JSON or YAML file.
 
-A file has a *list* of rows, which an object may wrap, or it is *keyed*, usually by host::
+Two layouts are supported. A file can contain a *list* of rows, possibly inside a wrapper object. Alternatively, the
+file can be *keyed*: each row is stored under a key, which is usually a host name::
 
     {"count": 1, "result": [{"serial": "A"}]}     gives  {"serial": "A"}
     {"sw1": {"serial": "A"}, "sw2": "timeout"}    gives  {"_key": "sw1", "serial": "A"} and {"_key": "sw2"}
 
-A poll that reached one host can be read in both ways::
+A file with only one host can fit both layouts. Here, the row could be the host sw1 or the port eth0::
 
     {"sw1": {"serial": "A", "ports": [{"name": "eth0"}]}}
 
-The content cannot settle that, so the mapping does: the rows are the objects that have the columns which it reads.
+The mapping resolves this ambiguity. If the mapping reads ``serial``, the rows are hosts. If it reads ``name``, the rows
+are ports.
 """
 
 from __future__ import annotations
@@ -46,13 +48,13 @@ def find_rows(content: Any, path: Path, mapped: Set[str]) -> list[Row]:
         raise build_file_error(
             path.name,
             "it has several lists of objects",
-            "name the file after the key of the list that has the rows, or give each list its own file",
+            "rename the file to match the key that holds the rows, or give each list its own file",
         )
     if not lists:
         raise build_file_error(
             path.name,
-            "it has no list of objects, and no object for each host",
-            f"{NO_ANSWER_ADVICE}, or name the file after the key that has the rows",
+            "it has no list of objects, and no objects keyed by host",
+            f"{NO_ANSWER_ADVICE}, or rename the file to match the key that holds the rows",
         )
     for number, item in enumerate(lists[0], start=1):
         if not isinstance(item, dict):
@@ -61,7 +63,7 @@ def find_rows(content: Any, path: Path, mapped: Set[str]) -> list[Row]:
 
 
 def build_host_rows(results: Mapping[str, Any]) -> list[Row]:
-    """Return a row for each host, or none if no host answered. ``{"error": "denied"}`` is therefore no table."""
+    """Return a row for each host, or no rows if no host answered. ``{"error": "denied"}`` therefore has no rows."""
     objects: dict[str, Row | None] = {}
     for host, result in results.items():
         if isinstance(result, list):
@@ -90,10 +92,11 @@ def _find_lists(content: Any, path: Path) -> list[list[Any]]:
 def _find_keyed_rows(content: Any, path: Path) -> list[Row]:
     if not isinstance(content, dict):
         return []
-    # Only its name shows a wrapper. {"hosts": {"sw1": {...}}} has the same shape as {"sw1": {"eth0": {...}}}.
+    # A wrapper is recognized only by its name, because {"hosts": {"sw1": {...}}} has the same shape as
+    # {"sw1": {"eth0": {...}}}.
     if isinstance(content.get(path.stem), dict):
         content = content[path.stem]
-    if any(isinstance(value, int | float) for value in content.values()):  # A count or a flag is no host.
+    if any(isinstance(value, int | float) for value in content.values()):  # A count or a flag is not a host.
         return []
     return build_host_rows(content)
 
@@ -112,13 +115,13 @@ def _is_keyed_table_meant(keyed: Sequence[Row], lists: Sequence[list[Any]], path
         return True
     if in_keyed < in_items:
         return False
-    # Beside an empty list, one column is no evidence, because a wrapper can have a name or a status too.
+    # If the list is empty, one matching column proves nothing, because a wrapper can also have a name or a status.
     if in_items < in_keyed and (items or len(in_keyed) > 1):
         return True
     raise build_file_error(
         path.name,
-        "both its objects and the items of a list in it have mapped columns, so either could be the rows",
-        f"if it is keyed by host, map the host's name from {KEY_COLUMN}; otherwise, export only the list",
+        "the mapped columns appear both in the outer objects and in a nested list, so either could be the rows",
+        f"if the file is keyed by host, map the host's name from {KEY_COLUMN}; otherwise, export only the list",
     )
 
 
@@ -157,7 +160,7 @@ def are_host_files(files: Mapping[Path, Any]) -> bool:
 
 
 def _are_alike(key_sets: Iterable[Iterable[Hashable]]) -> bool:
-    """Return whether most keys of some objects also occur in another one."""
+    """Return whether most keys occur in more than one of the objects."""
     counts: Counter[Hashable] = Counter()
     for keys in key_sets:
         counts.update(set(keys))

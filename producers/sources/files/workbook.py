@@ -1,7 +1,10 @@
-"""Read the cells of an untrusted workbook as text, through openpyxl, which parses XML with defusedxml.
+"""Read the cells of an untrusted Excel workbook as text.
 
-This uses openpyxl's parser of sheets directly. Its worksheets create a cell for each place in a range, however large.
-They also give a formula without a saved value as an empty cell, which would erase a value.
+The workbook is read with openpyxl, which uses defusedxml to guard against malicious XML. This module calls openpyxl's
+low-level sheet parser, because the usual worksheet objects have two problems:
+
+- They create an object for every cell in a range, however large the range is.
+- They return an empty cell for a formula that has no saved result. A sync would then erase the value in Infrahub.
 """
 
 # ruff: noqa: SLF001 - openpyxl keeps the inputs of its sheet parser in private attributes
@@ -35,7 +38,7 @@ _MEBIBYTE = 1024**2
 _MAX_BYTES = 512 * _MEBIBYTE
 _FREE_BYTES = 8 * _MEBIBYTE
 _MAX_COMPRESSION = 100
-"""How many times its size a workbook may have when it is unpacked, beyond ``_FREE_BYTES``."""
+"""The factor by which unpacking may enlarge a workbook, in addition to ``_FREE_BYTES``."""
 _COMPOUND_FILE_MARK = b"\xd0\xcf\x11\xe0"
 _NEEDS_CALCULATION = re.compile(rb'fullCalcOnLoad="(1|true)"')
 _FIXED_DIGITS = re.compile(r"(0{1,30})(?:\.(0{1,30}))?")
@@ -176,7 +179,10 @@ def _format_cell(cell: Any) -> str | None:
 
 
 def _format_number(number: float, number_format: str) -> str:
-    """Return a number with the zeros that a format such as ``0000``, ``00-00`` or ``0.00`` shows. No format rounds."""
+    """Return a number, padded with zeros as in a format such as ``0000``, ``00-00`` or ``0.00``.
+
+    The number is never rounded to fit the format.
+    """
     # A spreadsheet has 15 digits. Further ones are noise, as in 0.30000000000000004.
     digits = str(abs(number)) if isinstance(number, int) else format(Decimal(f"{abs(number):.15g}"), "f")
     whole, _, fraction = digits.partition(".")

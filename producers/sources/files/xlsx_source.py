@@ -1,4 +1,8 @@
-"""The source ``xlsx``, which has an endpoint such as ``assets/Devices`` for each sheet of ``assets.xlsx``."""
+"""Read rows from Excel workbooks for the ``xlsx`` source.
+
+Each sheet is a separate endpoint. For example, the sheet ``Devices`` in ``assets.xlsx`` is the endpoint
+``assets/Devices``.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ class XlsxSource(FileSource):
     YIELDS_TEXT: ClassVar[bool] = True
 
     def list_endpoints(self) -> list[str]:
-        """Return the visible sheets with rows. Beside wider sheets, one with a single column is taken for notes."""
+        """Return the visible sheets that have rows. If there are wider sheets, single-column sheets count as notes."""
         endpoints = []
         for workbook in super().list_endpoints():
             try:
@@ -92,7 +96,7 @@ def _read_table(sheet: Sheet, name: str, mapped: Set[str]) -> Iterator[Mapping[s
 
 
 def _find_covered_cells(sheet: Sheet, columns: Sequence[int], header: Line, name: str) -> dict[int, Cells]:
-    """Return the merged cells by row. Their value counts in each row, but says nothing about further columns."""
+    """Return the merged cells by row. A merged value fills the range's first column; other columns are unknown."""
     numbers = list(sheet.rows)
     covered: dict[int, Cells] = {}
     for left, top, right, bottom in sheet.merged_ranges:
